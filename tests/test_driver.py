@@ -349,7 +349,7 @@ class FairQueueTests(SynchronousTestCase):
 
     def test_error(self) -> None:
         """The other jobs still run after one has failed."""
-        self.queue.run_later("a", lambda _: 1 / 0)
+        self.queue.run_later("a", lambda _: 1 / 0, None)
         self.queue.run_later("a", self.job, "a2")
         self.assertRaises(ZeroDivisionError, self.turn)
         self.assertEqual(self.turn(), ["a2"])

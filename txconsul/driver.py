@@ -17,6 +17,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 R = TypeVar("R")
+A = TypeVar("A")
 
 #: The return value of an output function that cannot carry out its output yet. This output and all later ones wait for
 #: L{Driver.resume}.
@@ -229,7 +230,7 @@ class TimeSlicer:
         self._clock = clock
         self._slice_seconds = slice_seconds
         self._gap_seconds = gap_seconds
-        self._waiting: deque[tuple[Generator[object, None, Any], Deferred[Any]]] = deque()
+        self._waiting: deque[tuple[Generator[object, None, object], Deferred[Any]]] = deque()
         self._call: IDelayedCall | None = None
 
     def run(self, steps: Iterable[object]) -> Deferred[None]:
@@ -294,7 +295,7 @@ class TimeSlicer:
                 steps.close()
             self._schedule_slice()
 
-    def _cancelled(self, done: Deferred[Any]) -> None:
+    def _cancelled(self, done: Deferred[R]) -> None:
         for work in self._waiting:
             steps, deferred = work
             if deferred is done and not steps.gi_running:  # type: ignore[attr-defined]
@@ -320,7 +321,7 @@ class FairQueue:
         self._turn_seconds = turn_seconds
         #: The time of the jobs that ran at once. It adds up over turns, which costs less than a call after each turn.
         self._spent = 0.0
-        self._groups: dict[Hashable, deque[tuple[Callable[[Any], object], Any]]] = {}
+        self._groups: dict[Hashable, deque[tuple[Callable[[Any], object], object]]] = {}
         self._call: IDelayedCall | None = None
 
     @property
@@ -328,7 +329,7 @@ class FairQueue:
         """Whether a job has not run yet."""
         return bool(self._groups)
 
-    def run(self, group: Hashable, job: Callable[[Any], object], argument: Any = None) -> None:
+    def run(self, group: Hashable, job: Callable[[A], object], argument: A) -> None:
         """Call C{job(argument)}, now or later."""
         if self._call is not None:
             self.run_later(group, job, argument)
@@ -339,7 +340,7 @@ class FairQueue:
         if self._spent >= self._turn_seconds and self._call is None:
             self._call = self._clock.callLater(0, self._run_waiting)
 
-    def run_later(self, group: Hashable, job: Callable[[Any], object], argument: Any = None) -> None:
+    def run_later(self, group: Hashable, job: Callable[[A], object], argument: A) -> None:
         """Call C{job(argument)} after the waiting jobs of its group, and not now."""
         self._groups.setdefault(group, deque()).append((job, argument))
         if self._call is None:

@@ -10,15 +10,19 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorCore, IReactorTime
 
 from txconsul.children import keep_file_limit
 from txconsul.errors import TxconsulError
+from txconsul.net.interfaces import IReactor
+
+T = TypeVar("T")
 
 
 class CannotStart(TxconsulError):
@@ -43,7 +47,7 @@ def raise_file_limit() -> int:
     return soft
 
 
-def notify(state: str, environment: Any = os.environ) -> bool:
+def notify(state: str, environment: Mapping[str, str] = os.environ) -> bool:
     """
     Notify systemd of the state of this process, if systemd has started it.
 
@@ -63,21 +67,21 @@ def notify(state: str, environment: Any = os.environ) -> bool:
     return True
 
 
-def monotonic(reactor: Any) -> None:
+def monotonic(reactor: IReactorTime) -> None:
     """
     Make a reactor use the monotonic clock; call this before anything is scheduled. Twisted's reactors use the wall
     clock: if that is set back by an hour, all delayed calls are an hour late.
     """
-    reactor.seconds = time.monotonic
+    reactor.seconds = time.monotonic  # type: ignore[method-assign]
 
 
-def stop_once(reactor: Any) -> None:
+def stop_once(reactor: IReactorCore) -> None:
     """Stop a reactor, unless it is stopping already."""
-    if reactor.running and not reactor._stopped:
+    if reactor.running and not reactor._stopped:  # type: ignore[attr-defined]  # Twisted has no public way to ask
         reactor.stop()
 
 
-def stop_failed(reactor: Any) -> None:
+def stop_failed(reactor: IReactorCore) -> None:
     """
     Stop a reactor of C{twist}, and exit with status 1 when all services are stopped. C{twist} has no exit status for
     services.
@@ -93,7 +97,7 @@ def _end_failed() -> None:
 
 
 def handle_signals(
-    reactor: Any, hang_up: Callable[[], object], leave: Callable[[int], Deferred[Any] | None] = lambda number: None
+    reactor: IReactor, hang_up: Callable[[], object], leave: Callable[[int], Deferred[T] | None] = lambda number: None
 ) -> None:
     """
     Stop the reactor at SIGINT and SIGTERM. If the agent leaves first, a second signal stops it at once; later signals

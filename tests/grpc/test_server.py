@@ -11,8 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc.grpc_client import Client, framed
 from txconsul.errors import BadRequest, NoLeader
-from txconsul.grpc.server import REQUEST_BYTES_MAX, SILENCE_SECONDS, Answers, Status, Stream
-from txconsul.yamux.connection import WRITE_TIMEOUT
+from txconsul.grpc.server import REQUEST_BYTES_MAX, SILENCE_SECONDS, WRITE_TIMEOUT, Answers, Status, Stream
 
 
 class Listed:

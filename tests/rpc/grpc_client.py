@@ -11,7 +11,6 @@ from twisted.internet.testing import StringTransport
 
 from txconsul.grpc.server import GRPCServer, Serve
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 
 
 def framed(message: bytes) -> bytes:
@@ -30,10 +29,9 @@ class Client:
 
     def __init__(self, methods: dict[str, Serve]) -> None:
         self.clock = Clock()
-        port = ServerPort(self.clock)
-        GRPCServer(self.clock, methods, ThrottledLog(self.clock)).register(port)
+        server = GRPCServer(self.clock, methods, ThrottledLog(self.clock))
         self.transport = StringTransport()
-        self.server: Any = port.protocols[FirstByte.GRPC](self.transport.getPeer())
+        self.server: Any = server.protocol(self.transport.getPeer())
         self.server.makeConnection(self.transport)
         self.taking = True
         self.ended: dict[int, dict[str, str]] = {}

@@ -35,7 +35,7 @@ _LOG_FROM = 1000
 _LOG_SECONDS = 3.0
 
 #: A proposal: index, type of the entry, its data, the caller's record, and the Deferred of the caller.
-_Proposal = tuple[int, int, bytes | None, object, "Deferred[Any]"]
+_Proposal = tuple[int, int, bytes | None, object, "Deferred[object]"]
 
 
 class Applier:
@@ -84,7 +84,7 @@ class Applier:
         self._working = False
         #: The share of the latest slice that applying its entries took.
         self._apply_share = 1.0
-        self._results: list[tuple[Deferred[Any], object]] = []
+        self._results: list[tuple[Deferred[object], object]] = []
         self._logged_at: float | None = None
         self._started_at = 0.0
         self._started_at_index = 0
@@ -100,7 +100,7 @@ class Applier:
 
         @return: a Deferred firing with the state machine's result, or with the index if the entry is not a command.
         """
-        waiting: Deferred[Any] = Deferred()
+        waiting: Deferred[object] = Deferred()
         self._pending.append((index, kind, data, record, waiting))
         return waiting
 
@@ -111,7 +111,7 @@ class Applier:
     def give_up(self, after: int, error: Callable[[], Exception]) -> None:
         """Fail all proposals with an index above C{after}."""
         pending = self._pending
-        failing: list[Deferred[Any]] = []
+        failing: list[Deferred[object]] = []
         while pending and pending[-1][0] > after:
             failing.append(pending.pop()[4])
         for waiting in reversed(failing):

@@ -58,7 +58,7 @@ class ReadBarriers:
 
     def _release(self, waiting: Deferred[None]) -> None:
         """A read may be served in a later turn: it then sees a state that is at least as new."""
-        self._queue.run(None, waiting.callback)
+        self._queue.run(None, waiting.callback, None)
 
     def failed(self, output: ReadFailed) -> None:
         """Leadership was lost before it was confirmed."""

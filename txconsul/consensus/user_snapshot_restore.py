@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
@@ -21,16 +21,16 @@ class UserRestore:
 
     def __init__(self, consensus: Consensus) -> None:
         self._consensus = consensus
-        self._writes: list[tuple[bytes, object, Deferred[Any]]] = []
+        self._writes: list[tuple[bytes, object, Deferred[object]]] = []
         self.holds_writes = False
 
-    def write(self, data: bytes, record: object) -> Deferred[Any]:
+    def write(self, data: bytes, record: object) -> Deferred[object]:
         """
         Propose a write later.
 
         @return: as C{Consensus.propose}.
         """
-        waiting: Deferred[Any] = Deferred()
+        waiting: Deferred[object] = Deferred()
         self._writes.append((data, record, waiting))
         return waiting
 

@@ -6,7 +6,7 @@ Gossip continues if a file cannot be written: the error is logged, and the file 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import Any
 
 from twisted.internet.defer import Deferred, inlineCallbacks
@@ -49,7 +49,7 @@ class SnapshotFile:
         self._journal = Journal(path, clock, worker, self.state.contents, files=files, measured=measured)
 
     @inlineCallbacks
-    def open(self) -> Any:
+    def open(self) -> Generator[Deferred[Any], Any, None]:
         """
         Read the file into C{state}, if there is one.
 
@@ -98,7 +98,7 @@ class KeyringFile:
         self._journal = Journal(path, clock, worker, self._contents, files=files)
 
     @inlineCallbacks
-    def open(self, given: Keyring | None) -> Any:
+    def open(self, given: Keyring | None) -> Generator[Deferred[Any], Any, Keyring]:
         """
         Read the keys. An existing file is used instead of C{given}, as the keys may have changed since; otherwise the
         file is created from C{given}.

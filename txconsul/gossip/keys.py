@@ -5,7 +5,7 @@ Changes of the encryption keys on all members of a pool, by queries.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Protocol, TypeVar
 
 from twisted.internet.defer import Deferred, fail, succeed
 
@@ -21,14 +21,20 @@ _QUERIES = {"install": INSTALL, "use": USE, "remove": REMOVE, "list": LIST}
 #: Members that can respond.
 _PRESENT = (Status.ALIVE, Status.LEAVING)
 
-Do = Callable[[Callable[[SerfNode, float], Any]], Any]
+T = TypeVar("T")
+
+
+class Do(Protocol):
+    """The type of L{GossipPool.do<txconsul.gossip.pool.GossipPool.do>}."""
+
+    def __call__(self, verb: Callable[[SerfNode, float], T]) -> T: ...
 
 
 class KeyQueries:
     """The key queries of one pool: those that this node sends, and those that it responds to."""
 
     def __init__(self, do: Do, file: KeyringFile | None) -> None:
-        """@param do: calls a method of the node; see L{GossipPool.do<txconsul.gossip.pool.GossipPool.do>}."""
+        """@param do: calls a method of the node."""
         self._do = do
         self._file = file
         self._running: dict[tuple[int, int], tuple[KeyResults, Deferred[KeyResults]]] = {}
@@ -44,10 +50,9 @@ class KeyQueries:
             return done
 
         try:
-            started: Deferred[KeyResults] = self._do(begin)
+            return self._do(begin)
         except TooLarge as error:
             return fail(error)
-        return started
 
     def add_response(self, answer: QueryAnswer) -> bool:
         """

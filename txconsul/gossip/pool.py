@@ -8,10 +8,10 @@ pool.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from os import urandom
 from random import Random
-from typing import Any
+from typing import Any, TypeVar
 from warnings import warn
 
 from twisted.application.service import Service
@@ -28,6 +28,7 @@ from txconsul.interfaces import INetwork
 from txconsul.serf import outputs as serf
 from txconsul.serf.coalesce import Coalescer, MemberCoalescer, UserEventCoalescer
 from txconsul.serf.keyring_queries import KeyResults
+from txconsul.serf.members import Member
 from txconsul.serf.node import SerfNode
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import Inline, Worker
@@ -35,6 +36,8 @@ from txconsul.swim import outputs as swim
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.members import Address
 from txconsul.swim.packet import Wrapping
+
+T = TypeVar("T")
 
 _log = Logger()
 
@@ -74,7 +77,7 @@ class GossipPool(Service):
         verify_incoming: bool = True,
         verify_outgoing: bool = True,
         compress: bool = False,
-        refuse: Callable[[list[Any]], str] | None = None,
+        refuse: Callable[[list[Member]], str] | None = None,
         allowed: Sequence[str] = (),
         random: Random | None = None,
         entropy: Callable[[int], bytes] = urandom,
@@ -141,7 +144,7 @@ class GossipPool(Service):
     # ---- running ----
 
     @inlineCallbacks
-    def open(self) -> Any:
+    def open(self) -> Generator[Deferred[Any], Any, None]:
         """
         Read the files and listen. The node is then the only member of its pool.
 
@@ -169,7 +172,7 @@ class GossipPool(Service):
             allows=self._protocol.allows,
             sent=lambda size: self.on_measured("serf.msgs.sent", size),
         )
-        serf_outputs: Mapping[type, Callable[[Any], object]] = {
+        outputs: Mapping[type, Callable[[Any], object]] = {
             serf.MemberEvent: self._on_pool_event,
             serf.UserEventReceived: self._on_pool_event,
             serf.QueryReceived: self._deliver,
@@ -181,15 +184,13 @@ class GossipPool(Service):
             serf.Joined: self._end_join,
             serf.Left: self._end_leave,
             serf.BroadcastSent: self._end_broadcast,
-        }
-        swim_outputs: Mapping[type, Callable[[Any], object]] = {
             swim.Send: self._protocol.send,
             swim.Request: self._protocol.request,
             swim.Probed: lambda probe: self.on_measured("memberlist.probeNode", probe.seconds * 1000),
             swim.Problem: self._warn,
             swim.Conflict: self._warn_conflict,
         }
-        self._driver = Driver(node, self.clock, {**serf_outputs, **swim_outputs}, drained=self._on_drained)
+        self._driver = Driver(node, self.clock, outputs, drained=self._on_drained)
         self._driver.schedule_drain()
         if self._snapshot is not None:
             node.remember(*self._snapshot.state.clocks)
@@ -203,7 +204,7 @@ class GossipPool(Service):
             self.open().addErrback(lambda failure: _log.failure("gossip cannot listen", failure))
 
     @inlineCallbacks
-    def stopService(self) -> Any:
+    def stopService(self) -> Generator[Deferred[None], None, None]:
         """See L{Service}. The other members see a failure, unless L{leave} was called before."""
         super().stopService()
         if self._driver is not None:
@@ -294,7 +295,7 @@ class GossipPool(Service):
         self.do(lambda node, now: node.force_leave(name, now, prune=prune, token=token))
         return broadcast.addTimeout(self._settings.broadcast_timeout, self.clock, _broadcast_timed_out)
 
-    def do(self, verb: Callable[[SerfNode, float], Any]) -> Any:
+    def do(self, verb: Callable[[SerfNode, float], T]) -> T:
         """
         Call a method of the core with the current time, and send what follows from it:
         C{pool.do(lambda node, now: node.event("deploy", b"", now))}.
@@ -335,7 +336,7 @@ class GossipPool(Service):
         return self._key_queries.start(operation, key, relay_factor)
 
     @inlineCallbacks
-    def _rejoin(self, members: Mapping[str, Address]) -> Any:
+    def _rejoin(self, members: Mapping[str, Address]) -> Generator[Deferred[None], None, None]:
         """Join by the members in the snapshot file, one after the other, until one can be joined."""
         others = [(name, *address) for name, address in members.items() if name != self.name]
         self._random.shuffle(others)  # so that the nodes of a restarted pool do not all contact the same one first
@@ -430,10 +431,10 @@ class GossipPool(Service):
 
 
 def _coalescers(
-    settings: Settings, clock: IReactorTime, deliver: Callable[[Any], object]
-) -> Mapping[type, tuple[Coalescer[Any, Any], Driver]]:
+    settings: Settings, clock: IReactorTime, deliver: Callable[[serf.Event], object]
+) -> Mapping[type, tuple[Coalescer[Any, serf.Event], Driver]]:
     """The configured coalescers with their drivers, by the events that they take."""
-    cores: dict[type, Coalescer[Any, Any]] = {}
+    cores: dict[type, Coalescer[Any, serf.Event]] = {}
     if settings.coalesce_period > 0 and settings.quiescent_period > 0:
         cores[serf.MemberEvent] = MemberCoalescer(settings.coalesce_period, settings.quiescent_period)
     if settings.user_coalesce_period > 0 and settings.user_quiescent_period > 0:

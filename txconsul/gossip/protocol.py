@@ -6,7 +6,7 @@ connection for one request, and at most one response.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any
@@ -22,6 +22,9 @@ from twisted.python.failure import Failure
 from txconsul.driver import TimeSlicer
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
+from txconsul.net.dialing import factory_for
+from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.remote_address import written
 from txconsul.swim import outputs as swim
 from txconsul.swim.messages import Alive, BadGossip, ErrorMessage
 from txconsul.swim.packet import Wrapping
@@ -101,7 +104,7 @@ class GossipProtocol(DatagramProtocol):
         self._sending_since: float | None = None
 
     @inlineCallbacks
-    def listen(self, host: str, wanted: int) -> Any:
+    def listen(self, host: str, wanted: int) -> Generator[Deferred[Any], Any, int]:
         """
         Listen on one port with TCP and UDP.
 
@@ -110,7 +113,7 @@ class GossipProtocol(DatagramProtocol):
         quoted = host.replace(":", r"\:")
         for tries_left in reversed(range(_PORT_TRIES if wanted == 0 else 1)):
             streams = yield self._network.listen(f"tcp:{wanted}:interface={quoted}", StreamFactory(self))
-            port = streams.getHost().port
+            port: int = streams.getHost().port
             try:
                 packets = yield self._network.datagrams(f"udp:{port}:interface={quoted}", self)
             except CannotListenError:
@@ -119,10 +122,11 @@ class GossipProtocol(DatagramProtocol):
                     raise
                 continue
             self._listening = [streams, packets]
-            return port
+            break
+        return port
 
     @inlineCallbacks
-    def close(self) -> Any:
+    def close(self) -> Generator[Deferred[None], None, None]:
         """
         Close the ports, and abort the streams.
 
@@ -134,7 +138,8 @@ class GossipProtocol(DatagramProtocol):
             work.cancel()
         listening, self._listening = self._listening, []
         for port in listening:
-            yield port.stopListening()
+            if (stopping := port.stopListening()) is not None:
+                yield stopping
 
     def allows(self, addr: bytes) -> bool:
         """Whether a member may be at an address."""
@@ -216,8 +221,7 @@ class GossipProtocol(DatagramProtocol):
 
         @return: the response, if there is one.
         """
-        response: StreamMessage | None = self._pool.do(lambda node, now: node.serve(request, now))
-        return response
+        return self._pool.do(lambda node, now: node.serve(request, now))
 
     def request(self, request: swim.Request) -> None:
         """Send a request of the node."""
@@ -226,9 +230,7 @@ class GossipProtocol(DatagramProtocol):
             self._push_pulls[request.number] = self.clock.seconds()
         quoted = host_of(addr).replace(":", r"\:")
         outgoing = OutgoingStream(self, request, max(0.0, request.deadline - self.clock.seconds()))
-        factory = Factory.forProtocol(lambda: outgoing)  # type: ignore[arg-type]
-        factory.noisy = False
-        self._network.connect(f"tcp:{quoted}:{port}", factory).addErrback(outgoing.not_connected)
+        self._network.connect(f"tcp:{quoted}:{port}", factory_for(lambda: outgoing)).addErrback(outgoing.not_connected)
 
     def answered(self, number: int, answer: StreamMessage | None) -> None:
         """A request was answered."""
@@ -249,7 +251,7 @@ class GossipProtocol(DatagramProtocol):
 class Stream(TimeoutMixin, Protocol):
     """One connection that carries one request, and at most one response."""
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, owner: GossipProtocol, seconds: float) -> None:
         """@param seconds: how long it may take."""
@@ -302,19 +304,14 @@ class IncomingStream(Stream):
             self._owner.run(self._serve(data))
 
     def _serve(self, data: bytes) -> Steps[None]:
-        peer = self.transport.getPeer()
+        peer = written(self.transport.getPeer())
         try:
             request = yield from self.read(data)
             if request is None:
                 return
             response = self._owner.serve(request)
         except BadGossip as error:
-            _log.warn(
-                "gossip stream from {host}:{port} is refused: {error}",
-                host=peer.host,
-                port=peer.port,
-                error=printable(error),
-            )
+            _log.warn("gossip stream from {peer} is refused: {error}", peer=peer, error=printable(error))
             response = ErrorMessage(error=str(error))
         self._is_served = True
         if response is not None:

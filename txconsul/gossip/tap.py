@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import socket
 from base64 import b64decode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from ipaddress import ip_address
 from typing import Any
 
 from twisted.application.service import IService, Service
-from twisted.internet.defer import inlineCallbacks
+from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.python.usage import Options as UsageOptions
@@ -26,6 +26,7 @@ from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.gossip.protocol import printable
 from txconsul.interfaces import INetwork
 from txconsul.net.direct import DirectNetwork
+from txconsul.net.interfaces import global_reactor
 from txconsul.process import monotonic, stop_failed
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import Event, MemberEvent, NameLost, QueryReceived, UserEventReceived
@@ -157,7 +158,7 @@ class PoolService(Service):
         opening.addErrback(lambda failure: _log.failure("gossip cannot join", failure))
 
     @inlineCallbacks
-    def stopService(self) -> Any:
+    def stopService(self) -> Generator[Deferred[None], None, None]:
         """
         See L{Service}.
 
@@ -170,7 +171,7 @@ class PoolService(Service):
         yield self.pool.stopService()
         yield self._worker.close()
 
-    def _opened(self) -> Any:
+    def _opened(self) -> Deferred[None]:
         _log.info("{name} is at {place}", name=printable(self.pool.name), place=format_address(*self.pool.address))
         return self._join()
 
@@ -179,7 +180,7 @@ class PoolService(Service):
         self._failed()
 
     @inlineCallbacks
-    def _join(self) -> Any:
+    def _join(self) -> Generator[Deferred[None], None, None]:
         """Try the addresses one after the other until one is joined."""
         for host, port in self._joins:
             try:
@@ -215,10 +216,9 @@ def _describe_member(member: Member) -> str:
 
 
 def makeService(options: Options) -> IService:
-    from twisted.internet import reactor
-
+    reactor = global_reactor()
     monotonic(reactor)
-    worker = DiskThread(reactor, "gossip")  # type: ignore[arg-type]
+    worker = DiskThread(reactor, "gossip")
     network = DirectNetwork(reactor)
     service: IService = PoolService(network, options.joins, worker, lambda: stop_failed(reactor), **options.pool)
     return service

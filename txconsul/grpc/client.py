@@ -7,7 +7,6 @@ Source: gRPC's "gRPC over HTTP2"; RFC 9113, which the h2 library implements.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from h2.events import (
     ConnectionTerminated,
@@ -30,6 +29,7 @@ from txconsul.grpc.framing import Conversation, Incoming, ending, framed
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Status
 from txconsul.net.http.http2 import HTTP2Connection
 from txconsul.net.http.http2_state import GoingAway
+from txconsul.net.interfaces import IStreamTransport
 
 
 class CallFailed(TxconsulError):
@@ -53,7 +53,7 @@ class Call(HTTP2Connection):
         L{CallLost} if the connection is lost. Cancelling it closes the connection.
     """
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, path: str, authority: str, converse: Callable[[Call], Conversation]) -> None:
         """

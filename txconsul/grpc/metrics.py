@@ -6,7 +6,9 @@ Source: Consul's "Agent telemetry reference": C{grpc.server.*} and C{grpc.client
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+from twisted.python.failure import Failure
 
 from txconsul.metrics.metrics import Metrics
 
@@ -57,6 +59,6 @@ class GRPCClientMetrics:
         self._connections.value += 1
         call.ended.addBoth(self._ended)
 
-    def _ended(self, result: Any) -> Any:
+    def _ended(self, result: Failure | None) -> Failure | None:
         self._connections.value -= 1
         return result

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from enum import IntEnum
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
 from h2.config import H2Configuration
@@ -48,10 +48,9 @@ from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.http.http2_state import GoingAway, HTTP2State
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import host_of, written
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
-from txconsul.yamux.connection import WRITE_TIMEOUT
 
 #: Maximum size of a request. Those of a subscription have some hundred bytes.
 REQUEST_BYTES_MAX = 64 << 10
@@ -62,6 +61,9 @@ STREAMS_MAX = 65_536
 #: Seconds without data after which a ping is sent. If the same time passes without a response, the connection is
 #: closed. Consul's agents send their own pings after 30 s.
 SILENCE_SECONDS = 40.0
+
+#: Seconds after which a connection is closed if no data could be sent.
+WRITE_TIMEOUT = 10.0
 
 
 class Keepalive(NamedTuple):
@@ -149,7 +151,7 @@ class GRPCServer:
         self,
         clock: IReactorTime,
         methods: Mapping[str, Serve],
-        complaints: ThrottledLog,
+        warnings: ThrottledLog,
         conversations: Mapping[str, Converse] | None = None,
         keepalive: Keepalive = DEFAULT_KEEPALIVE,
         metrics: GRPCMetrics | None = None,
@@ -158,14 +160,10 @@ class GRPCServer:
         self.methods = methods
         self.conversations = conversations or {}
         self.metrics = metrics or GRPCMetrics(Metrics(), "internal")
-        self.warnings = complaints
+        self.warnings = warnings
         self.keepalive = keepalive
         self.held = FairQuota(HELD_BYTES_MAX)
         self.connections: set[_Connection] = set()
-
-    def register(self, port: ServerPort) -> None:
-        """Serve gRPC on the server port."""
-        port.protocols[FirstByte.GRPC] = self.protocol
 
     def protocol(self, address: IAddress) -> BaseProtocol:
         """
@@ -237,7 +235,7 @@ class Stream:
 class _Connection(TimeoutMixin, BaseProtocol):
     """One connection with its streams."""
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, server: GRPCServer, peer: IAddress) -> None:
         self._server = server
@@ -336,7 +334,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
     def _dispatch(self, event: Event) -> None:
         match event:
             case RequestReceived():
-                metadata: dict[Any, Any] = dict(event.headers)
+                metadata: dict[str, str] = dict(event.headers)  # type: ignore[arg-type]  # h2 has decoded them
                 path = metadata.get(":path", "")
                 self._server.metrics.requested()
                 stream = self._streams[event.stream_id] = Stream(self, event.stream_id, path, metadata)

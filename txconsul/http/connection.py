@@ -6,18 +6,18 @@ limited: requests that wait for their responses (L{PIPELINED_MAX}); responses th
 transport pauses this producer, which then reads no more requests); bodies (the parser's limits). Rule 3: when the
 client disconnects, everything that waits for it is cancelled.
 
-Any L{ITransport} can be used. If it can close one direction only, the client receives an error response even while it
+If the transport can close one direction only, the client receives an error response even while it
 is still sending.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionDone
-from twisted.internet.interfaces import IHalfCloseableProtocol, INegotiated, IProtocol, IPushProducer
+from twisted.internet.interfaces import IHalfCloseableProtocol, INegotiated, IProtocol, IPushProducer, ITransport
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -27,6 +27,7 @@ from txconsul.http.parser import RequestReader
 from txconsul.http.request import BodyRefused, Request, RequestUnreadable
 from txconsul.http.response import Response
 from txconsul.http.streaming import WHOLE_BODY_BYTES_MAX, Streaming, close
+from txconsul.net.interfaces import IStreamTransport
 
 if TYPE_CHECKING:
     from txconsul.http.server import HTTPFactory
@@ -52,7 +53,7 @@ _NO_BODY = (204, 304)
 #: sent before it on the same connection.
 _SAFE = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 
-DONE = Failure(ConnectionDone())  # type: ignore[no-untyped-call]
+DONE = Failure(ConnectionDone())
 
 _log = Logger()
 
@@ -62,7 +63,7 @@ class _Slot(Struct, eq=False):
 
     request: Request
     response: Response | None = None
-    deferred: Deferred[Any] | None = None
+    deferred: Deferred[Response] | None = None
 
 
 @implementer(IProtocol, IHalfCloseableProtocol, IPushProducer)
@@ -98,12 +99,12 @@ class HTTPConnection:
     def __init__(self, factory: HTTPFactory, client: str, host: str) -> None:
         self.factory = factory
         self.host = host
-        self.transport: Any = None
+        self.transport: IStreamTransport = None  # type: ignore[assignment]  # it is used only while connected
         self._reader = RequestReader(client, factory.rules)
         self._queue: list[_Slot] = []
         self._stream: Streaming | None = None
         self._yielded = False  # it waits for its next turn
-        self._timing: Deadlines | None = None
+        self._timing: Deadlines[HTTPConnection] | None = None
         self._waited: Deferred[None] | None = None
         self._lingered = 0
         self._closing = False  # no more requests are read
@@ -116,10 +117,10 @@ class HTTPConnection:
 
     # ---- transport events ----
 
-    def makeConnection(self, transport: Any) -> None:
-        self.transport = transport
+    def makeConnection(self, transport: ITransport) -> None:
+        self.transport = transport  # type: ignore[assignment]
         self.factory.connected(self)
-        transport.registerProducer(self, True)
+        self.transport.registerProducer(self, True)
         if INegotiated.providedBy(transport):
             self._set_deadline(self.factory.handshaking)
 
@@ -162,7 +163,7 @@ class HTTPConnection:
         if self._timing is not None:
             self._timing.stop(self)
         stream, self._stream = self._stream, None
-        self.transport = None
+        self.transport = None  # type: ignore[assignment]
         self._reader.abandon()
         if stream is not None:
             stream.close()
@@ -199,7 +200,7 @@ class HTTPConnection:
                 try:
                     response = factory.application(request)
                 except Exception:  # any error: a failed request must not affect others
-                    response = factory.failed(request, Failure())  # type: ignore[no-untyped-call]
+                    response = factory.failed(request, Failure())
                 if response.__class__ is Response and not self._queue and self._stream is None:
                     self._put(request, response, out)
                 else:
@@ -271,8 +272,8 @@ class HTTPConnection:
         self._set_reading()
 
     def _wait_for_sink(self) -> None:
-        waited: Any = self._reader.waiting
-        if self._waited is waited:
+        waited = self._reader.waiting
+        if not isinstance(waited, Deferred) or self._waited is waited:
             return
         self._waited = waited
 
@@ -330,7 +331,7 @@ class HTTPConnection:
         if not self._lost:
             self._advance()
 
-    def _set_deadline(self, deadlines: Deadlines | None) -> None:
+    def _set_deadline(self, deadlines: Deadlines[HTTPConnection] | None) -> None:
         """Use this one of the factory's L{Deadlines}, and no other."""
         if self._timing is not None and self._timing is not deadlines:
             self._timing.stop(self)
@@ -357,21 +358,21 @@ class HTTPConnection:
 
     # ---- responses ----
 
-    def _wait(self, request: Request, answer: Any) -> None:
+    def _wait(self, request: Request, response: Response | Deferred[Response]) -> None:
         slot = _Slot(request)
         self._queue.append(slot)
-        if isinstance(answer, Deferred):
-            slot.deferred = answer
-            answer.addCallbacks(self._on_response, self._failed, callbackArgs=(slot,), errbackArgs=(slot,))
+        if isinstance(response, Deferred):
+            slot.deferred = response
+            response.addCallbacks(self._on_response, self._failed, callbackArgs=(slot,), errbackArgs=(slot,))
         else:
-            self._on_response(answer, slot)
+            self._on_response(response, slot)
         if not request.keep_alive:
             self._closing = True
 
-    def _on_response(self, response: Any, slot: _Slot) -> None:
+    def _on_response(self, response: object, slot: _Slot) -> None:
         slot.deferred = None
         if not isinstance(response, Response):
-            response = self.factory.failed(slot.request, Failure(TypeError(f"not a response: {response!r}")))  # type: ignore[no-untyped-call]
+            response = self.factory.failed(slot.request, Failure(TypeError(f"not a response: {response!r}")))
         if slot not in self._queue:
             close(response.body)
             return
@@ -386,9 +387,8 @@ class HTTPConnection:
 
     def _put_ready(self, out: list[bytes]) -> None:
         """Add the responses that are ready and next in order."""
-        while self._queue and self._queue[0].response is not None and self._stream is None:
-            slot = self._queue.pop(0)
-            self._put(slot.request, slot.response, out)
+        while self._queue and (response := self._queue[0].response) is not None and self._stream is None:
+            self._put(self._queue.pop(0).request, response, out)
 
     def _drop_queue(self) -> None:
         """Cancel the waiting requests."""
@@ -419,7 +419,7 @@ class HTTPConnection:
         else:
             self._serve()
 
-    def _put(self, request: Request, response: Any, out: list[bytes]) -> None:
+    def _put(self, request: Request, response: Response, out: list[bytes]) -> None:
         """Add the response's bytes to C{out}, or start to stream it."""
         factory = self.factory
         prefix = factory.prefixes.get(response.status) or factory.prefix(response.status)

@@ -8,8 +8,9 @@ Source: Consul's documentation of C{http_config}.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from twisted.internet.interfaces import ITransport
 from twisted.python.failure import Failure
 
 from txconsul.http.connection import DONE, HTTPConnection
@@ -17,6 +18,7 @@ from txconsul.http.deadlines import Deadlines
 
 if TYPE_CHECKING:
     from txconsul.http.request import Request
+    from txconsul.http.response import Response
     from txconsul.http.server import HTTPFactory
 
 
@@ -30,7 +32,7 @@ class TimeLimits:
         @param idle: without a request.
         """
         self.reading = Deadlines(read, _Limited.read_too_long)
-        self.writing = Deadlines(write, _Limited.abort)
+        self.writing: Deadlines[_Limited] = Deadlines(write, _Limited.abort)
         self.idle = Deadlines(idle, _Limited.idle_too_long)
         self.deadlines = (self.reading, self.writing, self.idle)
 
@@ -50,7 +52,7 @@ class _Limited(HTTPConnection):
         self._limit = limits.idle
         self._responding: object = None
 
-    def makeConnection(self, transport: Any) -> None:
+    def makeConnection(self, transport: ITransport) -> None:
         super().makeConnection(transport)
         self._choose()
 
@@ -66,7 +68,7 @@ class _Limited(HTTPConnection):
         super()._advance()
         self._choose()
 
-    def _put(self, request: Request, response: Any, out: list[bytes]) -> None:
+    def _put(self, request: Request, response: Response, out: list[bytes]) -> None:
         super()._put(request, response, out)
         self._responding = request  # the next request has its whole time
 

@@ -8,10 +8,12 @@ for each would cost more than the request that it limits.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Any
+from typing import Generic, TypeVar
+
+C = TypeVar("C", bound=Hashable)
 
 
-class Deadlines:
+class Deadlines(Generic[C]):
     """
     @param seconds: the length of the timeouts.
     @param expired: called with each connection whose timeout has expired and was removed.
@@ -19,17 +21,17 @@ class Deadlines:
 
     __slots__ = ("_due", "_expired", "_seconds")
 
-    def __init__(self, seconds: float, expired: Callable[[Any], None]) -> None:
+    def __init__(self, seconds: float, expired: Callable[[C], None]) -> None:
         self._seconds = seconds
         self._expired = expired
-        self._due: dict[Hashable, float] = {}
+        self._due: dict[C, float] = {}
 
-    def start(self, connection: Hashable, now: float) -> None:
+    def start(self, connection: C, now: float) -> None:
         """Start or restart a connection's timeout."""
         self._due.pop(connection, None)
         self._due[connection] = now + self._seconds
 
-    def stop(self, connection: Hashable) -> None:
+    def stop(self, connection: C) -> None:
         """Stop a connection's timeout, if there is one."""
         self._due.pop(connection, None)
 

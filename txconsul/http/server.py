@@ -6,10 +6,9 @@ import time
 from collections import deque
 from collections.abc import Callable
 from email.utils import formatdate
-from typing import Any
 
 from twisted.internet.defer import Deferred, succeed
-from twisted.internet.interfaces import IDelayedCall, IProtocol, IProtocolFactory, IReactorTime
+from twisted.internet.interfaces import IAddress, IDelayedCall, IProtocol, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -22,6 +21,8 @@ from txconsul.http.deadlines import Deadlines
 from txconsul.http.parser import Rules
 from txconsul.http.request import BodySink, Request, RequestUnreadable
 from txconsul.http.response import Response, plain, reason_phrase, status_line, unreadable
+from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.remote_address import written
 
 #: Handles a request, and returns a response or a Deferred. It should not raise an error; if it does, the status is 500.
 Application = Callable[[Request], "Response | Deferred[Response]"]
@@ -52,7 +53,7 @@ def refuse(request: Request, reason: Exception) -> Response:
     """The default response to a body that was refused."""
     if isinstance(reason, TxconsulError):
         return plain(reason.status, str(reason))
-    _log.failure("Failed to store a request body", Failure(reason))  # type: ignore[no-untyped-call]
+    _log.failure("Failed to store a request body", Failure(reason))
     return plain(500, "Internal Server Error")
 
 
@@ -64,7 +65,7 @@ def refuse_unreadable(client: str, error: RequestUnreadable) -> Response:
 class _Refusal(Protocol):
     """A connection that is refused with a response. With TLS, that waits for a handshake, which may never come."""
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, response: bytes, clock: IReactorTime) -> None:
         self._response = response
@@ -173,7 +174,7 @@ class HTTPFactory:
     def doStop(self) -> None:
         """See L{IProtocolFactory}."""
 
-    def buildProtocol(self, address: Any) -> IProtocol | None:
+    def buildProtocol(self, address: IAddress) -> IProtocol | None:
         """A new connection, or one that only sends a refusal if its client has too many."""
         host = getattr(address, "host", "")
         if not host:
@@ -181,8 +182,7 @@ class HTTPFactory:
         limit = self.connections_per_client_max
         if limit > 0 and self._of_client.get(host, 0) >= limit:
             return _Refusal(_TOO_MANY_OF_ONE, self.clock)
-        client = f"[{host}]:{address.port}" if ":" in host else f"{host}:{address.port}"
-        return self._connect(self, client, host)
+        return self._connect(self, written(address), host)
 
     # ---- for connections ----
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -47,13 +47,12 @@ class Streaming:
 
     def __init__(self, connection: HTTPConnection, response: Response, *, may_chunk: bool) -> None:
         """@param may_chunk: whether the client supports chunked bodies."""
-        body: Any = response.body
-        is_whole = isinstance(body, bytes)
+        body = response.body
         self._connection = connection
-        self._pieces: Iterator[Any] = slices(body) if is_whole else body
-        self._left: int | None = len(body) if is_whole else response.length
+        self._pieces: Iterator[bytes | Deferred[bytes]] = slices(body) if isinstance(body, bytes) else body
+        self._left: int | None = len(body) if isinstance(body, bytes) else response.length
         self._chunked = self._left is None and may_chunk
-        self._awaited: Deferred[Any] | None = None
+        self._awaited: Deferred[bytes] | None = None
         self._closed = False
         if self._left is not None:
             self.framing = b"Content-Length: %d\r\n" % self._left
@@ -151,7 +150,7 @@ class Streaming:
         close(self._pieces)
 
 
-def close(pieces: Any) -> None:
+def close(pieces: object) -> None:
     """Release the source of the parts."""
     release = getattr(pieces, "close", None)
     if release is not None:

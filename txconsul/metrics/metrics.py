@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypedDict, TypeVar
 
 import msgspec
 from zope.interface import implementer
@@ -91,6 +91,21 @@ class Reported(NamedTuple):
     share: float = 1.0
 
 
+class _Row(TypedDict, total=False):
+    """One metric in C{/v1/agent/metrics}. A gauge has only C{Name}, C{Labels} and C{Value}."""
+
+    Name: str
+    Labels: dict[str, str]
+    Value: float
+    Count: int
+    Rate: float
+    Sum: float
+    Min: float
+    Max: float
+    Mean: float
+    Stddev: float
+
+
 class _Registered(NamedTuple):
     """
     A registered instrument.
@@ -99,7 +114,7 @@ class _Registered(NamedTuple):
     """
 
     instrument: Counter | Sample
-    forget: Callable[[Any], bool] | None
+    forget: Callable[[], bool] | None
 
 
 @implementer(IMetricSink)
@@ -137,7 +152,7 @@ class Metrics:
         self._gauges: list[Callable[[], Iterable[Gauge]]] = []
         self._levels: dict[Identity, Level] = {}
         self._began = began
-        self._finished: dict[str, Any] | None = None
+        self._finished: dict[str, object] | None = None
 
     # ---- IMetricSink ----
 
@@ -154,7 +169,7 @@ class Metrics:
 
         def make(identity: Identity) -> Counter:
             made = Counter(identity)
-            self._instruments[identity] = _Registered(made, family.forget)
+            self._instruments[identity] = _Registered(made, lambda: family.forget(made))
             return made
 
         family = CounterFamily(name, labels, make)
@@ -192,7 +207,7 @@ class Metrics:
 
     # ---- intervals ----
 
-    def roll(self, now: float) -> dict[str, Any]:
+    def roll(self, now: float) -> dict[str, object]:
         """
         End the current interval, and begin another.
 
@@ -209,24 +224,24 @@ class Metrics:
                 continue
             instrument.fold()
             idle[identity] = before.get(identity, 0) + 1
-            if forget is not None and idle[identity] >= self._idle_max and forget(instrument):
+            if forget is not None and idle[identity] >= self._idle_max and forget():
                 del self._instruments[identity], idle[identity]
         self._idle_intervals = idle
         return finished
 
-    def document(self) -> dict[str, Any]:
+    def document(self) -> dict[str, object]:
         """The last finished interval in the format of C{/v1/agent/metrics}; before the first, the current one."""
         return self._finished or self._summary()
 
-    def _summary(self) -> dict[str, Any]:
-        counters: list[dict[str, Any]] = []
-        samples: list[dict[str, Any]] = []
+    def _summary(self) -> dict[str, object]:
+        counters: list[_Row] = []
+        samples: list[_Row] = []
         for identity, (instrument, _) in self._instruments.items():
             aggregate = instrument.aggregate()
             if aggregate is not None and self.rules(self._prefix + identity.name):
                 rows = counters if isinstance(instrument, Counter) else samples
                 rows.append(_row(self._prefix + identity.name, identity.labels, aggregate))
-        gauges = [
+        gauges: list[_Row] = [
             {"Name": self._gauge_prefix + gauge.name, "Value": gauge.value, "Labels": dict(gauge.labels)}
             for gauge in self._read_gauges()
             if not math.isnan(gauge.value)
@@ -289,7 +304,7 @@ class Metrics:
         return found
 
 
-def _row(name: str, labels: Labels, aggregate: Aggregate) -> dict[str, Any]:
+def _row(name: str, labels: Labels, aggregate: Aggregate) -> _Row:
     return {
         "Name": name,
         "Count": aggregate.count,
@@ -303,5 +318,5 @@ def _row(name: str, labels: Labels, aggregate: Aggregate) -> dict[str, Any]:
     }
 
 
-def _order(row: dict[str, Any]) -> tuple[str, str]:
+def _order(row: _Row) -> tuple[str, str]:
     return row["Name"], ";".join(f"{name}={value}" for name, value in row["Labels"].items())

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
-from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IProtocol, IProtocolFactory, IReactorTime
+from twisted.internet.interfaces import (
+    IAddress,
+    IHalfCloseableProtocol,
+    IProtocol,
+    IProtocolFactory,
+    IReactorTime,
+    ITransport,
+)
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -53,7 +59,7 @@ class ConnectionLimit:
         self._has_spare = has_spare
         self._warn_at = 0.0
 
-    def apply_to(self, factory: IProtocolFactory) -> Any:
+    def apply_to(self, factory: IProtocolFactory) -> IProtocolFactory:
         """Wrap a protocol factory. With TLS, wrap the TLS factory, so that unfinished handshakes count."""
         return _LimitedFactory(self, factory)
 
@@ -110,11 +116,11 @@ class _Refusal(Protocol):
 class _Counted:
     """Unlike with Twisted's C{ProtocolWrapper}, the protocol gets the real transport, so writes cost nothing extra."""
 
-    def __init__(self, limit: ConnectionLimit, protocol: Any) -> None:
+    def __init__(self, limit: ConnectionLimit, protocol: IProtocol) -> None:
         self._limit = limit
         self._protocol = protocol
 
-    def makeConnection(self, transport: Any) -> None:
+    def makeConnection(self, transport: ITransport) -> None:
         self._limit.count += 1
         self._protocol.makeConnection(transport)
 
@@ -131,6 +137,8 @@ class _Counted:
 
 @implementer(IHalfCloseableProtocol)
 class _HalfCloseableCounted(_Counted):
+    _protocol: IHalfCloseableProtocol  # type: ignore[assignment]  # it provides both interfaces
+
     def readConnectionLost(self) -> None:
         self._protocol.readConnectionLost()
 

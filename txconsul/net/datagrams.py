@@ -9,17 +9,18 @@ Source: ip(7) and ipv6(7), C{IP_PKTINFO} and C{IPV6_PKTINFO}; RFC 3542, section 
 from __future__ import annotations
 
 import socket
-from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.error import CannotListenError
 from twisted.internet.interfaces import IListeningPort, IReadDescriptor
+from twisted.internet.protocol import DatagramProtocol
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.dual_stack import ANY_IPV4, MAPPED_PREFIX, open_socket, unmapped
+from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX
 
 #: Datagrams received in one turn: at about 10 us each, they take less than 2 ms.
@@ -66,7 +67,9 @@ class UDPPort:
     @ivar lost: number of datagrams that could not be sent.
     """
 
-    def __init__(self, place: socket.socket, receiver: Any, reactor: Any, *, is_wildcard: bool = False) -> None:
+    def __init__(
+        self, place: socket.socket, receiver: DatagramProtocol, reactor: IReactor, *, is_wildcard: bool = False
+    ) -> None:
         """@param is_wildcard: whether the socket is bound to a wildcard address, with C{IP_PKTINFO}."""
         self._socket = place
         self._receive = self._receive_with_destination if is_wildcard else self._receive_plain
@@ -79,7 +82,7 @@ class UDPPort:
 
     def startListening(self) -> None:
         self._open = True
-        self._receiver.makeConnection(self)
+        self._receiver.makeConnection(self)  # type: ignore[arg-type]  # this has the part of IUDPTransport that is used
         self._reactor.addReader(self)
 
     def stopListening(self) -> Deferred[None]:
@@ -176,7 +179,7 @@ class UDPPort:
             self._receiver.connectionRefused()
 
 
-def open_datagrams(port: int, interface: str, receiver: Any, reactor: Any) -> UDPPort:
+def open_datagrams(port: int, interface: str, receiver: DatagramProtocol, reactor: IReactor) -> UDPPort:
     """
     Bind a UDP port, and start receiving.
 
@@ -198,7 +201,7 @@ def open_datagrams(port: int, interface: str, receiver: Any, reactor: Any) -> UD
     try:
         place = open_socket(socket.SOCK_DGRAM, interface, port, bind)
     except OSError as error:
-        raise CannotListenError(interface, port, error) from error  # type: ignore[no-untyped-call]
+        raise CannotListenError(interface, port, error) from error
     opened = UDPPort(place, receiver, reactor, is_wildcard=is_wildcard)
     opened.startListening()
     return opened

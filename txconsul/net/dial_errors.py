@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from typing import Any
 
 from twisted.internet.defer import CancelledError
 from twisted.internet.defer import TimeoutError as DeferredTimeout
@@ -17,7 +16,7 @@ from twisted.internet.error import (
 from twisted.python.failure import Failure
 
 
-def as_cancelled(reason: Failure) -> Any:
+def as_cancelled(reason: Failure) -> Failure:
     """An errback. Twisted has an error of its own for a connection attempt that is cancelled."""
     if reason.check(ConnectingCancelledError):
         raise CancelledError()

@@ -5,11 +5,11 @@ Outgoing connections with a target, TLS and a timeout, whose errors have the mes
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionClosed
-from twisted.internet.interfaces import IHandshakeListener
+from twisted.internet.interfaces import IHandshakeListener, IProtocol, IProtocolFactory, ITransport
 from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
@@ -18,10 +18,11 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import as_cancelled, dial_error
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import UNLIMITED, TLSLimits
-from txconsul.net.tls.errors import tls_error, untrusted_reason
+from txconsul.net.tls.errors import tls_connection, tls_error, untrusted_reason
 
 #: The host of an address that names none.
 LOOPBACK = "127.0.0.1"
@@ -108,8 +109,17 @@ class Target(NamedTuple):
         return f"tcp:host={_escape(self.host)}:port={self.port}"
 
 
-#: Connects a protocol of a factory to a target.
-Connect = Callable[[Target, Any], Deferred[Any]]
+P = TypeVar("P", bound=Protocol)
+
+#: Connects a protocol of a factory to a target, and fires with that protocol.
+Connect = Callable[[Target, IProtocolFactory], Deferred[Any]]
+
+
+def factory_for(create: Callable[[], P]) -> Factory[P]:
+    """Return a factory whose protocols come from C{create}, and that does not log its start and stop."""
+    factory = Factory.forProtocol(create)
+    factory.noisy = False
+    return factory
 
 
 def _escape(text: str) -> str:
@@ -124,31 +134,32 @@ class TLSHandshake(Protocol):
     @ivar completed: fires with the protocol.
     """
 
+    transport: IStreamTransport
+
     def __init__(self, factory: Factory) -> None:
         self._factory = factory
-        self.completed: Deferred[Protocol] = Deferred(lambda _: self._abort())
+        self.completed: Deferred[IProtocol] = Deferred(lambda _: self._abort())
 
     def _abort(self) -> None:
         if self.transport is not None:
-            self.transport.abortConnection()  # type: ignore[attr-defined]  # TLS has it, and Twisted's TCP
+            self.transport.abortConnection()
 
     def handshakeCompleted(self) -> None:
-        assert self.transport is not None
-        if untrusted_reason(self.transport.getHandle()):  # type: ignore[attr-defined]  # TLS has it
+        if untrusted_reason(tls_connection(self.transport)):
             return  # the connection is being closed for that
         inner = self._factory.buildProtocol(self.transport.getPeer())
         assert inner is not None
         inner.makeConnection(self.transport)
         self.dataReceived = inner.dataReceived  # type: ignore[method-assign]
         self.connectionLost = inner.connectionLost  # type: ignore[method-assign,assignment]
-        self.completed.callback(inner)  # type: ignore[arg-type]
+        self.completed.callback(inner)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         if not self.completed.called:
             self.completed.errback(as_go_error(reason, self.transport))
 
 
-def as_go_error(reason: Failure, transport: Any = None) -> Failure:
+def as_go_error(reason: Failure, transport: ITransport | None = None) -> Failure:
     """Convert the reason for a lost connection to the error of Go's programs, if they have one."""
     why = tls_error(reason, transport)
     if why is not None:
@@ -157,12 +168,12 @@ def as_go_error(reason: Failure, transport: Any = None) -> Failure:
 
 
 def dial(
-    network: INetwork, target: Target, factory: Any, timeout: float, connect: Connect | None = None
-) -> Deferred[Any]:
+    network: INetwork, target: Target, factory: Factory[P], timeout: float, connect: Connect | None = None
+) -> Deferred[P]:
     """
     Connect, and verify the certificate if there is TLS.
 
-    @param factory: makes the protocol; a L{Factory}.
+    @param factory: creates the protocol.
     @param timeout: seconds, including the TLS handshake.
     @param connect: connects by other means than directly, such as a proxy.
     @return: a Deferred of the protocol. It fails with L{CannotDial}, or with L{PeerMisbehaved} if TLS fails.
@@ -172,7 +183,7 @@ def dial(
     return connected.addErrback(_as_cannot_dial, target)
 
 
-async def _connect(network: INetwork, target: Target, factory: Any, connect: Connect | None) -> Any:
+async def _connect(network: INetwork, target: Target, factory: Factory[Any], connect: Connect | None) -> Any:
     factory.noisy = False  # or it would log each connection
     tls = target.tls
     if connect is None:
@@ -180,15 +191,13 @@ async def _connect(network: INetwork, target: Target, factory: Any, connect: Con
     if tls is None:
         return await connect(target, factory)
     creator = tls.settings.client(tls.verify, tls.protocols).creator(tls.name(target.host))
-    handshakes: Any = Factory.forProtocol(lambda: TLSHandshake(factory))  # type: ignore[arg-type]
-    handshakes.noisy = False
-    wrapped = TLSMemoryBIOFactory(creator, True, handshakes, network.clock)
+    wrapped = TLSMemoryBIOFactory(creator, True, factory_for(lambda: TLSHandshake(factory)), network.clock)
     wrapped.noisy = False
     outer = await connect(target, wrapped)
     return await outer.wrappedProtocol.completed
 
 
-def _as_cannot_dial(reason: Failure, target: Target) -> Any:
+def _as_cannot_dial(reason: Failure, target: Target) -> Failure:
     why = dial_error(reason, str(target), target.host)
     if why is None:
         return reason

@@ -24,16 +24,18 @@ from twisted.internet.interfaces import (
     IProtocolFactory,
     IReadDescriptor,
 )
+from twisted.internet.protocol import DatagramProtocol
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
 from txconsul.net.datagrams import UDPPort, open_datagrams
+from txconsul.net.interfaces import IReactor
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.poller import Poller, poller_for
 from txconsul.net.reactor import ReactorNetwork, parse_datagrams, parse_description
-from txconsul.net.stream import Stream, address_of
+from txconsul.net.stream import SocketName, Stream, address_of
 
 #: Connections accepted in one turn, so that many new ones do not delay existing ones.
 TURN_ACCEPTS_MAX = 64
@@ -54,7 +56,7 @@ class DirectPort:
     """
 
     def __init__(
-        self, listener: socket.socket, factory: IProtocolFactory, reactor: Any, poller: Poller, unlink: str = ""
+        self, listener: socket.socket, factory: IProtocolFactory, reactor: IReactor, poller: Poller, unlink: str = ""
     ) -> None:
         self._socket = listener
         self._factory = factory
@@ -120,7 +122,7 @@ class DirectPort:
             if not self._open:
                 return
 
-    def _accepted(self, connected: socket.socket, name: Any) -> None:
+    def _accepted(self, connected: socket.socket, name: SocketName) -> None:
         try:
             connected.setblocking(False)
             if self._tcp:
@@ -157,7 +159,7 @@ class DirectNetwork:
     """
     An L{INetwork} for C{tcp:}, C{tcp6:} and C{unix:} of its own, and for every other description that Twisted knows.
 
-    @param reactor: an L{IReactorFDSet} and L{IReactorTime}; C{seconds()} monotonic.
+    @param reactor: an L{IReactor} whose C{seconds()} is monotonic.
     @param poller: serves the connections of all ports. By default each port has one of its own.
     @param early: sockets that listen already, by the descriptions with which they will be asked for.
     """
@@ -165,7 +167,7 @@ class DirectNetwork:
     def __init__(
         self, reactor: Any, poller: Poller | None = None, early: Mapping[str, socket.socket] | None = None
     ) -> None:
-        self.clock = reactor
+        self.clock: IReactor = reactor
         self._early = dict(early or {})
         self._poller = poller
         self._others = ReactorNetwork(reactor)
@@ -190,10 +192,10 @@ class DirectNetwork:
     def resolve_all(self, name: str) -> Deferred[list[str]]:
         return self._others.resolve_all(name)
 
-    def datagrams(self, description: str, receiver: Any) -> Deferred[Any]:
+    def datagrams(self, description: str, receiver: DatagramProtocol) -> Deferred[IListeningPort]:
         return maybeDeferred(self._datagrams, description, receiver)
 
-    def _datagrams(self, description: str, receiver: Any) -> UDPPort:
+    def _datagrams(self, description: str, receiver: DatagramProtocol) -> UDPPort:
         port, interface = parse_datagrams(description)
         return open_datagrams(port, interface, receiver, self.clock)
 
@@ -205,7 +207,7 @@ class DirectNetwork:
         try:
             listener = open_listener(interface, port, int(named.get("backlog", BACKLOG)))
         except OSError as error:
-            raise CannotListenError(interface, port, error) from error  # type: ignore[no-untyped-call]
+            raise CannotListenError(interface, port, error) from error
         return self._opened(listener, factory)
 
     def _listen_unix(self, positional: list[str], named: dict[str, str], factory: IProtocolFactory) -> DirectPort:
@@ -221,7 +223,7 @@ class DirectNetwork:
             return self._opened(listener, factory, path)
         except OSError as error:
             listener.close()
-            raise CannotListenError("unix", path, error) from error  # type: ignore[no-untyped-call]
+            raise CannotListenError("unix", path, error) from error
 
     def _opened(self, listener: socket.socket, factory: IProtocolFactory, unlink: str = "") -> DirectPort:
         listener.setblocking(False)

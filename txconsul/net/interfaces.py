@@ -35,7 +35,7 @@ class IReactor(IReactorCore, IReactorTime, IReactorFDSet, IReactorFromThreads):
 
 
 def global_reactor() -> IReactor:
-    """Return the reactor of this process. Twisted's default one is installed if there is none yet."""
+    """Return the reactor of this process, installing the default one if needed. Only entry points call this."""
     from twisted.internet import reactor
 
     return reactor  # type: ignore[return-value]  # this module replaces itself with the reactor

@@ -15,13 +15,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from ipaddress import ip_address
 from random import Random
-from typing import Any
 
 import msgspec
 from twisted.internet.abstract import isIPAddress, isIPv6Address
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.error import CannotListenError, DNSLookupError
 from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IReactorTime
+from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
@@ -83,7 +83,7 @@ class Wire:
     # ---- hosts ----
 
     def host(
-        self, name: str, *addresses: str, clock: Any = None, paused: Callable[[], bool] = lambda: False
+        self, name: str, *addresses: str, clock: IReactorTime | None = None, paused: Callable[[], bool] = lambda: False
     ) -> MemoryNetwork:
         """
         Start a new host, or restart one, with its addresses.
@@ -249,20 +249,20 @@ class MemoryNetwork:
         """
         interface = port.interface
         if not self.alive:
-            raise CannotListenError(interface, port.number, OSError("the process is gone"))  # type: ignore[no-untyped-call]
+            raise CannotListenError(interface, port.number, OSError("the process is gone"))
         if port.kind == "UNIX":
             if self._ports.get(("UNIX", interface)):
-                raise CannotListenError("unix", interface, OSError("address already in use"))  # type: ignore[no-untyped-call]
+                raise CannotListenError("unix", interface, OSError("address already in use"))
             self._ports["UNIX", interface] = [port]
             return
         anywhere = interface in ("", "0.0.0.0", "::")
         if not anywhere and not is_loopback(interface) and interface not in self._addresses:
-            raise CannotListenError(interface, port.number, OSError("cannot assign requested address"))  # type: ignore[no-untyped-call]
+            raise CannotListenError(interface, port.number, OSError("cannot assign requested address"))
         if not port.number:
             port.number = self.free_port(port.kind)
         others = self._ports.setdefault((port.kind, port.number), [])
         if any(anywhere or other.interface in ("", "0.0.0.0", "::", interface) for other in others):
-            raise CannotListenError(interface, port.number, OSError("address already in use"))  # type: ignore[no-untyped-call]
+            raise CannotListenError(interface, port.number, OSError("address already in use"))
         others.append(port)
 
     def unbind(self, port: Port) -> None:
@@ -313,10 +313,10 @@ class MemoryNetwork:
         port.startListening()
         return port
 
-    def datagrams(self, description: str, receiver: Any) -> Deferred[Any]:
+    def datagrams(self, description: str, receiver: DatagramProtocol) -> Deferred[IListeningPort]:
         return maybeDeferred(self._datagrams, description, receiver)
 
-    def _datagrams(self, description: str, receiver: Any) -> DatagramPort:
+    def _datagrams(self, description: str, receiver: DatagramProtocol) -> DatagramPort:
         number, interface = parse_datagrams(description)
         port = DatagramPort(self, interface, number, receiver)
         port.startListening()
@@ -337,7 +337,7 @@ class MemoryNetwork:
         arguments = dict(zip(("host", "port"), positional, strict=False)) | named
         port = int(arguments["port"])
 
-        def connect_to(address: str) -> Deferred[Any]:
+        def connect_to(address: str) -> Deferred[IProtocol]:
             return ConnectionAttempt(self, factory, seconds, address, port, named.get("bindAddress", "")).done
 
         return self.resolve(arguments["host"]).addCallback(connect_to)

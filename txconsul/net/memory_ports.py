@@ -4,12 +4,14 @@ Ports of hosts on the simulated wire, and connection attempts.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.error import ConnectingCancelledError, ConnectionRefusedError, NoProtocol, TimeoutError
-from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFactory
+from twisted.internet.interfaces import IAddress, IDelayedCall, IListeningPort, IProtocol, IProtocolFactory
+from twisted.internet.protocol import DatagramProtocol
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -108,7 +110,7 @@ class DatagramPort(Port):
     @ivar lost: number of datagrams that were too large or had no route.
     """
 
-    def __init__(self, network: MemoryNetwork, interface: str, number: int, receiver: Any) -> None:
+    def __init__(self, network: MemoryNetwork, interface: str, number: int, receiver: DatagramProtocol) -> None:
         super().__init__(network, "UDP", interface, number)
         self._receiver = receiver
         self._to: tuple[str, int] | None = None
@@ -116,7 +118,7 @@ class DatagramPort(Port):
 
     def startListening(self) -> None:
         super().startListening()
-        self._receiver.makeConnection(self)
+        self._receiver.makeConnection(self)  # type: ignore[arg-type]  # this has the part of IUDPTransport that is used
 
     def stopped(self) -> None:
         self._receiver.doStop()
@@ -202,10 +204,10 @@ class ConnectionAttempt:
         self._bound = bound
         self._streams: tuple[MemoryStream, MemoryStream] | None = None
         self._retry_seconds = SYN_RETRY_SECONDS
-        self._retry_call: Any = None
-        self.done: Deferred[Any] = Deferred(self._cancelled)
+        self._retry_call: IDelayedCall
+        self.done: Deferred[IProtocol] = Deferred(self._cancelled)
         factory.doStart()
-        self._timeout = network.clock.callLater(seconds, self._fail, TimeoutError())  # type: ignore[no-untyped-call]
+        self._timeout = network.clock.callLater(seconds, self._fail, TimeoutError())
         self._try()
 
     def _try(self) -> None:
@@ -228,7 +230,7 @@ class ConnectionAttempt:
             kind = "TCP" if self._host else "UNIX"
             listener = remote.bound(kind, self._host or str(self._port), self._port)
             if not isinstance(listener, StreamPort):
-                self._respond(name, self._fail, ConnectionRefusedError())  # type: ignore[no-untyped-call]
+                self._respond(name, self._fail, ConnectionRefusedError())
                 return
             self._streams = self._pair(remote)
             listener.accept(self._streams[1])
@@ -236,8 +238,8 @@ class ConnectionAttempt:
 
     def _pair(self, there: MemoryNetwork) -> tuple[MemoryStream, MemoryStream]:
         network = self._network
-        own: Any
-        other: Any
+        own: IAddress
+        other: IAddress
         if isinstance(self._port, int):
             own = _address("TCP", network.own_address(self._host, self._bound), network.free_port("TCP"))
             other = _address("TCP", self._host, self._port)
@@ -248,7 +250,7 @@ class ConnectionAttempt:
         local.other, far.other = far, local
         return local, far
 
-    def _respond(self, name: str, function: Any, *arguments: object) -> None:
+    def _respond(self, name: str, function: Callable[..., object], *arguments: object) -> None:
         """The other host responds."""
         network, wire = self._network, self._network.wire
 
@@ -265,7 +267,7 @@ class ConnectionAttempt:
         try:
             protocol = self._factory.buildProtocol(stream.getPeer())
         except Exception:
-            self._fail(Failure())  # type: ignore[no-untyped-call]
+            self._fail(Failure())
             return
         if protocol is None:
             self._fail(NoProtocol())
@@ -275,9 +277,9 @@ class ConnectionAttempt:
         stream.start(protocol)
         self.done.callback(protocol)
 
-    def _cancelled(self, _: Deferred[Any]) -> None:
+    def _cancelled(self, _: Deferred[IProtocol]) -> None:
         if self._host and isinstance(self._port, int):
-            address: Any = _address("TCP", self._host, self._port)
+            address: IAddress = _address("TCP", self._host, self._port)
         else:
             address = UNIXAddress(str(self._port))
         self._fail(ConnectingCancelledError(address))

@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any
 from twisted.internet.error import ConnectionAborted, ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import (
     IAddress,
-    IConsumer,
     IDelayedCall,
     IHalfCloseableProtocol,
     IProtocol,
-    IPushProducer,
     ITCPTransport,
 )
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
+
+from txconsul.net.interfaces import IStreamTransport
 
 if TYPE_CHECKING:
     from txconsul.net.memory import MemoryNetwork, Wire
@@ -55,7 +55,7 @@ class _End:
 _FIN, _RST = _End(), _End()
 
 
-@implementer(ITCPTransport, IConsumer, IPushProducer)
+@implementer(IStreamTransport, ITCPTransport)
 class MemoryStream:
     """
     The transport of one protocol.
@@ -117,7 +117,7 @@ class MemoryStream:
             protocol.makeConnection(self)
         except Exception:
             _log.failure("protocol failed to start")
-            self._finish(Failure(), _RST)  # type: ignore[no-untyped-call]
+            self._finish(Failure(), _RST)
         else:
             self._read_later()
 
@@ -219,7 +219,7 @@ class MemoryStream:
             self._retrying_since, self._retry_seconds = now, RETRY_SECONDS
         elif now - self._retrying_since >= GIVE_UP_SECONDS:
             self._transit.clear()
-            self._close(ConnectionLost("nothing was acknowledged"))  # type: ignore[no-untyped-call]
+            self._close(ConnectionLost("nothing was acknowledged"))
             return
         else:
             self._retry_seconds = min(self._retry_seconds * 2, RETRY_SECONDS_MAX)
@@ -258,7 +258,7 @@ class MemoryStream:
         while self._inbox and self._reading and not (self._lost or self._closing or self.disconnecting):
             item = self._inbox.popleft()
             if item is _RST:
-                self._finish(Failure(ConnectionLost()), None)  # type: ignore[no-untyped-call]
+                self._finish(Failure(ConnectionLost()), None)
                 return
             if isinstance(item, _End):
                 self._other_ended()
@@ -270,20 +270,20 @@ class MemoryStream:
                 self._protocol.dataReceived(item)
             except Exception:
                 _log.failure("protocol failed")
-                self._finish(Failure(), _RST)  # type: ignore[no-untyped-call]
+                self._finish(Failure(), _RST)
                 return
             self._acknowledge(len(item))
 
     def _other_ended(self) -> None:
         if not self._half_closeable:
-            self._finish(Failure(ConnectionDone()), None if self._fin_sent else _FIN)  # type: ignore[no-untyped-call]
+            self._finish(Failure(ConnectionDone()), None if self._fin_sent else _FIN)
             return
         self._read_over = True
         try:
             self._protocol.readConnectionLost()
         except Exception:
             _log.failure("protocol failed")
-            self._finish(Failure(), _RST)  # type: ignore[no-untyped-call]
+            self._finish(Failure(), _RST)
             return
         if self._fin_sent and not self._closing:
             self._close(ConnectionDone())
@@ -351,7 +351,7 @@ class MemoryStream:
 
     def _closed(self) -> None:
         if self._closing is not None:
-            self._finish(Failure(self._closing), None)  # type: ignore[no-untyped-call]
+            self._finish(Failure(self._closing), None)
 
     def _finish(self, reason: Failure, last: _End | None) -> None:
         """End the connection: call the protocol, and send C{last} to the other side."""
@@ -429,11 +429,11 @@ class MemoryStream:
 
     # ---- addresses and options ----
 
-    def getPeer(self) -> Any:
+    def getPeer(self) -> IAddress:  # type: ignore[override]  # also of a unix socket
         """The other side's address."""
         return self._peer
 
-    def getHost(self) -> Any:
+    def getHost(self) -> IAddress:  # type: ignore[override]
         """This side's address."""
         return self._host
 

@@ -17,13 +17,15 @@ from __future__ import annotations
 
 import select
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 from twisted.internet.error import ConnectionLost
 from twisted.internet.interfaces import IReadDescriptor, IReadWriteDescriptor
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
+
+from txconsul.net.interfaces import IReactor
 
 #: Ready descriptors that are served in one turn of the reactor.
 TURN_EVENTS_MAX = 128
@@ -35,26 +37,37 @@ _IN, _OUT, _GONE = 0x001, 0x004, 0x008 | 0x010  # EPOLLIN, EPOLLOUT, EPOLLERR | 
 _log = Logger()
 
 
+class IBufferedDescriptor(IReadWriteDescriptor):
+    """A connection that a L{Poller} serves. Each method returns why the connection has ended, or None."""
+
+    def doRead() -> BaseException | None: ...  # type: ignore[override]  # reactors take exceptions, too
+
+    def doWrite() -> BaseException | None: ...  # type: ignore[override]
+
+    def flush() -> BaseException | None:
+        """Send the data that was written."""
+
+
 class Poller(Protocol):
     """Calls L{IReadWriteDescriptor}s when they can read or write."""
 
-    def add(self, descriptor: Any) -> None:
+    def add(self, descriptor: IBufferedDescriptor) -> None:
         """Watch a descriptor for input."""
 
-    def change(self, descriptor: Any, reading: bool, writing: bool) -> None:
+    def change(self, descriptor: IBufferedDescriptor, reading: bool, writing: bool) -> None:
         """Watch for input, output, both or neither."""
 
-    def remove(self, descriptor: Any) -> None:
+    def remove(self, descriptor: IBufferedDescriptor) -> None:
         """Stop watching; call this before the descriptor is closed."""
 
-    def send(self, descriptor: Any) -> None:
+    def send(self, descriptor: IBufferedDescriptor) -> None:
         """Call its C{flush} once at the end of this turn."""
 
 
-def _connection_lost(descriptor: Any, why: BaseException) -> None:
+def _connection_lost(descriptor: IBufferedDescriptor, why: BaseException) -> None:
     """Report a lost connection. An error of its application must not affect others."""
     try:
-        descriptor.connectionLost(Failure(why))  # type: ignore[no-untyped-call]
+        descriptor.connectionLost(Failure(why))
     except Exception:
         _log.failure("unhandled error at the end of a connection")
 
@@ -62,12 +75,12 @@ def _connection_lost(descriptor: Any, why: BaseException) -> None:
 class _WriteQueue:
     """The descriptors that have something to send at the end of this turn."""
 
-    def __init__(self, reactor: Any) -> None:
+    def __init__(self, reactor: IReactor) -> None:
         self._reactor = reactor
-        self._sending: list[Any] = []
+        self._sending: list[IBufferedDescriptor] = []
         self._serving = False  # all are sent when this is over
 
-    def send(self, descriptor: Any) -> None:
+    def send(self, descriptor: IBufferedDescriptor) -> None:
         if not self._sending and not self._serving:
             self._reactor.callLater(0, self._send_all)
         self._sending.append(descriptor)
@@ -84,14 +97,14 @@ class _WriteQueue:
 class EpollPoller(_WriteQueue):
     """A L{Poller} that is itself one readable descriptor for the reactor."""
 
-    def __init__(self, reactor: Any) -> None:
+    def __init__(self, reactor: IReactor) -> None:
         super().__init__(reactor)
         self._epoll = select.epoll()
         self._poll = self._epoll.poll
-        self._descriptors: dict[int, Any] = {}
+        self._descriptors: dict[int, IBufferedDescriptor] = {}
         self._left: Sequence[tuple[int, int]] = ()
 
-    def add(self, descriptor: Any) -> None:
+    def add(self, descriptor: IBufferedDescriptor) -> None:
         """Watch a descriptor for input."""
         if not self._descriptors:
             self._reactor.addReader(self)
@@ -99,11 +112,11 @@ class EpollPoller(_WriteQueue):
         self._epoll.register(number, _IN)
         self._descriptors[number] = descriptor
 
-    def change(self, descriptor: Any, reading: bool, writing: bool) -> None:
+    def change(self, descriptor: IBufferedDescriptor, reading: bool, writing: bool) -> None:
         """See L{Poller.change}. Errors and hang-ups are always reported."""
         self._epoll.modify(descriptor.fileno(), (_IN if reading else 0) | (_OUT if writing else 0))
 
-    def remove(self, descriptor: Any) -> None:
+    def remove(self, descriptor: IBufferedDescriptor) -> None:
         """Stop watching; call this before the descriptor is closed."""
         number = descriptor.fileno()
         self._epoll.unregister(number)
@@ -150,7 +163,7 @@ class EpollPoller(_WriteQueue):
         self._send_all()
 
     @staticmethod
-    def _handle_event(descriptor: Any, event: int) -> Any:
+    def _handle_event(descriptor: IBufferedDescriptor, event: int) -> BaseException | None:
         if event & _GONE and not event & _IN:
             return ConnectionLost()
         why = descriptor.doRead() if event & _IN else None
@@ -169,11 +182,11 @@ class EpollPoller(_WriteQueue):
 class ReactorPoller(_WriteQueue):
     """A L{Poller} that adds every descriptor to the reactor."""
 
-    def add(self, descriptor: Any) -> None:
+    def add(self, descriptor: IBufferedDescriptor) -> None:
         """Watch a descriptor for input."""
         self._reactor.addReader(descriptor)
 
-    def change(self, descriptor: IReadWriteDescriptor, reading: bool, writing: bool) -> None:
+    def change(self, descriptor: IBufferedDescriptor, reading: bool, writing: bool) -> None:
         """Watch for input, output, both or neither."""
         if reading:
             self._reactor.addReader(descriptor)
@@ -184,13 +197,13 @@ class ReactorPoller(_WriteQueue):
         else:
             self._reactor.removeWriter(descriptor)
 
-    def remove(self, descriptor: Any) -> None:
+    def remove(self, descriptor: IBufferedDescriptor) -> None:
         """Stop watching; call this before the descriptor is closed."""
         self._reactor.removeReader(descriptor)
         self._reactor.removeWriter(descriptor)
 
 
-def poller_for(reactor: Any) -> Poller:
+def poller_for(reactor: IReactor) -> Poller:
     """An L{EpollPoller}, where the system has epoll."""
     if hasattr(select, "epoll"):
         return EpollPoller(reactor)

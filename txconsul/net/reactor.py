@@ -11,7 +11,14 @@ from twisted.internet.abstract import isIPAddress, isIPv6Address
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.endpoints import clientFromString, serverFromString
 from twisted.internet.error import DNSLookupError
-from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IResolutionReceiver
+from twisted.internet.interfaces import (
+    IHostResolution,
+    IListeningPort,
+    IProtocol,
+    IProtocolFactory,
+    IResolutionReceiver,
+)
+from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
@@ -61,7 +68,7 @@ class _Addresses:
         self._found: dict[str, None] = {}
         self.addresses: Deferred[list[str]] = Deferred()
 
-    def resolutionBegan(self, resolutionInProgress: Any) -> None:
+    def resolutionBegan(self, resolutionInProgress: IHostResolution) -> None:
         """See L{IResolutionReceiver}."""
 
     def addressResolved(self, address: Any) -> None:
@@ -107,9 +114,10 @@ class ReactorNetwork:
         self.clock.nameResolver.resolveHostName(receiver, name)
         return receiver.addresses
 
-    def datagrams(self, description: str, receiver: Any) -> Deferred[Any]:
+    def datagrams(self, description: str, receiver: DatagramProtocol) -> Deferred[IListeningPort]:
         return maybeDeferred(self._datagrams, description, receiver)
 
-    def _datagrams(self, description: str, receiver: Any) -> Any:
+    def _datagrams(self, description: str, receiver: DatagramProtocol) -> IListeningPort:
         port, interface = parse_datagrams(description)
-        return self.clock.listenUDP(port, receiver, interface, DATAGRAM_BYTES_MAX)
+        listening: IListeningPort = self.clock.listenUDP(port, receiver, interface, DATAGRAM_BYTES_MAX)
+        return listening

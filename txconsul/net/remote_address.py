@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any
+from twisted.internet.address import IPv4Address, IPv6Address
+from twisted.internet.interfaces import IAddress
 
 
-def host_of(address: Any) -> str:
+def host_of(address: IAddress) -> str:
     """Return the host of a Twisted address; for other kinds of address, their text."""
-    host: str = getattr(address, "host", None) or str(address)
-    return host
+    return getattr(address, "host", None) or str(address)
 
 
-def written(address: Any) -> str:
+def written(address: IAddress) -> str:
     """
     Format a Twisted address as C{host:port}.
 
-    >>> from twisted.internet.address import IPv6Address
     >>> written(IPv6Address("TCP", "::1", 8300))
     '[::1]:8300'
     """
-    host = getattr(address, "host", None)
-    if host is None:
+    if not isinstance(address, (IPv4Address, IPv6Address)):
         return str(address)
+    host = address.host
     return f"[{host}]:{address.port}" if ":" in host else f"{host}:{address.port}"

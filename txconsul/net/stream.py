@@ -15,11 +15,9 @@ from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 from twisted.internet.error import ConnectionAborted, ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import (
     IAddress,
-    IConsumer,
     IHalfCloseableProtocol,
     IProtocol,
-    IPushProducer,
-    IReadWriteDescriptor,
+    IReactorTime,
     ITCPTransport,
 )
 from twisted.logger import Logger
@@ -27,7 +25,8 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.dual_stack import unmapped
-from txconsul.net.poller import Poller
+from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.poller import IBufferedDescriptor, Poller
 
 #: Bytes that are read from one connection in one turn.
 READ_BYTES_MAX = 1 << 16
@@ -37,6 +36,10 @@ WRITE_BYTES_HELD_MAX = 1 << 16
 SEND_BYTES_MAX = 1 << 18
 
 _log = Logger()
+
+
+#: An address in the form of the socket module, which depends on the family.
+SocketName = tuple[str, int] | tuple[str, int, int, int] | str
 
 
 def address_of(family: int, name: Any) -> IPv4Address | IPv6Address | UNIXAddress:
@@ -49,7 +52,7 @@ def address_of(family: int, name: Any) -> IPv4Address | IPv6Address | UNIXAddres
     return UNIXAddress(name or None)
 
 
-@implementer(ITCPTransport, IConsumer, IPushProducer, IReadWriteDescriptor)
+@implementer(IStreamTransport, ITCPTransport, IBufferedDescriptor)
 class Stream:
     """A connected socket, its protocol, and the data that is not sent yet."""
 
@@ -77,7 +80,7 @@ class Stream:
         "disconnecting",
     )
 
-    def __init__(self, connected: socket.socket, peer: IAddress, reactor: Any, poller: Poller) -> None:
+    def __init__(self, connected: socket.socket, peer: SocketName, reactor: IReactorTime, poller: Poller) -> None:
         self._socket = connected
         self._peer = peer
         self._family = connected.family
@@ -86,7 +89,7 @@ class Stream:
         self._reactor = reactor
         self._poller = poller
         self._protocol: Any = None
-        self._unsent: list[Any] = []
+        self._unsent: list[bytes | memoryview] = []
         self._size = 0
         self._sending = False  # flush is due at the end of this turn
         self._reading = True
@@ -109,7 +112,7 @@ class Stream:
             protocol.makeConnection(self)
         except Exception:
             _log.failure("protocol failed to start")
-            self.connectionLost(Failure())  # type: ignore[no-untyped-call]
+            self.connectionLost(Failure())
 
     # ---- the poller's side ----
 
@@ -120,7 +123,7 @@ class Stream:
     def logPrefix(self) -> str:
         return type(self._protocol).__name__
 
-    def doRead(self) -> Any:
+    def doRead(self) -> BaseException | None:  # type: ignore[override]
         """The socket is readable."""
         try:
             data = self._recv(READ_BYTES_MAX)
@@ -141,7 +144,7 @@ class Stream:
         self._protocol.readConnectionLost()
         return self._close_reason
 
-    def doWrite(self) -> Any:
+    def doWrite(self) -> BaseException | None:  # type: ignore[override]
         """The socket is writable: send what was written, then ask the producer for more."""
         why = self.flush()
         producer = self._producer
@@ -244,7 +247,7 @@ class Stream:
 
     def _close_now(self) -> None:
         if self._close_reason is not None:
-            self.connectionLost(Failure(self._close_reason))  # type: ignore[no-untyped-call]
+            self.connectionLost(Failure(self._close_reason))
 
     def _shutdown(self) -> None:
         try:
@@ -316,11 +319,11 @@ class Stream:
 
     # ---- addresses and options ----
 
-    def getPeer(self) -> Any:
+    def getPeer(self) -> IAddress:  # type: ignore[override]  # also of a unix socket
         """The other side's address."""
         return address_of(self._family, self._peer)
 
-    def getHost(self) -> Any:
+    def getHost(self) -> IAddress:  # type: ignore[override]
         """This side's address; C{OSError} once the connection is lost."""
         return address_of(self._family, self._socket.getsockname())
 

@@ -10,7 +10,7 @@ Source: docs/internals/wire/rpc.md, section 3 and 4; Go's net/rpc for the handli
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Protocol
+from typing import Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IPushProducer, IReactorTime
@@ -26,6 +26,7 @@ from txconsul.driver import FairQueue
 from txconsul.errors import NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import host_of, written
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.rpc import call
@@ -49,6 +50,8 @@ PIECES_SECONDS_MAX = 0.002
 REFUSING_SECONDS = 0.1
 #: Seconds between two looks whether calls are pending, while the server stops.
 _LOOK_SECONDS = 0.01
+
+T = TypeVar("T")
 
 _log = Logger()
 
@@ -85,7 +88,7 @@ class CallServer:
         self,
         clock: IReactorTime,
         serve: Serve,
-        complaints: ThrottledLog,
+        warnings: ThrottledLog,
         *,
         metrics: Metrics | None = None,
         request_bytes_max: int = call.REQUEST_BYTES_MAX,
@@ -94,7 +97,7 @@ class CallServer:
         metrics = metrics or Metrics()
         self.clock = clock
         self.serve = serve
-        self.warnings = complaints
+        self.warnings = warnings
         self.request_bytes_max = request_bytes_max
         self.held = FairQuota(2 * request_bytes_max)
         self.untaken = FairQuota(UNTAKEN_BYTES_MAX)
@@ -109,7 +112,7 @@ class CallServer:
         """A response is not complete yet: the call waits for it, or a part of it has not been sent."""
         self._pending += 1
 
-    def end(self, result: Any = None) -> Any:
+    def end(self, result: T) -> T:
         """
         What L{begin} has counted is over.
 
@@ -148,7 +151,7 @@ class CallServer:
         for connection in list(self.active):
             connection.go_away()
 
-    def complain(self, peer: IAddress, about: str, what: str) -> None:
+    def log_protocol_error(self, peer: IAddress, about: str, what: str) -> None:
         """Log a protocol error of a client, with a rate limit."""
         self.warnings.warn((host_of(peer), about), "RPC with {peer}: {what}", peer=written(peer), what=what)
 
@@ -315,14 +318,14 @@ class _Serving:
         self._server.untaken.give(self._origin.host, untaken)
 
     def _refuse_over_limit(self, about: str, what: str) -> None:
-        self._server.complain(self._origin.peer, about, what)
+        self._server.log_protocol_error(self._origin.peer, about, what)
         self.broken(what)
         self._channel.abandon(what)
 
     def _wait_for_more(self) -> None:
         if self._remote_ended:
             if self._reader.within:
-                self._server.complain(self._origin.peer, "cut", "a stream ended in the middle of a request")
+                self._server.log_protocol_error(self._origin.peer, "cut", "a stream ended in the middle of a request")
             self._finish()
             self._channel.end()
             return
@@ -375,7 +378,7 @@ class _Serving:
         if not self._is_pump_queued:
             self._is_pump_queued = True
             queue = self._server.queue
-            (queue.run_later if later else queue.run)(self._method, self._run_queued_pump)
+            (queue.run_later if later else queue.run)(self._method, self._run_queued_pump, None)
 
     def _run_queued_pump(self, _: None) -> None:
         self._is_pump_queued = False
@@ -418,7 +421,7 @@ class _Serving:
         if isinstance(error, UnknownMethod | BadMessage):
             # Go's servers do the same, and it stops clients that send invalid requests.
             self._server.errors.add()
-            self._server.complain(self._origin.peer, "call", text)
+            self._server.log_protocol_error(self._origin.peer, "call", text)
             self._finish()
             self._channel.end()
             return
@@ -427,14 +430,14 @@ class _Serving:
     def _refuse(self, error: BadMessage) -> None:
         text = f"rpc: server cannot decode request: {error}"
         self._server.errors.add()
-        self._server.complain(self._origin.peer, "request", text)
+        self._server.log_protocol_error(self._origin.peer, "request", text)
         self.broken(text)
         self._channel.abandon(text)
 
     def _drop_pieces(self) -> None:
         if self._pieces is not None:
             self._pieces = None
-            self._server.end()
+            self._server.end(None)
 
     def _finish(self) -> None:
         self._over = True
@@ -459,7 +462,7 @@ class _Connection:
 
     def _accept(self, stream: Stream) -> _Serving | None:
         if not self._count(len(self.multiplex.session.streams)):
-            self._server.complain(self._peer, "streams", "too many streams")
+            self._server.log_protocol_error(self._peer, "streams", "too many streams")
             return None
         return _Serving(self._server, _StreamChannel(self.multiplex, stream), self._origin)
 
@@ -474,7 +477,7 @@ class _Connection:
         self._server.active.discard(self)
         self._count(0)
         if why and why != "connection lost":
-            self._server.complain(self._peer, "session", why)
+            self._server.log_protocol_error(self._peer, "session", why)
 
     def go_away(self) -> None:
         self.multiplex.session.go_away()
@@ -511,7 +514,7 @@ class _StreamChannel:
 class _Single(BaseProtocol):
     """A connection with one stream."""
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, server: CallServer, peer: IAddress) -> None:
         self.held_up = False

@@ -7,7 +7,7 @@ Source: docs/internals/wire/rpc.md, section 1 and 9.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn
 
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.error import TimeoutError
@@ -17,7 +17,7 @@ from twisted.internet.interfaces import (
     IProtocol,
     IReactorTime,
 )
-from twisted.internet.protocol import Factory, connectionDone
+from twisted.internet.protocol import connectionDone
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -25,6 +25,7 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved, Unreachable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
+from txconsul.net.dialing import factory_for
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.half_close import HalfClosableTLSFactory
@@ -88,16 +89,16 @@ class Dialer:
         if creator is None:
             if kind is FirstByte.TLS_INSECURE:
                 return fail(Unreachable("failed to get conn: TLS is not configured"))
-            first: IProtocol = _Announcing(bytes([kind]), protocol)
+            first = _Announcing(bytes([kind]), protocol)
         else:
             outer, inner = (kind, b"") if kind is FirstByte.TLS_INSECURE else (FirstByte.TLS, bytes([kind]))
-            secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer)
-            tls = HalfClosableTLSFactory(creator, True, _factory(secured), self._network.clock)  # type: ignore[no-untyped-call]
+            inside = secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer)
+            tls = HalfClosableTLSFactory(creator, True, factory_for(lambda: inside), self._network.clock)
             first = _Announcing(bytes([outer]), tls.buildProtocol(None))
         description = f"tcp:host={_escape(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
             description += f":bindAddress={_escape(self._bind_address)}"
-        connecting: Deferred[Any] = self._network.connect(description, _factory(first))
+        connecting: Deferred[object] = self._network.connect(description, factory_for(lambda: first))
         if secured is not None:
             ready = secured.ready
             connecting.addCallback(lambda _: ready)
@@ -106,12 +107,6 @@ class Dialer:
 
 def _unreachable(failure: Failure, target: str, host: str) -> NoReturn:
     raise Unreachable(f"failed to get conn: {dial_error(failure, target, host) or failure.getErrorMessage()}")
-
-
-def _factory(protocol: Any) -> Factory:
-    factory = Factory.forProtocol(lambda: protocol)  # type: ignore[arg-type]
-    factory.noisy = False
-    return factory  # type: ignore[no-any-return]
 
 
 def _escape(text: str) -> str:
@@ -143,10 +138,10 @@ class _Secured(TimeoutMixin, _Announcing):
     """
 
     def __init__(
-        self, first_byte: bytes, protocol: IProtocol, clock: IReactorTime, complaints: ThrottledLog, peer: Peer
+        self, first_byte: bytes, protocol: IProtocol, clock: IReactorTime, warnings: ThrottledLog, peer: Peer
     ) -> None:
         super().__init__(first_byte, protocol)
-        self._warnings = complaints
+        self._warnings = warnings
         self._peer = peer
         self.ready: Deferred[None] = Deferred(self._given_up)
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]

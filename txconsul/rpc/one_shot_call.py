@@ -15,6 +15,7 @@ from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, TxconsulError
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.rpc import call
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
@@ -50,6 +51,7 @@ class _LoneCall(Protocol):
     @ivar answer: a Deferred of the response's body.
     """
 
+    transport: IStreamTransport
     connecting: Deferred[None]
 
     def __init__(self, method: str, body: bytes) -> None:
@@ -58,7 +60,7 @@ class _LoneCall(Protocol):
         self.answer: Deferred[bytes] = Deferred(lambda _: self._end())
 
     def connectionMade(self) -> None:
-        self.transport.write(self._request)  # type: ignore[union-attr]
+        self.transport.write(self._request)
 
     def dataReceived(self, data: bytes) -> None:
         try:

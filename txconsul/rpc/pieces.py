@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
@@ -18,6 +17,7 @@ from zope.interface import implementer
 
 from txconsul.driver import Alarm
 from txconsul.errors import PeerMisbehaved
+from txconsul.net.interfaces import IStreamTransport
 
 #: Maximum size of the data that is written in one turn of the reactor.
 TURN_BYTES_MAX = 1 << 19
@@ -45,7 +45,11 @@ class PieceWriter:
     """Writes data to a connection."""
 
     def __init__(
-        self, clock: IReactorTime, transport: Any, pieces: Iterator[Any], ended: Callable[[Failure | None], object]
+        self,
+        clock: IReactorTime,
+        transport: IStreamTransport,
+        pieces: Iterator[Piece],
+        ended: Callable[[Failure | None], object],
     ) -> None:
         """@param ended: called when all is written, or with the failure of the iterator or its Deferred."""
         self._clock = clock
@@ -148,7 +152,7 @@ class PieceWriter:
 class PieceReader:
     """The data from a connection, as an iterator."""
 
-    def __init__(self, transport: Any) -> None:
+    def __init__(self, transport: IStreamTransport) -> None:
         self._transport = transport
         self._held: deque[bytes] = deque()
         self._held_bytes = 0

@@ -404,7 +404,7 @@ class _CallStream:
         self._link.used(self, False)
         return True
 
-    # ---- L{txconsul.yamux.connection.Receiver} ----
+    # ---- L{txconsul.yamux.stream.Receiver} ----
 
     def received(self, data: bytes) -> None:
         try:
@@ -437,7 +437,7 @@ class _CallStream:
         self._lost(CallLost())
 
     def flushed(self) -> None:
-        """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
+        """See L{Receiver<txconsul.yamux.stream.Receiver>}."""
 
     def broken(self, why: str) -> None:
         self._lost(CallLost("EOF" if why == "connection lost" else f"{why}: EOF"))

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from twisted.internet.interfaces import IHalfCloseableProtocol, IProtocol
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
+
+from txconsul.net.interfaces import IStreamTransport
 
 
 @implementer(IHalfCloseableProtocol)
@@ -19,8 +19,8 @@ class ProtocolSwitch(Protocol):
     @ivar inner: the other protocol; None before L{hand_over}.
     """
 
-    transport: Any
-    inner: Any = None
+    transport: IStreamTransport
+    inner: IProtocol | None = None
 
     def hand_over(self, inner: IProtocol, rest: bytes = b"") -> None:
         """

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Any
 from typing import Protocol as Interface
 
 from OpenSSL import SSL
@@ -22,7 +21,7 @@ from twisted.python.failure import Failure
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.remote_address import host_of, written
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.net.tls.errors import tls_error
+from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.half_close import HalfClosableTLS, HalfClosableTLSFactory
 from txconsul.rpc.protocol_switch import ProtocolSwitch
 
@@ -48,7 +47,7 @@ class FirstByte(IntEnum):
 
 
 #: Makes the protocol for a connection from an address; None refuses it.
-Maker = Callable[[Any], IProtocol | None]
+Maker = Callable[[IAddress], IProtocol | None]
 #: Protocols that are only for servers.
 _SERVERS_ONLY = (FirstByte.RAFT, FirstByte.RAFT_FORWARDING)
 
@@ -119,7 +118,7 @@ class ServerPort(Factory):
         self._accepted = (metrics or Metrics()).counter("rpc.accept_conn")
         self._by_client: Counter[str] = Counter()
 
-    def buildProtocol(self, addr: Any) -> Protocol | None:
+    def buildProtocol(self, addr: IAddress | None) -> Protocol | None:
         client = getattr(addr, "host", "")
         if client and 0 < self.connections_per_client_max <= self._by_client[client]:
             self.warnings.warn(client, "too many connections from one address: refused peer={peer}", peer=client)
@@ -203,7 +202,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         """
         if self.inner is None or isinstance(self.inner, HalfClosableTLS) or self._inside is FirstByte.TLS_INSECURE:
             return False
-        return self._inside is None or self.transport.getHandle().get_peer_certificate() is None
+        return self._inside is None or tls_connection(self.transport).get_peer_certificate() is None
 
     def abandon(self) -> None:
         """Abort the connection."""
@@ -211,39 +210,44 @@ class Connection(TimeoutMixin, ProtocolSwitch):
 
     # ---- selecting the protocol ----
 
-    def _protocol(self, kind: int) -> Any:
+    def _protocol(self, kind: int) -> IProtocol | None:
         """Return the protocol for a first byte; None if it is refused."""
         tls = self._port.tls
         if kind in (FirstByte.TLS, FirstByte.TLS_INSECURE):
             return self._start_tls(FirstByte(kind))
         if not self._inside and tls.required:
-            return self._log_problem(kind, "{peer} does not speak TLS, which is required: closed")
+            return self._refuse(kind, "{peer} does not speak TLS, which is required: closed")
         if self._inside and kind in _SERVERS_ONLY:
-            problem = tls.server_problem(self.transport.getHandle())
+            problem = tls.server_problem(tls_connection(self.transport))
             if problem:
-                return self._log_problem(kind, "{peer} is no server of this datacenter, {why}: closed", why=problem)
+                return self._refuse(kind, "{peer} is no server of this datacenter, {why}: closed", why=problem)
         return self._build_protocol(kind)
 
-    def _build_protocol(self, kind: int) -> Any:
+    def _build_protocol(self, kind: int) -> IProtocol | None:
         maker = self._port.protocols.get(kind)
         if maker is not None:
             return maker(self.transport.getPeer())
         try:
             name = FirstByte(kind).name
         except ValueError:
-            return self._log_problem(-1, "{peer} sent an unknown first byte: closed byte={byte}", byte=kind)
-        return self._log_problem(kind, "{peer} asks for {name}, which is not served: closed", name=name)
+            return self._refuse(-1, "{peer} sent an unknown first byte: closed byte={byte}", byte=kind)
+        return self._refuse(kind, "{peer} asks for {name}, which is not served: closed", name=name)
 
-    def _start_tls(self, kind: FirstByte) -> Any:
+    def _start_tls(self, kind: FirstByte) -> IProtocol | None:
         """Start TLS, with a connection like this one inside."""
         tls, port = self._port.tls, self._port
         if self._inside:
-            return self._log_problem(kind, "{peer} asks for TLS inside TLS: closed")
-        shown = tls.incoming if kind is FirstByte.TLS else tls.insecure
-        if shown is None:
-            return self._log_problem(kind, "{peer} asks for TLS, for which there is no certificate: closed")
-        inside = Factory.forProtocol(lambda: Connection(port, "", kind))  # type: ignore[arg-type]
-        return HalfClosableTLSFactory(shown, False, inside, port.clock).buildProtocol(None)  # type: ignore[no-untyped-call]
+            return self._refuse(kind, "{peer} asks for TLS inside TLS: closed")
+        options = tls.incoming if kind is FirstByte.TLS else tls.insecure
+        if options is None:
+            return self._refuse(kind, "{peer} asks for TLS, for which there is no certificate: closed")
+        inside = Factory.forProtocol(lambda: Connection(port, "", kind))
+        return HalfClosableTLSFactory(options, False, inside, port.clock).buildProtocol(None)
+
+    def _refuse(self, subject: object, text: str, **values: object) -> IProtocol | None:
+        """Log why the connection gets no protocol, and return None."""
+        self._log_problem(subject, text, **values)
+        return None
 
     def _log_problem(self, subject: object, text: str, **values: object) -> None:
         """Log a problem with the remote side, with a rate limit."""

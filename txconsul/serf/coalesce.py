@@ -10,13 +10,14 @@ Source: Serf's documentation of its configuration (coalesce and quiescent period
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from typing import Generic, TypeVar
 
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, UserEventReceived
 
 Input = TypeVar("Input")
-Combined = TypeVar("Combined")
+Combined = TypeVar("Combined", covariant=True)
 
 
 class Coalescer(ABC, Generic[Input, Combined]):
@@ -57,7 +58,7 @@ class Coalescer(ABC, Generic[Input, Combined]):
         self._flush_by = None
         self._outputs += self._flushed()
 
-    def take_output(self) -> list[Combined]:
+    def take_output(self) -> Sequence[Combined]:
         """Return the combined events since the last call, in order."""
         taken, self._outputs = self._outputs, []
         return taken
@@ -71,7 +72,7 @@ class Coalescer(ABC, Generic[Input, Combined]):
         """
 
     @abstractmethod
-    def _flushed(self) -> list[Combined]:
+    def _flushed(self) -> Sequence[Combined]:
         """Combine and return the stored events."""
 
 

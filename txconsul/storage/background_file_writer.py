@@ -8,8 +8,7 @@ A failed write is logged and repeated. The whole file is written then, because i
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Generator
 
 from twisted.internet.defer import Deferred, inlineCallbacks, succeed
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -107,7 +106,7 @@ class Journal:
         return done
 
     @inlineCallbacks
-    def close(self) -> Any:
+    def close(self) -> Generator[Deferred[str] | Deferred[None], object, None]:
         """
         Write what is pending, and nothing more.
 

@@ -38,7 +38,7 @@ class DiskThread:
         """@param name: shown by debuggers."""
         self._reactor = reactor
         self._name = name
-        self._queue: SimpleQueue[tuple[Callable[..., Any], tuple[Any, ...], Deferred[Any]] | None] = SimpleQueue()
+        self._queue: SimpleQueue[tuple[Callable[..., object], tuple[object, ...], Deferred[Any]] | None] = SimpleQueue()
         self._thread: Thread | None = None
         self._closed = False
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred, fail
+from twisted.python.failure import Failure
 
 from txconsul.errors import Unavailable
 from txconsul.storage.disk_thread import Inline, Worker
@@ -30,7 +31,7 @@ class LimitedWorker:
             return fail(Unavailable("too many requests are waiting for the disk"))
         result: Deferred[T] = Deferred()
 
-        def finished(outcome: Any) -> None:
+        def finished(outcome: T | Failure) -> None:
             self._unfinished -= 1
             result.callback(outcome)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from io import BytesIO
 from random import Random
-from typing import Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, fail, succeed
@@ -55,7 +54,7 @@ class _Log:
 
 
 #: A change of the log: the name of a method of L{_Log} and its argument.
-_Change = tuple[str, Any]
+_Change = tuple[str, list[Entry] | int]
 
 
 class MemoryDisk:
@@ -92,8 +91,7 @@ class MemoryDisk:
         if rng is not None and changes:
             surviving_count = rng.randrange(len(changes) + 1)
             self._write(changes[:surviving_count])
-            if surviving_count < len(changes) and changes[surviving_count][0] == "append":
-                entries = changes[surviving_count][1]
+            if surviving_count < len(changes) and isinstance(entries := changes[surviving_count][1], list):
                 self._write([("append", entries[: rng.randrange(len(entries) + 1)])])
 
     def _write(self, changes: Sequence[_Change]) -> None:
@@ -203,7 +201,7 @@ class MemoryLogStore:
         if self._failed:
             raise DiskFailed()
 
-    def _change(self, name: str, argument: Any) -> None:
+    def _change(self, name: str, argument: list[Entry] | int) -> None:
         getattr(self._log, name)(argument)
         if self._generation == self._disk.generation:
             self._disk.unsynced.append((name, argument))

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Protocol
 
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
@@ -20,8 +19,9 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.driver import Alarm
-from txconsul.yamux.session import Broken, Closed, Ended, Flushed, GoneAway, Opened, Received, Send, Session
-from txconsul.yamux.stream import Stream
+from txconsul.net.interfaces import IStreamTransport
+from txconsul.yamux.session import Broken, Closed, Ended, Flushed, GoneAway, Opened, Output, Received, Send, Session
+from txconsul.yamux.stream import Receiver, Stream
 
 #: Seconds after which a connection is closed if no data could be sent, as in yamux (ConnectionWriteTimeout).
 WRITE_TIMEOUT = 10.0
@@ -32,22 +32,6 @@ _PIECE_BYTES = 1 << 18
 UNSENT_BYTES_MAX = 16 << 20
 
 _log = Logger("txconsul.rpc")
-
-
-class Receiver(Protocol):
-    """Handles the events of a stream."""
-
-    def received(self, data: bytes) -> None:
-        """Data was received. L{Multiplex.consumed} must be called for it, to open the window again."""
-
-    def ended(self) -> None:
-        """The other side has ended its direction."""
-
-    def flushed(self) -> None:
-        """The unsent data has been sent."""
-
-    def broken(self, why: str) -> None:
-        """The stream was lost. No other method is called after this."""
 
 
 def _refuse(stream: Stream) -> Receiver | None:
@@ -67,7 +51,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     @ivar held_up: the connection has unsent data. Callers that can wait should not write more now.
     """
 
-    transport: Any
+    transport: IStreamTransport
     session: Session
 
     def __init__(
@@ -212,34 +196,33 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         finally:
             self._draining = False
 
-    def _carry_out(self, output: Any) -> None:
-        kind = type(output)
-        if kind is Received:
+    def _carry_out(self, output: Output) -> None:
+        if type(output) is Received:
             receiver = output.stream.receiver
             if receiver is not None:
                 receiver.received(output.data)
-        elif kind is Send:
+        elif type(output) is Send:
             self._send(output.data)
-        elif kind is Opened:
+        elif type(output) is Opened:
             receiver = self._accept(output.stream)
             if receiver is None:
                 self.session.reset(output.stream, self._clock.seconds())
             else:
                 output.stream.receiver = receiver
                 self.session.accept(output.stream)
-        elif kind is Ended:
+        elif type(output) is Ended:
             if output.stream.receiver is not None:
                 output.stream.receiver.ended()
-        elif kind is Flushed:
+        elif type(output) is Flushed:
             if output.stream.receiver is not None:
                 output.stream.receiver.flushed()
-        elif kind is Broken:
+        elif type(output) is Broken:
             receiver, output.stream.receiver = output.stream.receiver, None
             if receiver is not None:
                 receiver.broken(output.why)
-        elif kind is GoneAway:
+        elif type(output) is GoneAway:
             self._gone_away()
-        elif kind is Closed:
+        elif type(output) is Closed:
             self._close(output.why)
 
     def _send(self, data: bytes) -> None:

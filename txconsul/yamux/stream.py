@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from enum import Enum
-from typing import Any
+from typing import Protocol
 
 import msgspec
 
@@ -48,6 +48,22 @@ TRANSITIONS: dict[tuple[State, Event], State] = {
 }
 
 
+class Receiver(Protocol):
+    """Handles the events of a stream."""
+
+    def received(self, data: bytes) -> None:
+        """Data was received. C{Multiplex.consumed} must be called for it, to open the window again."""
+
+    def ended(self) -> None:
+        """The other side has ended its direction."""
+
+    def flushed(self) -> None:
+        """The unsent data has been sent."""
+
+    def broken(self, why: str) -> None:
+        """The stream was lost. No other method is called after this."""
+
+
 class Stream(msgspec.Struct, eq=False):
     """
     One stream.
@@ -66,7 +82,7 @@ class Stream(msgspec.Struct, eq=False):
 
     id: int
     state: State = State.OPEN
-    receiver: Any = None
+    receiver: Receiver | None = None
     send_window: int = INITIAL_WINDOW
     receive_window: int = INITIAL_WINDOW
     consumed: int = 0

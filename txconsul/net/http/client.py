@@ -9,19 +9,19 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import SplitResult, urljoin, urlsplit
 
 from twisted.internet.defer import Deferred
-from twisted.internet.protocol import Factory
+from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IProtocol, IProtocolFactory
 from twisted.protocols.tls import TLSMemoryBIOFactory
+from twisted.python.failure import Failure
 
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dial_errors import as_cancelled
-from txconsul.net.dialing import LOOPBACK, Target, TLSOptions, as_go_error, dial
+from txconsul.net.dialing import LOOPBACK, Target, TLSOptions, as_go_error, dial, factory_for
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for, tunnel
 
@@ -117,7 +117,7 @@ class HTTPClient:
 
     async def _request(self, url: SplitResult, method: str, headers: Headers, body: bytes) -> Response:
         proxy = None if self._unix else proxy_for(url, self._environment)
-        data = self._written(url, method, headers, body, proxy)
+        data = self._encode_request(url, method, headers, body, proxy)
 
         def send(connection: HTTPClientProtocol) -> Deferred[Response]:
             sent = connection.request(data, body_size_max=self._body_size_max, head_only=method == "HEAD")
@@ -144,12 +144,10 @@ class HTTPClient:
             host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
         elif proxy is not None:
             connect = tunnel(self._network, proxy)
-        factory: Any = Factory.forProtocol(HTTPClientProtocol)
         target = Target(host or LOOPBACK, port, tls, self._unix)
-        connection: HTTPClientProtocol = await dial(self._network, target, factory, self._timeout, connect)
-        return connection
+        return await dial(self._network, target, factory_for(HTTPClientProtocol), self._timeout, connect)
 
-    def _written(
+    def _encode_request(
         self, url: SplitResult, method: str, headers: Headers, body: bytes, proxy: SplitResult | None
     ) -> bytes:
         """
@@ -198,9 +196,9 @@ def request(
     description: str,
     method: str,
     target: str,
-    body: bytes | str | dict[str, Any] | list[Any] = b"",
+    body: bytes | str | Mapping[str, object] | Sequence[object] = b"",
     headers: Mapping[str, str] | None = None,
-    tls: Any = None,
+    tls: IOpenSSLClientConnectionCreator | None = None,
 ) -> Deferred[Response]:
     """
     Send a request to an agent, on a connection of its own.
@@ -208,30 +206,29 @@ def request(
     @param description: where it listens, such as C{tcp:127.0.0.1:8500}.
     @param target: path and query: C{/v1/kv/a?raw}.
     @param body: bytes, text, or what is to be encoded as JSON.
-    @param tls: makes connections with TLS, an L{IOpenSSLClientConnectionCreator}; None for connections without.
+    @param tls: creates the TLS connection; None for no TLS.
     @return: fails if there is no connection (L{ConnectError<twisted.internet.error.ConnectError>}) or if it ends
         before the response does (L{ConnectionLost<twisted.internet.error.ConnectionLost>},
         L{ConnectionDone<twisted.internet.error.ConnectionDone>}): the agent may have carried out the request all the
         same. Cancelling it closes the connection.
     """
-    if isinstance(body, dict | list):
+    if not isinstance(body, bytes | bytearray | str):
         body = json.dumps(body)
     data = body.encode() if isinstance(body, str) else body
     lines = [f"{method} {target} HTTP/1.1", "Host: agent", f"Content-Length: {len(data)}", "Connection: close"]
     lines += [f"{name}: {value}" for name, value in (headers or {}).items()]
     connection = HTTPClientProtocol()
-    factory: Any = Factory.forProtocol(lambda: connection)  # type: ignore[arg-type]
+    factory: IProtocolFactory = factory_for(lambda: connection)
     if tls is not None:
-        factory.noisy = False
         factory = TLSMemoryBIOFactory(tls, True, factory, network.clock)
-    factory.noisy = False
-    written = "\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + data
-    connecting: Deferred[Any] = network.connect(description, factory)
+    encoded = "\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + data
+    connecting: Deferred[IProtocol] = network.connect(description, factory)
     return connecting.addCallbacks(
-        lambda _: connection.request(written, head_only=method == "HEAD").addBoth(_closed, connection), as_cancelled
+        lambda _: connection.request(encoded, head_only=method == "HEAD").addBoth(_close_connection, connection),
+        as_cancelled,
     )
 
 
-def _closed(result: Any, connection: HTTPClientProtocol) -> Any:
+def _close_connection(result: Response | Failure, connection: HTTPClientProtocol) -> Response | Failure:
     connection.close()
     return result

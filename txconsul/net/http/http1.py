@@ -64,7 +64,7 @@ class HTTPClientProtocol(Protocol):
         self.usable = False
         self.has_received = False
         self._response: Deferred[Response] | None = None
-        self._parser: Any = None
+        self._parser: httptools.HttpResponseParser = None  # type: ignore[assignment]  # each request sets it
         self._lost = connectionDone
 
     def connectionMade(self) -> None:
@@ -127,7 +127,7 @@ class HTTPClientProtocol(Protocol):
                 self._finish(keep=False)  # a body without a length ends with its connection
             else:
                 self._fail(reason)
-        self._parser = None  # it refers to this object: only the cycle collector would free both
+        self._parser = None  # type: ignore[assignment]  # it refers to this object: break the cycle
 
     # ---- called by httptools ----
 

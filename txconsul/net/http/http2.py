@@ -112,7 +112,7 @@ class HTTP2Client(HTTP2Connection):
 
     def __init__(self) -> None:
         super().__init__()
-        self._waiting: Deferred[Any] | None = None
+        self._waiting: Deferred[object] | None = None
         self._body = b""
 
     def ping(self) -> Deferred[None]:
@@ -162,9 +162,8 @@ class HTTP2Client(HTTP2Connection):
 
     def _wait(self) -> Deferred[Any]:
         self.flush()
-        waiting: Deferred[Any] = Deferred(lambda _: self.close())
-        self._waiting = waiting
-        return waiting
+        self._waiting = Deferred(lambda _: self.close())
+        return self._waiting
 
     def _finish(self, result: object) -> None:
         waiting, self._waiting = self._waiting, None
@@ -172,8 +171,8 @@ class HTTP2Client(HTTP2Connection):
             waiting.callback(result)  # a Failure starts the errbacks
 
 
-def _error_name(code: Any) -> str:
+def _error_name(code: int | None) -> str:
     try:
-        return ErrorCodes(code).name
+        return ErrorCodes(code).name if code is not None else "None"
     except ValueError:
         return str(code)

@@ -7,11 +7,14 @@ Source: RFC 9113, section 6.8.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING
 
 from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 from h2.events import Event
+
+if TYPE_CHECKING:
+    from hyperframe.frame import Frame, GoAwayFrame
 
 
 @dataclass
@@ -31,7 +34,7 @@ class HTTP2State(H2Connection):
     refuses every frame after any GOAWAY, and has no public way to change that.
     """
 
-    def _receive_goaway_frame(self, frame: Any) -> tuple[list[Any], list[Event]]:
+    def _receive_goaway_frame(self, frame: GoAwayFrame) -> tuple[list[Frame], list[Event]]:
         if frame.error_code == ErrorCodes.NO_ERROR:
             return [], [GoingAway(frame.last_stream_id)]
         return super()._receive_goaway_frame(frame)

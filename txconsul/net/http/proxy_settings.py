@@ -9,17 +9,16 @@ Source: the documentation of Go's C{net/http.ProxyFromEnvironment}; RFC 9110, se
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Callable, Mapping
-from ipaddress import ip_address, ip_network
-from typing import Any
+from collections.abc import Mapping
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from twisted.internet.defer import Deferred
-from twisted.internet.protocol import Factory
+from twisted.internet.interfaces import IProtocol, IProtocolFactory
 
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import CannotDial, Target, as_go_error
+from txconsul.net.dialing import CannotDial, Connect, Target, as_go_error, factory_for
 from txconsul.net.http.http1 import HTTPClientProtocol
 
 PORTS = {"http": 80, "https": 443}
@@ -59,7 +58,7 @@ def _environment_value(environment: Mapping[str, str], name: str) -> str:
     return environment.get(name) or environment.get(name.lower()) or ""
 
 
-def _address(text: str) -> Any:
+def _address(text: str) -> IPv4Address | IPv6Address | None:
     try:
         return ip_address(text)
     except ValueError:
@@ -108,14 +107,12 @@ def authorization(url: SplitResult) -> str:
     return f"Basic {b64encode(pair).decode()}"
 
 
-def tunnel(network: INetwork, proxy: SplitResult) -> Callable[[Target, Any], Deferred[Any]]:
+def tunnel(network: INetwork, proxy: SplitResult) -> Connect:
     """Connects through a proxy; see C{connect} of L{txconsul.net.dialing.dial}."""
 
-    async def connect(target: Target, factory: Any) -> Any:
+    async def connect(target: Target, factory: IProtocolFactory) -> IProtocol:
         host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
-        clients: Any = Factory.forProtocol(HTTPClientProtocol)
-        clients.noisy = False
-        client = await network.connect(Target(host, port).description(), clients)
+        client = await network.connect(Target(host, port).description(), factory_for(HTTPClientProtocol))
         where = f"[{target.host}]:{target.port}" if ":" in target.host else f"{target.host}:{target.port}"
         lines = [f"CONNECT {where} HTTP/1.1", f"Host: {where}"]
         if proxy.username is not None:
@@ -126,6 +123,7 @@ def tunnel(network: INetwork, proxy: SplitResult) -> Callable[[Target, Any], Def
             client.close()
             raise CannotDial(response.reason or str(response.status))
         protocol = factory.buildProtocol(client.transport.getPeer())
+        assert protocol is not None
         protocol.makeConnection(client.transport)
         client.dataReceived, client.connectionLost = protocol.dataReceived, protocol.connectionLost
         return protocol

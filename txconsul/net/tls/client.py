@@ -60,7 +60,7 @@ class ClientTLS:
         """
         options = protocol_arguments(min_version, cipher_suites)
         if verify:
-            options["trustRoot"] = trust_root(identity) if identity.trusted else platformTrust()  # type: ignore[no-untyped-call]
+            options["trustRoot"] = trust_root(identity) if identity.trusted else platformTrust()
         self._verify = verify
         self._protocols = list(protocols)
         self._context = CertificateOptions(**options).getContext()

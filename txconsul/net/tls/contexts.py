@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from OpenSSL import SSL, crypto
 from twisted.internet.interfaces import IOpenSSLServerConnectionCreator, IProtocol, IProtocolFactory, IReactorTime
@@ -27,6 +27,9 @@ from zope.interface import implementer
 from txconsul.net.tls.certificates import Identity, TLSUnusable
 from txconsul.net.tls.errors import verify_callback
 from txconsul.net.tls.half_close import WithoutFrames
+
+if TYPE_CHECKING:
+    from constantly import NamedConstant  # type: ignore[import-untyped]
 
 #: Values of Consul's C{tls_min_version}, including those from before 1.12.
 TLS_VERSIONS = {
@@ -64,8 +67,8 @@ class TLSLimits(NamedTuple):
     @ivar ciphers: OpenSSL's names, for TLS 1.2 and below; empty for the default.
     """
 
-    lowest: Any = None
-    highest: Any = None
+    lowest: NamedConstant | None = None
+    highest: NamedConstant | None = None
     ciphers: tuple[str, ...] = ()
 
     def apply(self, context: SSL.Context) -> None:
@@ -138,9 +141,9 @@ def trust_partial_chains(context: SSL.Context) -> None:
     store.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
 
 
-def trust_root(identity: Identity) -> Any:
+def trust_root(identity: Identity) -> object:
     """The authorities of an identity, for L{CertificateOptions}."""
-    return trustRootFromCertificates([Certificate(certificate) for certificate in identity.trusted])  # type: ignore[no-untyped-call]
+    return trustRootFromCertificates([Certificate(certificate) for certificate in identity.trusted])
 
 
 def protocol_arguments(min_version: str, cipher_suites: Sequence[str]) -> dict[str, Any]:
@@ -157,12 +160,12 @@ def protocol_arguments(min_version: str, cipher_suites: Sequence[str]) -> dict[s
     return {**arguments, "acceptableCiphers": _ciphers(cipher_suites)} if cipher_suites else arguments
 
 
-def _ciphers(names: Sequence[str]) -> Any:
+def _ciphers(names: Sequence[str]) -> object:
     unknown = [name for name in names if name not in CIPHER_SUITES]
     if unknown:
         raise TLSUnusable(f"tls_cipher_suites: unknown {', '.join(unknown)}; known are {', '.join(CIPHER_SUITES)}")
     spelled = ":".join(CIPHER_SUITES[name] for name in names)
-    return AcceptableCiphers.fromOpenSSLCipherString(spelled)  # type: ignore[no-untyped-call]
+    return AcceptableCiphers.fromOpenSSLCipherString(spelled)
 
 
 @implementer(IOpenSSLServerConnectionCreator)

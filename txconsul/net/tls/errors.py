@@ -7,10 +7,10 @@ and kept here per connection.
 
 from __future__ import annotations
 
-from typing import Any
 from weakref import WeakKeyDictionary
 
 from OpenSSL import SSL, crypto
+from twisted.internet.interfaces import ITransport
 from twisted.python.failure import Failure
 
 #: OpenSSL's verification errors (X509_verify_cert_error_string(3)) that have messages of their own.
@@ -41,14 +41,19 @@ def untrusted_reason(connection: SSL.Connection) -> str:
     return _untrusted.get(connection, "")
 
 
-def tls_error(reason: Failure, transport: Any = None) -> str | None:
+def tls_connection(transport: ITransport) -> SSL.Connection:
+    """Return OpenSSL's connection of a transport, which must be one with TLS."""
+    return transport.getHandle()  # type: ignore[attr-defined, no-any-return]
+
+
+def tls_error(reason: Failure, transport: ITransport | None = None) -> str | None:
     """
     The text for a lost connection.
 
     @param transport: of the protocol inside TLS, if it had one.
     @return: None if the reason is not an error of TLS.
     """
-    untrusted = untrusted_reason(transport.getHandle()) if transport is not None else ""
+    untrusted = untrusted_reason(tls_connection(transport)) if transport is not None else ""
     if untrusted:
         return f"tls: failed to verify certificate: x509: {untrusted}"
     if not isinstance(reason.value, SSL.Error):

@@ -9,8 +9,6 @@ Source: RFC 8446, section 6.1: a close_notify alert closes one direction.
 
 from __future__ import annotations
 
-from typing import Any
-
 from OpenSSL.SSL import Error, WantReadError, ZeroReturnError
 from twisted.internet.interfaces import IHalfCloseableProtocol
 from twisted.protocols.policies import ProtocolWrapper
@@ -31,7 +29,7 @@ class WithoutFrames(TLSMemoryBIOProtocol):
     def _tlsShutdownFinished(self, reason: Failure | None) -> None:
         if reason is not None:
             reason.cleanFailure()
-        super()._tlsShutdownFinished(reason)  # type: ignore[no-untyped-call]
+        super()._tlsShutdownFinished(reason)
 
 
 class HalfClosableTLS(WithoutFrames):
@@ -54,8 +52,8 @@ class HalfClosableTLS(WithoutFrames):
         self.write = _ignore  # type: ignore[method-assign,assignment]
         self._send_close_notify()
 
-    def dataReceived(self, bytes: Any) -> None:
-        super().dataReceived(bytes)  # type: ignore[no-untyped-call]
+    def dataReceived(self, data: bytes) -> None:
+        super().dataReceived(data)
         if self._write_over:
             self._send_close_notify()
 
@@ -68,13 +66,13 @@ class HalfClosableTLS(WithoutFrames):
         try:
             self._tlsConnection.shutdown()
         except Error:
-            self._tlsShutdownFinished(Failure())  # type: ignore[no-untyped-call]
+            self._tlsShutdownFinished(Failure())
         else:
-            self._flushSendBIO()  # type: ignore[no-untyped-call]
+            self._flushSendBIO()
 
     def _flushReceiveBIO(self) -> None:
         if not IHalfCloseableProtocol.providedBy(self.wrappedProtocol):
-            super()._flushReceiveBIO()  # type: ignore[no-untyped-call]
+            super()._flushReceiveBIO()
             return
         while not (self._lostTLSConnection or self._read_over):
             try:
@@ -85,11 +83,11 @@ class HalfClosableTLS(WithoutFrames):
                 self._read_over = True
                 self.wrappedProtocol.readConnectionLost()
             except Error:
-                self._tlsShutdownFinished(Failure())  # type: ignore[no-untyped-call]
+                self._tlsShutdownFinished(Failure())
             else:
                 if not self._aborted:
                     ProtocolWrapper.dataReceived(self, data)
-        self._flushSendBIO()  # type: ignore[no-untyped-call]
+        self._flushSendBIO()
 
 
 class HalfClosableTLSFactory(TLSMemoryBIOFactory):

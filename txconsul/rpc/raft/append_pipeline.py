@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IReactorTime
@@ -19,6 +18,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.raft.messages import Message
 from txconsul.rpc.raft.decoding import Answer, BadRaft, Responses
 
@@ -203,7 +203,7 @@ class AppendPipeline:
 class _Connection(Protocol):
     """The client side of a Raft connection."""
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, lane: AppendPipeline, attempt: int) -> None:
         self._lane = lane

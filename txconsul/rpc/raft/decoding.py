@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from enum import IntEnum
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgpack
 
@@ -199,7 +199,7 @@ def _read_header(body: dict[bytes, object]) -> Header:
     return Header(_string_field(body, b"ID"), _string_field(body, b"Addr"), _int(body, b"ProtocolVersion"))
 
 
-_read_entry: Callable[[Any], Entry] = gomsgpack.from_wire(Entry)
+_read_entry: Callable[[object], Entry] = gomsgpack.from_wire(Entry)
 
 
 def _entry(value: object) -> Entry:
@@ -302,7 +302,7 @@ class _Values:
         )
         self._container_count = 0
 
-    def _count_container(self, value: Any) -> Any:
+    def _count_container(self, value: T) -> T:
         """
         Count a complete map or list. A message has only the list of entries, which contain none. An empty one is one
         byte in the message, but sixty in memory.
@@ -330,7 +330,7 @@ class _Values:
         chunk: bytes = self._unpacker.read_bytes(size)
         return chunk
 
-    def value(self) -> Any:
+    def value(self) -> object:
         """
         Return the next value.
 

@@ -7,16 +7,19 @@ Several requests of a connection may be pending. A response waits until the earl
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
+from twisted.internet.interfaces import IPushProducer
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
+from zope.interface import implementer
 
 from txconsul.interfaces import ISnapshotReceiver
 from txconsul.metrics.instruments import Sample
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import host_of, written
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message, TimeoutNow
 from txconsul.rpc.raft.decoding import (
@@ -41,7 +44,7 @@ SILENCE_SECONDS = 60.0
 UNSUPPORTED_PROTOCOL = "operation not supported with current protocol version"
 
 
-class _Slot(msgspec.Struct, eq=False):
+class ResponseSlot(msgspec.Struct, eq=False):
     """The place of one response in the order of its connection."""
 
     timers: tuple[Sample, ...] = ()
@@ -49,15 +52,16 @@ class _Slot(msgspec.Struct, eq=False):
     data: bytes | None = None
 
 
+@implementer(IPushProducer)
 class RaftResponder(TimeoutMixin, Protocol):
     """The protocol of an incoming Raft connection, after its first byte."""
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, raft: RaftTransport) -> None:
         self._raft = raft
         self._requests = Requests()
-        self._slots: deque[_Slot] = deque()
+        self._slots: deque[ResponseSlot] = deque()
         self._rounds: set[int] = set()
         self._receiver: ISnapshotReceiver | None = None
         self._reading = True
@@ -167,7 +171,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         if consensus is None or not consensus.is_running:
             self.abort()  # the consensus module is not running; the other side retries
             return
-        slot = _Slot()
+        slot = ResponseSlot()
         self._slots.append(slot)
         message, header, legacy = request
         sender = header.id or header.address
@@ -188,7 +192,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         else:
             self._ask(slot, sender, message)
 
-    def _ask(self, slot: _Slot, sender: str, message: Message) -> None:
+    def _ask(self, slot: ResponseSlot, sender: str, message: Message) -> None:
         consensus = self._raft.consensus
         assert consensus is not None
         slot.timers, slot.began = self._raft.timers(message), self._raft.clock.seconds()
@@ -217,7 +221,7 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     # ---- responses ----
 
-    def answer(self, number: int, slot: _Slot, message: Message) -> None:
+    def answer(self, number: int, slot: ResponseSlot, message: Message) -> None:
         """The consensus module responds to the request with this number."""
         self._rounds.discard(number)
         for timer in slot.timers:
@@ -225,7 +229,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         header = NOBODY if isinstance(message, InstallSnapshotReply) else self._raft.header
         self._fill(slot, encode_reply(message, header))
 
-    def _fill(self, slot: _Slot, data: bytes) -> None:
+    def _fill(self, slot: ResponseSlot, data: bytes) -> None:
         slot.data = data
         if slot is self._slots[0]:
             self._flush()

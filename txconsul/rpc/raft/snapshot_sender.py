@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IPullProducer, IReactorTime
@@ -14,6 +14,7 @@ from zope.interface import implementer
 
 from txconsul.driver import Alarm
 from txconsul.errors import Corrupt, PeerMisbehaved, Unavailable
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message
 from txconsul.rpc.raft.append_pipeline import Dial
 from txconsul.rpc.raft.decoding import Answer, BadRaft, Responses
@@ -32,7 +33,7 @@ class SnapshotSender(Protocol):
     @ivar done: fires when all bytes are sent, or fails. Cancelling it aborts the transfer.
     """
 
-    transport: Any
+    transport: IStreamTransport
 
     log = Logger("txconsul.raft")
 

@@ -18,12 +18,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, BinaryIO, Protocol
+from typing import BinaryIO, Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionAborted
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.protocol import Factory
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -31,6 +30,7 @@ from zope.interface import implementer
 from txconsul.interfaces import IRaftTransport, ISnapshotReceiver
 from txconsul.metrics.instruments import Sample
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.dialing import factory_for
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, PreVoteReply, RequestPreVote, RequestVote
@@ -41,7 +41,7 @@ from txconsul.rpc.raft.decoding import (
     Header,
 )
 from txconsul.rpc.raft.encoding import RequestEncoder
-from txconsul.rpc.raft.responder import RaftResponder
+from txconsul.rpc.raft.responder import RaftResponder, ResponseSlot
 from txconsul.rpc.raft.snapshot_sender import SnapshotSender
 
 #: For connecting, and for each response, as in hashicorp/raft.
@@ -163,14 +163,13 @@ class RaftTransport:
             InstallSnapshot: (metrics.sample("raft.rpc.installSnapshot"),),
             RequestVote: (metrics.sample("raft.rpc.requestVote"),),
         }
-        self.factory: Any = Factory.forProtocol(lambda: RaftResponder(self))  # type: ignore[arg-type]
-        self.factory.noisy = False
+        self.factory = factory_for(lambda: RaftResponder(self))
         self._dial = dial
         self._locate = locate
         self._encoder = RequestEncoder(self.header)
         self._peers: dict[str, _Peer] = {}
         self._sendings: set[SnapshotSender] = set()
-        self._expected: dict[int, tuple[RaftResponder, Any]] = {}
+        self._expected: dict[int, tuple[RaftResponder, ResponseSlot]] = {}
         self._last_number = 0
         self._closed = False
 
@@ -271,7 +270,7 @@ class RaftTransport:
             return self._heartbeat_timers
         return self._timers.get(type(request), ())
 
-    def expect(self, serving: RaftResponder, slot: Any) -> int:
+    def expect(self, serving: RaftResponder, slot: ResponseSlot) -> int:
         """@return: the number that assigns the response of a request to its C{slot}."""
         self._last_number += 1
         self._expected[self._last_number] = (serving, slot)

@@ -7,7 +7,7 @@ Source: docs/internals/wire/rpc.md, section 7.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -21,6 +21,7 @@ from zope.interface import implementer
 from txconsul.codec import gomsgpack
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError
 from txconsul.language.duration import SECOND
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pieces import Piece, PieceReader, PieceWriter
@@ -91,7 +92,7 @@ def _read(archive: BinaryIO) -> Iterator[bytes]:
 class _Operation(TimeoutMixin, Protocol):
     """The client's side of one connection that saves or restores a snapshot."""
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, clock: IReactorTime, options: SnapshotOptions, archive: BinaryIO | None) -> None:
         self._clock = clock

@@ -10,7 +10,9 @@ Source: docs/internals/wire/rpc.md, section 7.
 from __future__ import annotations
 
 import tempfile
-from typing import IO, Any
+from collections.abc import Callable, Iterator
+from typing import IO
+from typing import Protocol as Interface
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IReactorTime
@@ -25,11 +27,12 @@ from txconsul.errors import RequestRefused, RetryElsewhere, TooLarge, TxconsulEr
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.net.fair_quota import FairQuota
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import host_of, written
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context
-from txconsul.rpc.pieces import PeerStalled, PieceWriter
+from txconsul.rpc.pieces import PeerStalled, Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.snapshot.messages import Beginning, Op, SnapshotOptions, SnapshotReply
 
@@ -46,14 +49,23 @@ SPOOL_MEMORY_BYTES = 1 << 20
 _log = Logger()
 
 
+class _Saved(Interface):
+    """The result of C{Snapshot.Save}; see L{txconsul.door.server_context.Saved}."""
+
+    index: int
+    pieces: Iterator[Piece]
+    last_contact: float
+    known_leader: bool
+
+
 class SnapshotServer:
     """Saves and restores snapshots for other agents."""
 
-    def __init__(self, clock: IReactorTime, door: ICaller, complaints: ThrottledLog) -> None:
+    def __init__(self, clock: IReactorTime, door: ICaller, warnings: ThrottledLog) -> None:
         """@param door: handles C{Snapshot.Save} and C{Snapshot.Restore}."""
         self.clock = clock
         self.door = door
-        self.warnings = complaints
+        self.warnings = warnings
         self.operations = FairQuota(OPERATIONS_MAX)
 
     def register(self, port: ServerPort) -> None:
@@ -69,7 +81,7 @@ class SnapshotServer:
 class _Operation(TimeoutMixin, Protocol):
     """The server's side of one connection that saves or restores a snapshot."""
 
-    transport: Any
+    transport: IStreamTransport
 
     def __init__(self, server: SnapshotServer, peer: IAddress) -> None:
         self._server = server
@@ -79,7 +91,7 @@ class _Operation(TimeoutMixin, Protocol):
         self._archive: IO[bytes] | None = None
         self._archive_bytes = 0
         self._pump: PieceWriter | None = None
-        self._pending_response: Deferred[Any] | None = None
+        self._pending_response: Deferred[_Saved | None] | None = None
         self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
         self._counted = False
         self._lost = False
@@ -173,9 +185,9 @@ class _Operation(TimeoutMixin, Protocol):
 
         self._ask("Snapshot.Restore", request, close_archive)
 
-    def _ask(self, method: str, request: SnapshotRequest, finally_: Any = None) -> None:
+    def _ask(self, method: str, request: SnapshotRequest, finally_: Callable[[object], object] | None = None) -> None:
         context = Context(self._options.token, written(self._peer))
-        response: Any
+        response: _Saved | Deferred[_Saved | None] | Failure | None
         try:
             response = self._server.door.call(method, request, context)
         except Exception:
@@ -193,18 +205,18 @@ class _Operation(TimeoutMixin, Protocol):
         else:
             self._on_response(response)
 
-    def _on_response(self, answer: Any) -> None:
+    def _on_response(self, saved: _Saved | None) -> None:
         self._pending_response = None
         if self._lost:
-            if answer is not None:
-                _close(answer.pieces)
+            if saved is not None:
+                _close(saved.pieces)
             return
-        if answer is None:
+        if saved is None:
             self.transport.write(gomsgpack.encode(SnapshotReply()))
             self.transport.loseConnection()
             return
-        self.transport.write(gomsgpack.encode(_reply(answer)))
-        self._pump = PieceWriter(self._server.clock, self.transport, answer.pieces, self._pumped)
+        self.transport.write(gomsgpack.encode(_reply(saved)))
+        self._pump = PieceWriter(self._server.clock, self.transport, saved.pieces, self._pumped)
         self._pump.start()
 
     def _refused(self, failure: Failure) -> None:
@@ -239,12 +251,12 @@ class _Operation(TimeoutMixin, Protocol):
         self._on_protocol_error("no data in time")
 
 
-def _reply(saved: Any) -> SnapshotReply:
+def _reply(saved: _Saved) -> SnapshotReply:
     contact = int(saved.last_contact * SECOND)
     return SnapshotReply(index=saved.index, last_contact=contact, known_leader=saved.known_leader)
 
 
-def _close(pieces: Any) -> None:
+def _close(pieces: object) -> None:
     close = getattr(pieces, "close", None)
     if close is not None:
         close()
