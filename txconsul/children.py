@@ -33,7 +33,7 @@ class CannotStart(TxconsulError):
     """The program does not exist or cannot be executed. The text has its name and the reason."""
 
 
-def keep_file_limit(soft: int) -> None:
+def set_child_file_limit(soft: int) -> None:
     """
     Use this limit of open files for programs that are started from now on. This process raises its own limit, which
     they should not inherit.
@@ -43,7 +43,7 @@ def keep_file_limit(soft: int) -> None:
 
 
 def start_program(
-    words: Sequence[str],
+    arguments: Sequence[str],
     environment: Mapping[str, str] | None = None,
     *,
     stdin: _File = subprocess.DEVNULL,
@@ -56,13 +56,13 @@ def start_program(
     @param environment: replaces the environment of this process.
     @raise CannotStart: it cannot be executed.
     """
-    program = words[0]
-    given = dict(os.environ if environment is None else environment)
+    program = arguments[0]
+    variables = dict(os.environ if environment is None else environment)
     try:
         if _file_limit is not None:
-            _check(program, given)
-            words = ["/bin/sh", "-c", _LIMITED, str(_file_limit), *_unusual(given), *words]
-        return subprocess.Popen(words, env=given, stdin=stdin, stdout=stdout, stderr=stderr, process_group=0)
+            _check_executable(program, variables)
+            arguments = ["/bin/sh", "-c", _LIMITED, str(_file_limit), *_env_arguments(variables), *arguments]
+        return subprocess.Popen(arguments, env=variables, stdin=stdin, stdout=stdout, stderr=stderr, process_group=0)
     except FileNotFoundError as error:
         if os.sep in program:
             raise CannotStart(f"fork/exec {program}: no such file or directory") from error
@@ -100,10 +100,10 @@ def open_process(pid: int) -> int:
         return os.pidfd_open(pid)
     import ctypes
 
-    found: int = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_OPEN, pid, 0)
-    if found < 0:
+    descriptor: int = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_OPEN, pid, 0)
+    if descriptor < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return found
+    return descriptor
 
 
 def signal_group(process: subprocess.Popen[bytes], number: int) -> None:
@@ -131,7 +131,7 @@ def group_runs(process: subprocess.Popen[bytes]) -> bool:
     return False
 
 
-def _check(program: str, environment: Mapping[str, str]) -> None:
+def _check_executable(program: str, environment: Mapping[str, str]) -> None:
     """@raise OSError: the program does not exist. The shell would write this error into the program's output."""
     if os.sep in program:
         os.stat(program)
@@ -141,10 +141,12 @@ def _check(program: str, environment: Mapping[str, str]) -> None:
         raise FileNotFoundError(program)
 
 
-def _unusual(environment: Mapping[str, str]) -> list[str]:
+def _env_arguments(environment: Mapping[str, str]) -> list[str]:
     """
     Return arguments for env(1) that set the variables whose names are not valid in a shell, such as C{spring.profile}.
     The shell drops them.
     """
-    found = [f"{name}={value}" for name, value in environment.items() if not (name.isascii() and name.isidentifier())]
-    return ["env", *found] if found else []
+    assignments = [
+        f"{name}={value}" for name, value in environment.items() if not (name.isascii() and name.isidentifier())
+    ]
+    return ["env", *assignments] if assignments else []

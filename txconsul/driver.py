@@ -81,9 +81,9 @@ class Alarm:
 
     def _arm(self, deadline: float) -> None:
         self._call_at = deadline
-        self._call = self._clock.callLater(max(0.0, deadline - self._clock.seconds()), self._due)
+        self._call = self._clock.callLater(max(0.0, deadline - self._clock.seconds()), self._on_timer)
 
-    def _due(self) -> None:
+    def _on_timer(self) -> None:
         self._call = None
         deadline = self._deadline
         if deadline is None:
@@ -134,7 +134,7 @@ class Driver:
     def schedule_drain(self) -> None:
         """The core had input: handle its outputs at the end of this turn."""
         if self._soon is None and not self._stopped:
-            self._soon = self._clock.callLater(0, self._turn_ends)
+            self._soon = self._clock.callLater(0, self._on_turn_end)
 
     def drain(self) -> None:
         """
@@ -184,7 +184,7 @@ class Driver:
                 return
             held.popleft()
 
-    def _turn_ends(self) -> None:
+    def _on_turn_end(self) -> None:
         self._soon = None
         self.drain()
 
@@ -240,7 +240,7 @@ class TimeSlicer:
         @return: a Deferred firing at the end, or failing with the exception of a step. Cancelling it closes C{steps}
             (if it is a generator), and runs no further step.
         """
-        done: Deferred[None] = maybeDeferred(self.result, _exhausting(steps))  # type: ignore[call-overload]
+        done: Deferred[None] = maybeDeferred(self.result, _as_generator(steps))  # type: ignore[call-overload]
         return done
 
     def result(self, steps: Generator[object, None, R]) -> R | Deferred[R]:
@@ -261,7 +261,7 @@ class TimeSlicer:
 
     def queue(self, steps: Generator[object, None, R]) -> Deferred[R]:
         """Like L{result}, but no step runs now. This is for work that many callers may start in one turn."""
-        done: Deferred[R] = Deferred(self._cancelled)
+        done: Deferred[R] = Deferred(self._on_cancelled)
         self._waiting.append((steps, done))
         self._schedule_slice()
         return done
@@ -295,7 +295,7 @@ class TimeSlicer:
                 steps.close()
             self._schedule_slice()
 
-    def _cancelled(self, done: Deferred[R]) -> None:
+    def _on_cancelled(self, done: Deferred[R]) -> None:
         for work in self._waiting:
             steps, deferred = work
             if deferred is done and not steps.gi_running:  # type: ignore[attr-defined]
@@ -369,5 +369,5 @@ def _with_final_pause(steps: Generator[object, None, R]) -> Generator[object, No
     return result
 
 
-def _exhausting(steps: Iterable[object]) -> Generator[object, None, None]:
+def _as_generator(steps: Iterable[object]) -> Generator[object, None, None]:
     yield from steps

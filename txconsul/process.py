@@ -18,7 +18,7 @@ from typing import TypeVar
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorCore, IReactorTime
 
-from txconsul.children import keep_file_limit
+from txconsul.children import set_child_file_limit
 from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IReactor
 
@@ -40,7 +40,7 @@ def raise_file_limit() -> int:
     if soft != hard:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-            keep_file_limit(soft)
+            set_child_file_limit(soft)
             return hard
         except (ValueError, OSError):  # a hard limit of "no limit" that the kernel does not grant
             return soft
@@ -86,12 +86,12 @@ def stop_failed(reactor: IReactorCore) -> None:
     Stop a reactor of C{twist}, and exit with status 1 when all services are stopped. C{twist} has no exit status for
     services.
     """
-    reactor.addSystemEventTrigger("after", "shutdown", _end_failed)
+    reactor.addSystemEventTrigger("after", "shutdown", _exit_with_failure)
     # twist starts services before the reactor runs, so a service may fail before that, too.
     reactor.callWhenRunning(stop_once, reactor)
 
 
-def _end_failed() -> None:
+def _exit_with_failure() -> None:
     sys.stdout.flush()
     os._exit(1)
 

@@ -43,7 +43,7 @@ class BudgetTests(SynchronousTestCase):
         machine: Any = SlowMachine(clock, entry_seconds, waking_seconds)
         applier = Applier(log, machine, clock, lambda: None, lambda _, reason: reason.raiseException(), list, float)
         for index in range(1, ENTRIES + 1) if proposed else ():
-            applier.proposed(index, EntryType.COMMAND, b"x", object())
+            applier.add_proposal(index, EntryType.COMMAND, b"x", object())
         applier.commit(ENTRIES)
         clock.advance(0)
         self.assertEqual(applier.applied, ENTRIES)

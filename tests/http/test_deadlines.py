@@ -18,12 +18,12 @@ class DeadlinesTests(SynchronousTestCase):
         """Each deadline expires once, when its time is over and not before."""
         self.deadlines.start("a", 0.0)
         self.deadlines.start("b", 1.0)
-        self.deadlines.look(9.9)
+        self.deadlines.expire(9.9)
         self.assertEqual(self.expired, [])
-        self.deadlines.look(10.0)
+        self.deadlines.expire(10.0)
         self.assertEqual(self.expired, ["a"])
-        self.deadlines.look(100.0)
-        self.deadlines.look(100.0)
+        self.deadlines.expire(100.0)
+        self.deadlines.expire(100.0)
         self.assertEqual(self.expired, ["a", "b"])
         self.assertEqual(len(self.deadlines), 0)
 
@@ -32,7 +32,7 @@ class DeadlinesTests(SynchronousTestCase):
         self.deadlines.start("a", 0.0)
         self.deadlines.start("b", 1.0)
         self.deadlines.start("a", 2.0)
-        self.deadlines.look(11.0)
+        self.deadlines.expire(11.0)
         self.assertEqual(self.expired, ["b"])
 
     def test_stop(self) -> None:
@@ -40,7 +40,7 @@ class DeadlinesTests(SynchronousTestCase):
         self.deadlines.start("a", 0.0)
         self.deadlines.stop("a")
         self.deadlines.stop("b")
-        self.deadlines.look(100.0)
+        self.deadlines.expire(100.0)
         self.assertEqual(self.expired, [])
 
     def test_changeWhileLooking(self) -> None:
@@ -48,5 +48,5 @@ class DeadlinesTests(SynchronousTestCase):
         deadlines = Deadlines(10.0, lambda who: (deadlines.stop("b"), deadlines.start(who, 10.0)))
         deadlines.start("a", 0.0)
         deadlines.start("b", 0.0)
-        deadlines.look(10.0)
+        deadlines.expire(10.0)
         self.assertEqual(len(deadlines), 1)

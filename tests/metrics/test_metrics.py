@@ -49,9 +49,9 @@ class SampleTests(SynchronousTestCase):
         """After an interval without values, there are no quantiles, but still the sum."""
         sample = RecentSample(Identity("a"))
         sample.add(7.0)
-        sample.fold()
+        sample.end_interval()
         self.assertEqual(sample.quantiles()[0], 7.0)
-        sample.fold()
+        sample.end_interval()
         self.assertTrue(math.isnan(sample.quantiles()[0]))
         self.assertEqual((sample.total, sample.total_sum), (1, 7.0))
 

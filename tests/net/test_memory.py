@@ -393,9 +393,9 @@ class CutTests(WireCase):
         there.transport.write(b"b")
         self.clock.advance(1)
         self.assertEqual((here.data, there.data), (b"b", b""))
-        self.assertFalse(self.wire.passes("a", "b"))
+        self.assertFalse(self.wire.can_reach("a", "b"))
         self.wire.mend("a", "b")
-        self.assertTrue(self.wire.passes("a", "b"))
+        self.assertTrue(self.wire.can_reach("a", "b"))
 
     def test_forever(self) -> None:
         """After a long cut, the connection is lost."""

@@ -434,9 +434,9 @@ class RestoreTests(SynchronousTestCase):
     def test_logGoesOnAfterIt(self) -> None:
         """The snapshot gets an index above all others, and the log continues with an entry of the current term."""
         core = lone()["a"]
-        self.assertEqual(core.begin_restore(70, 0.0), (71, 2))
+        self.assertEqual(core.start_restore(70, 0.0), (71, 2))
         self.assertRaises(NoLeader, core.propose, b"x", 0.0)
-        self.assertRaises(NoLeader, core.begin_restore, 70, 0.0)
+        self.assertRaises(NoLeader, core.start_restore, 70, 0.0)
         core.restored(0.0)
         reset, _, persist = core.take_output()
         self.assertEqual((reset, persist), (ResetLog(71, 2), Persist((Entry(index=72, term=2, type=1),))))
@@ -446,7 +446,7 @@ class RestoreTests(SynchronousTestCase):
         """Every follower gets the snapshot, and then the following entries."""
         cluster = Cluster.of("a", "b", "c")
         cluster.elect("a")
-        index, term = cluster["a"].begin_restore(0, cluster.now)
+        index, term = cluster["a"].start_restore(0, cluster.now)
         machine = cluster.machines["a"]
         machine.snapshot = InstallSnapshot(0, "", index, term, configuration("a", "b", "c"), 1)
         machine.applied = cluster.snapshots[index] = [entry(0, each) for each in range(1, index + 1)]
@@ -462,7 +462,7 @@ class RestoreTests(SynchronousTestCase):
         """Earlier proposals that are still uncommitted are dropped."""
         core = lone()["a"]
         core.propose(b"x", 0.0)
-        core.begin_restore(0, 0.0)
+        core.start_restore(0, 0.0)
         core.take_output()
         core.restored(0.0)
         self.assertEqual(core.take_output()[:2], [Dropped(2), ResetLog(4, 2)])
@@ -472,15 +472,15 @@ class RestoreTests(SynchronousTestCase):
     def test_failed(self) -> None:
         """After a failure, the server continues as before."""
         core = lone()["a"]
-        core.begin_restore(70, 0.0)
+        core.start_restore(70, 0.0)
         core.restore_failed(0.0)
         self.assertEqual(core.propose(b"x", 0.0), 3)
 
     def test_notByOthers(self) -> None:
         """Only a leader that has committed an entry of its term can restore a snapshot."""
         core = Cluster.of("a", "b")["a"]
-        self.assertRaises(NoLeader, core.begin_restore, 1, 0.0)
+        self.assertRaises(NoLeader, core.start_restore, 1, 0.0)
         cluster = Cluster.of("a", "b")
         cluster.elect("a")
         cluster["a"].add_nonvoter("d", "d:1", cluster.now)
-        self.assertRaises(Unavailable, cluster["a"].begin_restore, 1, cluster.now)
+        self.assertRaises(Unavailable, cluster["a"].start_restore, 1, cluster.now)

@@ -205,7 +205,7 @@ class Witness:
             core.persist_failed(self.disk.last, self.now)
 
     def do_restore(self, core: RaftCore) -> None:
-        core.begin_restore(3, self.now)
+        core.start_restore(3, self.now)
 
     def do_restored(self, core: RaftCore) -> None:
         leadership = core._leadership

@@ -14,12 +14,12 @@ class RoundsTests(SynchronousTestCase):
     def test_numbersGrow(self) -> None:
         """Each message has a unique number."""
         rounds = Rounds()
-        self.assertEqual([rounds.begin(1.0, 9.0) for _ in range(3)], [1, 2, 3])
+        self.assertEqual([rounds.start(1.0, 9.0) for _ in range(3)], [1, 2, 3])
 
     def test_neverLaterThanItWas(self) -> None:
         """The returned time is up to a hundredth of a second too early, but never too late."""
         rounds = Rounds()
-        sent = [(rounds.begin(step / 700, 99.0), step / 700) for step in range(1, 5000)]
+        sent = [(rounds.start(step / 700, 99.0), step / 700) for step in range(1, 5000)]
         for number, at in sent:
             found = rounds.sent_at(number)
             assert found is not None
@@ -29,7 +29,7 @@ class RoundsTests(SynchronousTestCase):
         """A message that was never sent has no time."""
         rounds = Rounds()
         self.assertIsNone(rounds.sent_at(1))
-        rounds.begin(1.0, 9.0)
+        rounds.start(1.0, 9.0)
         self.assertIsNone(rounds.sent_at(0))
         self.assertIsNone(rounds.sent_at(2))
 
@@ -37,7 +37,7 @@ class RoundsTests(SynchronousTestCase):
         """Times that are not needed any more are dropped."""
         rounds = Rounds()
         for step in range(10000):
-            rounds.begin(step / 10, 2.5)
+            rounds.start(step / 10, 2.5)
         self.assertLess(len(rounds._times), 600)
         self.assertEqual(rounds.sent_at(9980), 997.9)
         self.assertIsNone(rounds.sent_at(5))
@@ -52,30 +52,30 @@ class ReadsTests(SynchronousTestCase):
         for ticket in (1, 2):
             reads.add(ticket, 5)
         self.assertTrue(reads.wants_round())
-        reads.round_begins(10)
+        reads.start_round(10)
         for ticket in (3, 4):
             reads.add(ticket, 5)
         self.assertFalse(reads.wants_round())
         self.assertEqual(reads.confirmed(9, 5), [])
         self.assertEqual(reads.confirmed(10, 5), [(1, 5), (2, 5)])
         self.assertTrue(reads.wants_round())
-        reads.round_begins(11)
+        reads.start_round(11)
         self.assertEqual(reads.confirmed(99, 5), [(3, 5), (4, 5)])
 
     def test_anyRoundWillDo(self) -> None:
         """Every later round confirms a read, whatever its purpose."""
         reads = Reads()
         reads.add(1, 5)
-        reads.round_begins(10)
+        reads.start_round(10)
         reads.add(2, 5)
-        reads.round_begins(12)
+        reads.start_round(12)
         self.assertEqual(reads.confirmed(12, 5), [(1, 5), (2, 5)])
 
     def test_waitsForTheCommit(self) -> None:
         """A read of uncommitted entries continues to wait."""
         reads = Reads()
         reads.add(1, 5)
-        reads.round_begins(10)
+        reads.start_round(10)
         self.assertEqual(reads.confirmed(10, 4), [])
         self.assertEqual(reads.confirmed(10, 5), [(1, 5)])
 
@@ -83,7 +83,7 @@ class ReadsTests(SynchronousTestCase):
         """All waiting reads can be failed, once."""
         reads = Reads()
         reads.add(1, 5)
-        reads.round_begins(10)
+        reads.start_round(10)
         reads.add(2, 5)
         self.assertEqual((reads.take_all(), reads.take_all()), ([1, 2], []))
 

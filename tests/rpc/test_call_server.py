@@ -310,14 +310,14 @@ class MultiplexedTests(WireCase):
         """Responses without a window are limited in size."""
         size = 2 * INITIAL_WINDOW
         self.calling.serve = lambda method, body, source: bytes(size)
-        self.calling.untaken.most = 5 * size // 2
+        self.calling.unread.most = 5 * size // 2
         raw = self.connect(*[frame(1, SYN, id) + data(id, request(1, "Test.Echo", EMPTY)) for id in (1, 3, 5)])
         resets = [id for kind, flags, id, _, _ in frames(raw.received) if (kind, flags) == (1, RST)]
         self.assertEqual(resets, [5])
         raw.send(frame(1, 0, 1, size) + frame(1, 0, 3, size))
         self.settle()
         self.assertEqual(len(stream(raw.received, 3)), len(reply(1, "Test.Echo", bytes(size))))
-        self.assertEqual(self.calling.untaken.taken, 0)
+        self.assertEqual(self.calling.unread.taken, 0)
 
     def test_tooManyStreams(self) -> None:
         """

@@ -270,7 +270,7 @@ class EventTests(SerfCase):
         pool.run(3.0)
         clocks = pool.kill("n3").l_times()
         again = pool.add("n3", at=3)
-        again.remember(*(time - 1 for time in clocks))
+        again.restore_clocks(*(time - 1 for time in clocks))
         pool.join(again)
         pool.run(10.0)
         self.assertEqual(self.heard(pool)["n3"], [])
@@ -424,7 +424,7 @@ class KeyTests(SerfCase):
     def keep(self, pool: SerfPool, node: SerfNode, changed: RingChanged) -> None:
         """Act as the driver: store the keys, then report the result."""
         problem = "no space left" if node.name in self.full else ""
-        pool.do(node, lambda: node.keys_kept(changed.key, problem, pool.now))
+        pool.do(node, lambda: node.keyring_saved(changed.key, problem, pool.now))
 
     def change(self, pool: SerfPool, operation: str, key: bytes = b"") -> KeyResults:
         """Send a key operation to all nodes, and add up their responses."""
@@ -473,14 +473,14 @@ class KeyTests(SerfCase):
         (changed,) = pool.outputs("n0", RingChanged)
         assert isinstance(changed, RingChanged)
         self.assertEqual(pool.outputs("n0", QueryAnswer), [])
-        pool.do(node, lambda: node.keys_kept(changed.key, "", pool.now))
-        pool.do(node, lambda: node.keys_kept(changed.key, "", pool.now))
+        pool.do(node, lambda: node.keyring_saved(changed.key, "", pool.now))
+        pool.do(node, lambda: node.keyring_saved(changed.key, "", pool.now))
         self.assertEqual(len(pool.outputs("n0", QueryAnswer)), 1)
         pool.do(node, lambda: node.query(INSTALL, request(INSTALL, OLD), pool.now))
         pool.run(60.0)
         late = pool.outputs("n0", RingChanged)[1]
         assert isinstance(late, RingChanged)
-        pool.do(node, lambda: node.keys_kept(late.key, "", pool.now))
+        pool.do(node, lambda: node.keyring_saved(late.key, "", pool.now))
         self.assertEqual(len(pool.outputs("n0", QueryAnswer)), 1)
 
     def test_list(self) -> None:

@@ -32,7 +32,7 @@ from txconsul.serf.messages import (
     write_coordinate,
     write_relay,
 )
-from txconsul.serf.query import QueryParameters, passes, write_filters
+from txconsul.serf.query import QueryParameters, matches_filters, write_filters
 from txconsul.serf.tags import TagsTooLong, read_tags, write_tags
 
 
@@ -138,9 +138,9 @@ class MessageTests(SynchronousTestCase):
             (QueryParameters(nodes=["a"], tags={"role": "db"}), False),
             (QueryParameters(tags={"role": "("}), False),
         ):
-            self.assertEqual(passes(write_filters(parameters) or (), "a", {"role": "web"}), passed, parameters)
+            self.assertEqual(matches_filters(write_filters(parameters) or (), "a", {"role": "web"}), passed, parameters)
         for data in (b"", b"\x02\x80", b"\x00\xc1", b"\x01\x90"):
-            self.assertFalse(passes((data,), "a", {}))
+            self.assertFalse(matches_filters((data,), "a", {}))
 
     def test_roleOfOld(self) -> None:
         """In the format without tags, the bytes are the role."""
@@ -175,7 +175,7 @@ class MessageTests(SynchronousTestCase):
             else:
                 outcomes["read"] += 1
                 if isinstance(message, Query):
-                    passes(message.filters or (), "a", {})
+                    matches_filters(message.filters or (), "a", {})
                 read_any(write(message))
         self.assertGreater(min(outcomes.values()), 300)
 

@@ -31,12 +31,12 @@ class VivaldiTests(SynchronousTestCase):
                 if step["error"]:
                     before = node.position
                     self.assertRaises(
-                        BadMeasurement, node.measured, step["node"], position(step["other"]), step["rtt_ns"]
+                        BadMeasurement, node.update, step["node"], position(step["other"]), step["rtt_ns"]
                     )
                     self.assertEqual(node.position, before)
                     refused += 1
                 else:
-                    found = node.measured(step["node"], position(step["other"]), step["rtt_ns"])
+                    found = node.update(step["node"], position(step["other"]), step["rtt_ns"])
                     self.assertEqual(found, position(step["result"]), vector["name"])
                 steps += 1
         self.assertGreater(steps, 50)
@@ -49,13 +49,13 @@ class VivaldiTests(SynchronousTestCase):
         """
 
         @given(st.lists(st.tuples(st.sampled_from("ab"), POSITIONS, st.integers(0, 10_000 * MILLISECOND)), max_size=20))
-        def bounded(measured: list[tuple[str, Position, int]]) -> None:
+        def bounded(update: list[tuple[str, Position, int]]) -> None:
             node = Vivaldi(rng=Random(2))
-            for name, other, rtt in measured:
+            for name, other, rtt in update:
                 if other.error < 0:
-                    self.assertRaises(BadMeasurement, node.measured, name, other, rtt)
+                    self.assertRaises(BadMeasurement, node.update, name, other, rtt)
                     continue
-                found = node.measured(name, other, rtt)
+                found = node.update(name, other, rtt)
                 self.assertTrue(found.is_sound)
                 self.assertTrue(0 <= found.error <= ERROR_MAX)
                 self.assertGreaterEqual(found.height, HEIGHT_MIN)
@@ -75,7 +75,7 @@ class VivaldiTests(SynchronousTestCase):
         for _ in range(300):
             for name, node in nodes.items():
                 other = rng.choice([one for one in places if one != name])
-                node.measured(other, nodes[other].position, trip(name, other))
+                node.update(other, nodes[other].position, trip(name, other))
         wrong = [
             abs(distance(nodes[one].position, nodes[other].position) - trip(one, other)) / trip(one, other)
             for one in places
@@ -87,8 +87,8 @@ class VivaldiTests(SynchronousTestCase):
     def test_samePlace(self) -> None:
         """Two nodes at the same place move apart, in a random direction."""
         one, other = Vivaldi(rng=Random(1)), Vivaldi(rng=Random(1))
-        self.assertNotEqual(one.measured("x", ORIGIN, 10 * MILLISECOND).vec, ORIGIN.vec)
-        self.assertEqual(one.position, other.measured("x", ORIGIN, 10 * MILLISECOND))
+        self.assertNotEqual(one.update("x", ORIGIN, 10 * MILLISECOND).vec, ORIGIN.vec)
+        self.assertEqual(one.position, other.update("x", ORIGIN, 10 * MILLISECOND))
 
     def test_oneLateAnswer(self) -> None:
         """
@@ -99,10 +99,10 @@ class VivaldiTests(SynchronousTestCase):
         other = Position(error=0.5, height=1e-5, vec=(0.01, *[0.0] * 7))
         for vivaldi, third in ((node, 5_000), (calm, 10)):
             for rtt in (10, 10, third):
-                vivaldi.measured("x", other, rtt * MILLISECOND)
+                vivaldi.update("x", other, rtt * MILLISECOND)
         self.assertEqual(node.position, calm.position)
         node.forget("x")
-        self.assertNotEqual(node.measured("x", other, 5_000 * MILLISECOND), calm.measured("x", other, 10 * MILLISECOND))
+        self.assertNotEqual(node.update("x", other, 5_000 * MILLISECOND), calm.update("x", other, 10 * MILLISECOND))
 
     def test_refused(self) -> None:
         """Invalid coordinates, coordinates of other dimensions, and impossible round trip times are refused."""
@@ -113,5 +113,5 @@ class VivaldiTests(SynchronousTestCase):
             (ORIGIN, -1),
             (ORIGIN, 10_000 * MILLISECOND + 1),
         ):
-            self.assertRaises(BadMeasurement, node.measured, "x", other, rtt)
+            self.assertRaises(BadMeasurement, node.update, "x", other, rtt)
         self.assertEqual(node.position, ORIGIN)

@@ -35,7 +35,7 @@ from txconsul.swim.messages import (
     UserHeader,
     write_message,
 )
-from txconsul.swim.packet import Compressed, Wrapping, compound, compressed, with_checksum, with_label
+from txconsul.swim.packet import Compressed, Wrapping, compound, with_checksum, with_compression, with_label
 
 TARGET = "target"
 PEERS = tuple(f"peer-{number}" for number in range(8))
@@ -105,7 +105,7 @@ class Attacker:
             data = self._mangled(data)
         wrapping = self._stranger if random.random() < 0.03 else self._wrapping
         if wrapping.keyring is not None and random.random() < 0.97:
-            size = wrapping.sealed_bytes(len(data))
+            size = wrapping.encrypted_size(len(data))
             if random.random() < 0.05:
                 size = random.choice((0, 1, size - 1, size + 1, 20 << 20, (20 << 20) + 1, 2**32 - 1))
             head = bytes([Kind.ENCRYPT]) + size.to_bytes(4, "big")
@@ -140,12 +140,12 @@ class Attacker:
         if len(data) > _SQUEEZED and chance < 0.95:
             return data  # compressing would take most of the time
         if chance < 0.9:
-            return compressed(data)
+            return with_compression(data)
         if chance < 0.93:
             return bytes([Kind.COMPRESS]) + gomsgpack.encode(Compressed(buf=random.choice(_BOMBS)))
         if chance < 0.96:
             return bytes([Kind.COMPRESS]) + gomsgpack.encode(Compressed(buf=self._mangled(lzw.compress(data))))
-        return self._edited(compressed(data))
+        return self._edited(with_compression(data))
 
     def _compound(self, data: bytes) -> bytes:
         random = self._random

@@ -72,9 +72,9 @@ class AwarenessTests(SynchronousTestCase):
         """The score is between 0 and one less than the multiplier, and extends the timeouts for other members."""
         awareness = Awareness(8)
         awareness.change(-3)
-        self.assertEqual(awareness.scaled(2.0), 2.0)
+        self.assertEqual(awareness.scale_timeout(2.0), 2.0)
         awareness.change(20)
-        self.assertEqual((awareness.score, awareness.scaled(2.0)), (7, 16.0))
+        self.assertEqual((awareness.score, awareness.scale_timeout(2.0)), (7, 16.0))
         awareness.change(-1)
         self.assertEqual(awareness.score, 6)
 
@@ -82,7 +82,7 @@ class AwarenessTests(SynchronousTestCase):
         """A multiplier of 1 disables it."""
         awareness = Awareness(1)
         awareness.change(5)
-        self.assertEqual(awareness.scaled(2.0), 2.0)
+        self.assertEqual(awareness.scale_timeout(2.0), 2.0)
 
 
 class BroadcastTests(SynchronousTestCase):

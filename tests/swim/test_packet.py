@@ -28,7 +28,7 @@ from txconsul.swim.messages import (
     read_message,
     write_message,
 )
-from txconsul.swim.packet import Compressed, Wrapping, compound, compressed, with_checksum
+from txconsul.swim.packet import Compressed, Wrapping, compound, with_checksum, with_compression
 
 KEY = bytes(range(16))
 RECORDED = ("memberlist", "gossip_serf_captured", "gossip_encrypted_captured", "gossip_consul_captured")
@@ -76,7 +76,7 @@ class RecordedTests(SynchronousTestCase):
         for vector in vectors.load("memberlist"):
             said, data, name = vector["decoded"], vectors.data(vector), vector["name"]
             if name.startswith("compress-"):
-                self.assertEqual(compressed(bytes.fromhex(said["plain"]["hex"])), data, name)
+                self.assertEqual(with_compression(bytes.fromhex(said["plain"]["hex"])), data, name)
             elif name.startswith("crc-"):
                 self.assertEqual(with_checksum(bytes.fromhex(said["inner"]["hex"])), data, name)
             elif name.startswith("compound-"):
@@ -208,8 +208,8 @@ class HostileTests(SynchronousTestCase):
 
     def test_bomb(self) -> None:
         """A packet that decompresses to much more than a packet is refused, in one layer or in several."""
-        once = compressed(bytes(packets.UNPACKED_BYTES_MAX + 1))
-        twice = compound([compressed(bytes(packets.UNPACKED_BYTES_MAX // 2 + 1))] * 3)
+        once = with_compression(bytes(packets.UNPACKED_BYTES_MAX + 1))
+        twice = compound([with_compression(bytes(packets.UNPACKED_BYTES_MAX // 2 + 1))] * 3)
         for bomb in (once, twice):
             opened = wrapping().open(bomb)
             self.assertEqual(opened.messages, [])
@@ -235,7 +235,7 @@ class HostileTests(SynchronousTestCase):
             write_message(Alive(addr=bytes(16), incarnation=3, meta=b"\xff\x80", node="b", port=8301, vsn=bytes(6))),
             write_message(Suspect(from_="a", incarnation=3, node="b")),
         ]
-        whole = [compound(parts), compressed(compound(parts * 3)), *parts]
+        whole = [compound(parts), with_compression(compound(parts * 3)), *parts]
         read = 0
         for _ in range(3000):
             changed = bytearray(random.choice(whole))

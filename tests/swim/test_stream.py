@@ -18,7 +18,7 @@ from txconsul.driver import finish
 from txconsul.swim import stream as streams
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import Ack, BadGossip, ErrorMessage, NodeState, Ping, User
-from txconsul.swim.packet import Wrapping, compressed, with_label
+from txconsul.swim.packet import Wrapping, with_compression, with_label
 from txconsul.swim.stream import PushPull, StreamMessage, StreamReader, write_stream
 
 KEY = bytes(range(16))
@@ -196,7 +196,7 @@ class HostileTests(SynchronousTestCase):
         """One layer of compression is accepted, a second one is refused."""
         data = finish(write_stream(Ping(node="a", seq_no=1), wrapping(), compress=True))
         self.assertEqual(read(wrapping(), data), Ping(node="a", seq_no=1))
-        self.assertRaises(BadGossip, read, wrapping(), compressed(data))
+        self.assertRaises(BadGossip, read, wrapping(), with_compression(data))
 
     def test_cutShortWithin(self) -> None:
         """
@@ -205,21 +205,21 @@ class HostileTests(SynchronousTestCase):
         whole = b"".join(streams._pieces(PushPull(False, [STATE], b"state")))
         pool = wrapping(Keyring([KEY]))
         for size in range(1, len(whole)):
-            self.assertRaises(BadGossip, read, wrapping(), compressed(whole[:size]))
-            head = b"\x0a" + pool.sealed_bytes(size).to_bytes(4, "big")
+            self.assertRaises(BadGossip, read, wrapping(), with_compression(whole[:size]))
+            head = b"\x0a" + pool.encrypted_size(size).to_bytes(4, "big")
             self.assertRaises(BadGossip, read, pool, head + pool.encrypt(whole[:size], head))
 
     def test_mutated(self) -> None:
         """Changed streams, encrypted again so that they reach the decoders, are refused or decoded to other data."""
         random, pool = Random(13), wrapping(Keyring([KEY]))
         plain_state = b"".join(streams._pieces(PushPull(True, [STATE] * 3, b"user state")))
-        whole = [plain_state, compressed(plain_state), *streams._pieces(User(payload=b"long message"))]
+        whole = [plain_state, with_compression(plain_state), *streams._pieces(User(payload=b"long message"))]
         outcomes = {"read": 0, "refused": 0}
         for _ in range(3000):
             changed = bytearray(random.choice(whole))
             for _ in range(random.randrange(1, 4)):
                 changed[random.randrange(len(changed))] = random.randrange(256)
-            head = b"\x0a" + pool.sealed_bytes(len(changed)).to_bytes(4, "big")
+            head = b"\x0a" + pool.encrypted_size(len(changed)).to_bytes(4, "big")
             try:
                 read(pool, head + pool.encrypt(bytes(changed), head))
             except BadGossip:

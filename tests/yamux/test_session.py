@@ -389,7 +389,7 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(client.session.next_deadline(), 71.0)
         client.session.wake(71.0)
         client.drain()
-        self.assertEqual(client.closed, "no answer to a keepalive ping")
+        self.assertEqual(client.closed, "no response to a keepalive ping")
 
     def test_unacknowledged(self) -> None:
         """If a stream is not acknowledged within 75 s, the session ends."""

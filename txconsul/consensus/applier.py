@@ -94,7 +94,7 @@ class Applier:
         self.obstacle = ""
         self.blocked_at = 0.0
 
-    def proposed(self, index: int, kind: int, data: bytes | None, record: object) -> Deferred[Any]:
+    def add_proposal(self, index: int, kind: int, data: bytes | None, record: object) -> Deferred[Any]:
         """
         Register a proposal of this server. Its index is higher than all before.
 
@@ -132,7 +132,7 @@ class Applier:
         """Stop applying until L{restored}, because the state is being replaced."""
         self._paused = True
 
-    def keep_for_archive(self) -> None:
+    def pause_for_restore(self) -> None:
         """Stop applying while a user's snapshot is prepared. No write is acknowledged before it is in place."""
         self._paused = self.keeps_state = True
 
@@ -223,10 +223,10 @@ class Applier:
             self._log_end()
         self._moved()
 
-    def _end_batch(self, began: float) -> None:
-        applying = self._clock.seconds() - began
+    def _end_batch(self, started_at: float) -> None:
+        applying = self._clock.seconds() - started_at
         self._machine.applied(self.applied)
-        total = self._clock.seconds() - began
+        total = self._clock.seconds() - started_at
         self._apply_share = max(applying / total, _APPLY_SHARE_MIN) if total > 0 else 1.0
 
     def _last_applicable_index(self) -> int:

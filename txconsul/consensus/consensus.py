@@ -126,10 +126,10 @@ class Consensus(Status):
             lambda: self._reads.applied(),
             self._fail,
             self._on_obstacle,
-            self._measures.waited,
+            self._measures.record_wait,
         )
         self._reads = ReadBarriers(self._applier, clock)
-        self._proposed = self._applier.proposed
+        self._add_proposal = self._applier.add_proposal
         self._observers = Observers()
         self._driver: Driver | None = None
         self._stopped = False
@@ -158,7 +158,12 @@ class Consensus(Status):
 
         async def work() -> None:
             startup = Startup(
-                self._log_store, self._stable_store, self._snapshots, self._applier, self._reads.reached, self._wall
+                self._log_store,
+                self._stable_store,
+                self._snapshots,
+                self._applier,
+                self._reads.wait_until_applied,
+                self._wall,
             )
             self._start(await startup.run(bootstrap, recovery))
 
@@ -200,13 +205,13 @@ class Consensus(Status):
             clock=self._clock,
             resume=self._resume,
             synced=self._drain,
-            timed=self._measures.timed_sync,
+            timed=self._measures.measure_sync,
             failed=self._fail,
         )
         self._snapshot_transfer = traffic = SnapshotTransfer(
             core,
             snapshots=self._snapshots,
-            applying=self._applier,
+            applier=self._applier,
             log_store=self._log_store,
             transport=self._transport,
             clock=self._clock,
@@ -217,7 +222,7 @@ class Consensus(Status):
             meta=meta,
         )
         self._transfer = LeadershipTransfer(core, self._clock, self._schedule_drain)
-        self._measures.became(Role.FOLLOWER)
+        self._measures.record_role(Role.FOLLOWER)
         self._driver = Driver(
             core,
             self._clock,
@@ -239,7 +244,7 @@ class Consensus(Status):
                 raft.SendSnapshot: traffic.send,
                 raft.ReceiveSnapshot: traffic.expect,
             },
-            self._drained,
+            self._on_drained,
             lambda failure: self._fail("driving the Raft core", failure),
         )
         self._driver.drain()
@@ -345,9 +350,9 @@ class Consensus(Status):
             return fail(error)
         self._measures.proposals += 1
         if first:
-            self._measures.dispatched(index)
+            self._measures.record_dispatch(index)
         self._driver.schedule_drain()  # type: ignore[union-attr]
-        return self._proposed(index, 0, data, record)
+        return self._add_proposal(index, 0, data, record)
 
     def unapplied(self) -> list[object] | None:
         """
@@ -398,7 +403,7 @@ class Consensus(Status):
         except TxconsulError as error:
             return fail(error)
         self._schedule_drain()
-        return self._proposed(index, kind, None, None)
+        return self._add_proposal(index, kind, None, None)
 
     def transfer_leadership(self, to: str | None = None) -> Deferred[None]:
         """
@@ -410,7 +415,7 @@ class Consensus(Status):
         """
         if not self.is_leader:
             return fail(NoLeader())
-        return self._transfer.begin(to)
+        return self._transfer.start(to)
 
     # ---- reads ----
 
@@ -494,7 +499,7 @@ class Consensus(Status):
         if self._driver is not None:
             self._driver.resume()
 
-    def _drained(self) -> None:
+    def _on_drained(self) -> None:
         self._appended_at = None
         self._durability.drained()
         if self.core.no_space:
@@ -502,7 +507,7 @@ class Consensus(Status):
         if not self._caught_up and self.core.has_caught_up():
             self._caught_up = True
             # This fails only when the server stops.
-            self._reads.reached(self.core.commit_index).addCallbacks(self._on_caught_up, lambda _: None)
+            self._reads.wait_until_applied(self.core.commit_index).addCallbacks(self._on_caught_up, lambda _: None)
 
     def _on_caught_up(self, _: None) -> None:
         self._observers.notify(lambda observer: observer.caught_up())
@@ -520,25 +525,25 @@ class Consensus(Status):
 
     def _on_commit(self, output: raft.Commit) -> None:
         self._measures.committed_logs.value = output.index - self._applier.committed
-        self._measures.committed(output.index)
+        self._measures.record_commit(output.index)
         self._applier.commit(output.index)
 
     def _on_role(self, output: raft.RoleChanged) -> None:
         led, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applier.obstacle
-        self._measures.became(output.role)
+        self._measures.record_role(output.role)
         if output.role is Role.LEADER and not self.is_leader:
             self._transfer.hand_over()
         if led == self.is_leader:
             return
         if led:
             self.log.info("lost leadership in term {term}", term=output.term)
-            self._applier.give_up(self._applier.committed, self._leadership_lost)
+            self._applier.give_up(self._applier.committed, self._leadership_lost_error)
             self._transfer.succeeded()
         else:
             self.log.info("leading in term {term}", term=output.term)
         self._observers.notify(lambda observer: observer.role_changed(output.role, output.term))
 
-    def _leadership_lost(self) -> LeadershipLost:
+    def _leadership_lost_error(self) -> LeadershipLost:
         return LeadershipLost(f"{LeadershipLost.text}: {self.obstacle}" if self.obstacle else None)
 
     def _on_obstacle(self) -> None:
@@ -548,10 +553,10 @@ class Consensus(Status):
             self._fail("applying the log", Failure(UnknownCommand(obstacle)))
             return
         self.log.error(
-            "{obstacle}. Until it is upgraded, this server applies no more entries and answers only stale reads",
+            "{obstacle}. Until it is upgraded, this server applies no more entries and serves only stale reads",
             obstacle=obstacle,
         )
-        self._applier.give_up(self.applied_index, self._leadership_lost)
+        self._applier.give_up(self.applied_index, self._leadership_lost_error)
         if self.is_leader:
             self._on_role(raft.RoleChanged(Role.LEADER, self.core.term))
 

@@ -144,7 +144,7 @@ class Durability:
 
     def send(self, output: Send) -> None:
         """Send a message, at once or when the entries that it confirms are durable."""
-        if _claim(output) > self._core.log.durable:
+        if _confirmed_index(output) > self._core.log.durable:
             self._sends.append(output)
         else:
             self._transport.send(output.to, output.address, output.message)
@@ -155,13 +155,13 @@ class Durability:
         """
         if self._refused:
             last = self._log_store.last
-            self._refuse([send for send in self._sends if _claim(send) > last])
-            self._sends = [send for send in self._sends if _claim(send) <= last]
+            self._refuse([send for send in self._sends if _confirmed_index(send) > last])
+            self._sends = [send for send in self._sends if _confirmed_index(send) <= last]
         if self._newest is not None or self._changed or self._sends:
             self._sync()
         if self._refused and self.held_since is None:
             self._refused = False
-            self._dropped()
+            self._report_dropped_entries()
 
     def stop(self) -> None:
         """Send and store nothing more."""
@@ -216,7 +216,7 @@ class Durability:
         if self.held_since is None:
             self._synced()
 
-    def _dropped(self) -> None:
+    def _report_dropped_entries(self) -> None:
         """
         The log store dropped what it could not write, and the core must drop it too. The core is informed only when
         none of its outputs are held: these were created for the old log, and their entries must be refused first.
@@ -246,7 +246,7 @@ class Durability:
             self.log.error("{error}", error=error)
 
 
-def _claim(send: Send) -> int:
+def _confirmed_index(send: Send) -> int:
     """The index up to which a reply confirms the log as durable."""
     message = send.message
     return message.match_index if isinstance(message, AppendEntriesReply) and message.success else 0

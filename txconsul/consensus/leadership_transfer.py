@@ -25,26 +25,27 @@ class LeadershipTransfer:
         self._core = core
         self._clock = clock
         self._schedule_drain = schedule_drain
-        self._wanted: Deferred[None] | None = None
+        self._requested: Deferred[None] | None = None
         self._retry = Alarm(clock, self._hand_over)
         self._term = 0
 
-    def begin(self, to: str | None) -> Deferred[None]:
-        if self._wanted is not None:
+    def start(self, to: str | None) -> Deferred[None]:
+        """Transfer leadership at an operator's request; see C{Consensus.transfer_leadership}."""
+        if self._requested is not None:
             return fail(Unavailable("a leadership transfer is in progress"))
         try:
             self._core.transfer_leadership(to, self._clock.seconds())
         except TxconsulError as error:
             return fail(error)
         self._schedule_drain()
-        self._wanted = Deferred()
-        return self._wanted
+        self._requested = Deferred()
+        return self._requested
 
     def succeeded(self) -> None:
-        """This server no longer leads."""
-        wanted, self._wanted = self._wanted, None
-        if wanted is not None:
-            wanted.callback(None)
+        """This server no longer leads: fire the Deferred of a requested transfer."""
+        requested, self._requested = self._requested, None
+        if requested is not None:
+            requested.callback(None)
 
     def failed(self, output: TransferFailed) -> None:
         """The transfer failed; this server continues to lead."""
@@ -72,6 +73,6 @@ class LeadershipTransfer:
         self._fail(LeadershipLost())
 
     def _fail(self, error: TxconsulError) -> None:
-        wanted, self._wanted = self._wanted, None
-        if wanted is not None:
-            wanted.errback(error)
+        requested, self._requested = self._requested, None
+        if requested is not None:
+            requested.errback(error)

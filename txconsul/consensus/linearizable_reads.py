@@ -17,8 +17,8 @@ _TURN_SECONDS = 0.004
 class ReadBarriers:
     """Reads wait until leadership is confirmed, then until the committed entries are applied."""
 
-    def __init__(self, applying: Applier, clock: IReactorTime) -> None:
-        self._applier = applying
+    def __init__(self, applier: Applier, clock: IReactorTime) -> None:
+        self._applier = applier
         self._queue = FairQueue(clock, _TURN_SECONDS)
         self._unconfirmed: dict[int, Deferred[None]] = {}
         self._confirmed: list[tuple[int, Deferred[None]]] = []
@@ -34,14 +34,14 @@ class ReadBarriers:
         return waiting
 
     def ready(self, output: ReadReady) -> None:
-        """Leadership is confirmed for a read."""
+        """Leadership is confirmed for a read: release it as soon as its index is applied."""
         waiting = self._unconfirmed.pop(output.ticket)
         if self._applier.keeps_state:
             self._release(waiting)
         else:
             self._serve(output.index, waiting)
 
-    def reached(self, index: int) -> Deferred[None]:
+    def wait_until_applied(self, index: int) -> Deferred[None]:
         """
         @return: a Deferred firing when this entry is applied, on any server; or failing with L{NoLeader} when the
             server stops.
@@ -61,11 +61,11 @@ class ReadBarriers:
         self._queue.run(None, waiting.callback, None)
 
     def failed(self, output: ReadFailed) -> None:
-        """Leadership was lost before it was confirmed."""
+        """Fail a read, because leadership was lost before it was confirmed."""
         self._unconfirmed.pop(output.ticket).errback(NoLeader())
 
     def applied(self) -> None:
-        """More entries are applied."""
+        """More entries are applied: release the reads that waited for them."""
         if self._confirmed:
             applied = self._applier.applied
             ready = [waiting for index, waiting in self._confirmed if index <= applied]

@@ -22,7 +22,7 @@ class Observer:
     def caught_up(self) -> None:
         """
         The state has all entries that were committed at the leader's first message after the start of this server.
-        Called once. Before that, the state may be empty, or older than what this server answered before its restart.
+        Called once. Before that, the state may be empty, or older than what this server served before its restart.
         """
 
     def consensus_failed(self, reason: Failure) -> None:

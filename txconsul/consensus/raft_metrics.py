@@ -61,30 +61,30 @@ class RaftMetrics:
         self._dispatched: deque[tuple[int, float]] = deque()
         self.syncs: deque[tuple[float, float]] = deque(maxlen=_RECENT_SYNCS)
 
-    def dispatched(self, index: int) -> None:
+    def record_dispatch(self, index: int) -> None:
         """The first command of a turn got this index. Later commands of the turn are written together with it."""
         self._dispatched.append((index, self._seconds()))
 
-    def committed(self, index: int) -> None:
-        """Everything up to this index is committed."""
+    def record_commit(self, index: int) -> None:
+        """Record the commit time of the batches up to this index."""
         dispatched = self._dispatched
         if dispatched and dispatched[0][0] <= index:
             now = self._seconds()
             while dispatched and dispatched[0][0] <= index:
                 self._commits.add((now - dispatched.popleft()[1]) * 1000)
 
-    def waited(self, seconds: float) -> None:
-        """Committed entries have waited so long for the state machine."""
+    def record_wait(self, seconds: float) -> None:
+        """Record how long committed entries have waited for the state machine."""
         self._waits[self._leads].add(seconds * 1000)
 
-    def became(self, role: Role) -> None:
+    def record_role(self, role: Role) -> None:
         """The role changed. Entries dispatched in an earlier role may never be committed."""
         self._dispatched.clear()
         self._leads = role is Role.LEADER
         if role in self._states:
             self._states[role].add()
 
-    def timed_sync(self, done: Deferred[int]) -> Deferred[int]:
+    def measure_sync(self, done: Deferred[int]) -> Deferred[int]:
         """Measure a sync of the log, if it succeeds."""
         started_at = self._seconds()
 

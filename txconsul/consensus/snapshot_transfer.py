@@ -35,7 +35,7 @@ class SnapshotTransfer:
         core: RaftCore,
         *,
         snapshots: Snapshots,
-        applying: Applier,
+        applier: Applier,
         log_store: ILogStore,
         transport: IRaftTransport,
         clock: IReactorTime,
@@ -52,7 +52,7 @@ class SnapshotTransfer:
         self.meta = meta
         self._core = core
         self._snapshots = snapshots
-        self._applier = applying
+        self._applier = applier
         self._log_store = log_store
         self._transport = transport
         self._clock = clock
@@ -75,7 +75,7 @@ class SnapshotTransfer:
         """Cancel everything in progress."""
         self._stopped = True
         self._next_check.cancel()
-        self._give_up_saving()
+        self._cancel_saving()
         sending, self._sending = self._sending, {}
         for transfer in sending.values():
             transfer.cancel()
@@ -105,13 +105,13 @@ class SnapshotTransfer:
             try:
                 term = self._core.log.term(index)
             except KeyError:
-                return fail(Unavailable("the log lacks what is applied: the disk was full"))
+                return fail(Unavailable("the log lacks entries that were applied: the disk was full"))
             if not index:
                 return fail(Unavailable("nothing new to snapshot"))
             configuration_index, configuration = self._core.configuration_at(index)
             self._saving_index = index
             self._saving = saving = self._snapshots.save(index, term, configuration, configuration_index)
-            saving.addCallbacks(self._saved, self._not_saved)
+            saving.addCallbacks(self._on_saved, self._on_save_failed)
         if self._saving is None:  # it was finished at once
             return succeed(self.meta) if self.meta.index == index else fail(DiskFull())
         joined: Deferred[SnapshotMeta] = Deferred()
@@ -120,7 +120,7 @@ class SnapshotTransfer:
         # write.
         return joined if self._saving_index == index else joined.addCallback(lambda _: self.take())
 
-    def _saved(self, meta: SnapshotMeta) -> None:
+    def _on_saved(self, meta: SnapshotMeta) -> None:
         self._saving = None
         self.meta = meta
         core = self._core
@@ -132,7 +132,7 @@ class SnapshotTransfer:
         for waiting in joined:
             waiting.callback(meta)
 
-    def _not_saved(self, failure: Failure) -> None:
+    def _on_save_failed(self, failure: Failure) -> None:
         self._saving = None
         if failure.check(CancelledError):
             failure = Failure(Unavailable("the state was replaced meanwhile"))
@@ -140,7 +140,7 @@ class SnapshotTransfer:
         for waiting in joined:
             waiting.errback(failure)
 
-    def _give_up_saving(self) -> None:
+    def _cancel_saving(self) -> None:
         if self._saving is not None:
             self._saving.cancel()
 
@@ -169,7 +169,7 @@ class SnapshotTransfer:
         self.log.info("Sending snapshot id={id} to server={to}", id=meta.id, to=to)
         sending: Deferred[None] = self._transport.send_snapshot(to, output.address, message, stream)
         self._sending[to] = sending
-        sending.addCallbacks(partial(self._sent, to, sending), partial(self._not_sent, to, sending))
+        sending.addCallbacks(partial(self._on_sent, to, sending), partial(self._on_send_failed, to, sending))
 
     def _report(self, event: Callable[[float], None]) -> None:
         """Call a method of the core with the present time, and have its outputs handled."""
@@ -179,24 +179,24 @@ class SnapshotTransfer:
     def _send_later(self, output: SendSnapshot) -> None:
         """Write a newer snapshot first, because none goes far enough."""
 
-        def written(meta: SnapshotMeta) -> None:
+        def on_written(meta: SnapshotMeta) -> None:
             if meta.index < output.reaching:
                 raise Unavailable("its newest entries are not committed yet")
             self.send(output)
 
-        def not_written(failure: Failure) -> None:
+        def on_write_failed(failure: Failure) -> None:
             if not self._stopped:
                 self.log.warn("No snapshot for server={to}: {why}", to=output.to, why=failure.value)
                 self._report(partial(self._core.snapshot_failed, output.to))
 
-        self.take().addCallback(written).addErrback(not_written)
+        self.take().addCallback(on_written).addErrback(on_write_failed)
 
-    def _sent(self, to: str, sending: Deferred[None], _: None) -> None:
+    def _on_sent(self, to: str, sending: Deferred[None], _: None) -> None:
         if self._sending.get(to) is sending:
             del self._sending[to]
             self._report(partial(self._core.snapshot_sent, to))
 
-    def _not_sent(self, to: str, sending: Deferred[None], failure: Failure) -> None:
+    def _on_send_failed(self, to: str, sending: Deferred[None], failure: Failure) -> None:
         if self._sending.get(to) is sending:
             del self._sending[to]
             self.log.warn("Cannot send a snapshot to server={to}: {why}", to=to, why=failure.value)
@@ -244,7 +244,7 @@ class SnapshotTransfer:
                 self.log.error("Cannot store the leader's snapshot: {error}", error=error)
                 self._report(self._core.snapshot_refused)
                 return
-            self._give_up_saving()
+            self._cancel_saving()
             self._applier.pause()
             try:
                 await self._snapshots.load(meta.id)
@@ -281,22 +281,22 @@ class SnapshotTransfer:
 
         @raise LeadershipLost: the snapshot will not be used, or the next leader decides that.
         """
-        core, applying = self._core, self._applier
+        core, applier = self._core, self._applier
         if self._replacing is not None:
             raise Unavailable("the state is being replaced")
-        index, term = core.begin_restore(meta.index, self._clock.seconds())
-        self._give_up_saving()
+        index, term = core.start_restore(meta.index, self._clock.seconds())
+        self._cancel_saving()
         members = core.members
         work = self._snapshots.take_over(stream, meta.size, index, term, members.latest, members.latest_index)
         self._replacing = Deferred(lambda _: work.cancel())
-        applying.keep_for_archive()
+        applier.pause_for_restore()
         try:
             restored_meta, swap = await work
             if core.role is not Role.LEADER or core.term != term:
                 await self._snapshots.store.discard(restored_meta.id)
                 raise LeadershipLost
         except Exception as error:
-            applying.resume()
+            applier.resume()
             core.restore_failed(self._clock.seconds())
             if isinstance(error, CancelledError):
                 raise LeadershipLost from error
@@ -309,5 +309,5 @@ class SnapshotTransfer:
             raise LeadershipLost()
         self.meta = restored_meta
         core.restored(self._clock.seconds())
-        applying.replace(index, swap)
+        applier.replace(index, swap)
         self._schedule_drain()

@@ -75,7 +75,7 @@ def _has_port(text: str) -> bool:
 
 def address_of(text: str) -> str | None:
     """
-    Return an IP address in its canonical form, without a zone; None for any other text.
+    Return an IP address in its canonical form, without a zone; None for any other string.
 
     >>> address_of("FD00:0::1"), address_of("fe80::1%eth0"), address_of("db1")
     ('fd00::1', 'fe80::1', None)

@@ -16,7 +16,7 @@ from twisted.logger import Logger
 from txconsul.serf.keyring_file import KEYRING_BYTES_MAX, read_keyring, write_keyring
 from txconsul.serf.outputs import MemberEvent, UserEventReceived
 from txconsul.serf.snapshot import LINE_BYTES_MAX, Snapshot
-from txconsul.storage.background_file_writer import Journal, ignored
+from txconsul.storage.background_file_writer import Journal, ignore_duration
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import Files
 from txconsul.swim.keyring import BadKey, Keyring
@@ -39,7 +39,7 @@ class SnapshotFile:
         *,
         rejoin_after_leave: bool,
         files: Files | None = None,
-        measured: Callable[[bool, float], object] = ignored,
+        measured: Callable[[bool, float], object] = ignore_duration,
     ) -> None:
         """
         @param worker: runs the file operations.
@@ -98,10 +98,10 @@ class KeyringFile:
         self._journal = Journal(path, clock, worker, self._contents, files=files)
 
     @inlineCallbacks
-    def open(self, given: Keyring | None) -> Generator[Deferred[Any], Any, Keyring]:
+    def open(self, configured: Keyring | None) -> Generator[Deferred[Any], Any, Keyring]:
         """
-        Read the keys. An existing file is used instead of C{given}, as the keys may have changed since; otherwise the
-        file is created from C{given}.
+        Read the keys. An existing file is used instead of C{configured}, as the keys may have changed since. Otherwise
+        the file is created from C{configured}.
 
         @return: a Deferred of the L{Keyring}. It fails with L{BadKey} if the file is invalid or there are no keys, and
             with L{DiskFailed<txconsul.errors.DiskFailed>} if it cannot be read.
@@ -109,11 +109,11 @@ class KeyringFile:
         path = self._journal.path
         pieces = yield self._journal.read(KEYRING_BYTES_MAX + 1)
         if pieces is None:
-            if given is None:
+            if configured is None:
                 raise BadKey(f"there is no keyring {path}")
-            self._ring = given
+            self._ring = configured
             self._journal.replace()
-            return given
+            return configured
         try:
             ring = self._ring = read_keyring(b"".join(pieces))
         except BadKey as error:
@@ -121,15 +121,15 @@ class KeyringFile:
                 f"keyring {path}: {error}. Copy this file from another agent; or move it away, and set encrypt to the"
                 " key that is in use now"
             ) from None
-        if given is not None and not set(given.keys) <= set(ring.keys):
-            _log.warn("keyring {path} lacks a key that was given: the keyring counts", path=path)
+        if configured is not None and not set(configured.keys) <= set(ring.keys):
+            _log.warn("keyring {path} lacks a configured key: the keys of the file are used", path=path)
         return ring
 
     def save(self) -> Deferred[str]:
         """
         Write the changed keys at once.
 
-        @return: a Deferred of an empty text when they are written, or of the reason why they cannot be.
+        @return: a Deferred of an empty string when they are written, or of the reason why they cannot be.
         """
         return self._journal.replace()
 

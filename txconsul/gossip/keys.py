@@ -42,7 +42,7 @@ class KeyQueries:
     def start(self, operation: str, key: bytes, relay_factor: int) -> Deferred[KeyResults]:
         query, parameters = _QUERIES[operation], QueryParameters(relay_factor=relay_factor)
 
-        def begin(node: SerfNode, now: float) -> Deferred[KeyResults]:
+        def send_query(node: SerfNode, now: float) -> Deferred[KeyResults]:
             sent = node.query(query, request(query, key), now, parameters)
             results = KeyResults(sum([member.status in _PRESENT for member in node.members]))
             done: Deferred[KeyResults] = Deferred(lambda _: self._forget(sent))
@@ -50,29 +50,29 @@ class KeyQueries:
             return done
 
         try:
-            return self._do(begin)
+            return self._do(send_query)
         except TooLarge as error:
             return fail(error)
 
-    def add_response(self, answer: QueryAnswer) -> bool:
+    def add_response(self, response: QueryAnswer) -> bool:
         """
-        A member has responded to a query.
+        Add a member's response to the results of its key query.
 
         @return: whether it is a key query.
         """
-        running = self._running.get(answer.key)
+        running = self._running.get(response.key)
         if running is None:
             return False
         results, done = running
-        results.add(answer.sender, answer.payload)
+        results.add(response.sender, response.payload)
         if results.responses == results.members:
-            del self._running[answer.key]
+            del self._running[response.key]
             done.callback(results)
         return True
 
     def finish(self, ended: QueryEnded) -> bool:
         """
-        The time for responses is over.
+        End a key query whose time for responses is over.
 
         @return: whether it is a key query that still waited.
         """
@@ -90,7 +90,7 @@ class KeyQueries:
     def save(self, changed: RingChanged) -> None:
         """The keys have changed by a query: write them to the file, then respond."""
         saved = succeed("") if self._file is None else self._file.save()
-        saved.addCallback(lambda problem: self._do(lambda node, now: node.keys_kept(changed.key, problem, now)))
+        saved.addCallback(lambda problem: self._do(lambda node, now: node.keyring_saved(changed.key, problem, now)))
 
     def stop(self) -> None:
         """The pool is stopped: end all queries with the responses received so far."""

@@ -193,7 +193,7 @@ class GossipPool(Service):
         self._driver = Driver(node, self.clock, outputs, drained=self._on_drained)
         self._driver.schedule_drain()
         if self._snapshot is not None:
-            node.remember(*self._snapshot.state.clocks)
+            node.restore_clocks(*self._snapshot.state.clocks)
             rejoining = self._rejoin(dict(self._snapshot.state.members))
             rejoining.addErrback(lambda failure: _log.failure("gossip cannot rejoin", failure))
 
@@ -209,7 +209,7 @@ class GossipPool(Service):
         super().stopService()
         if self._driver is not None:
             self._driver.stop()
-            self._keep_clocks()
+            self._save_clocks()
         self._key_queries.stop()
         for broadcast in list(self._broadcasts.values()):
             broadcast.cancel()
@@ -274,7 +274,7 @@ class GossipPool(Service):
         left: Deferred[None] = Deferred()
         self._left.append(left)
         self.do(lambda node, now: node.leave(now))
-        self._keep_clocks()
+        self._save_clocks()
         if self._snapshot is not None:
             self._snapshot.leave()
         return left
@@ -337,7 +337,7 @@ class GossipPool(Service):
 
     @inlineCallbacks
     def _rejoin(self, members: Mapping[str, Address]) -> Generator[Deferred[None], None, None]:
-        """Join by the members in the snapshot file, one after the other, until one can be joined."""
+        """Join through the members in the snapshot file, one after the other, until one can be joined."""
         others = [(name, *address) for name, address in members.items() if name != self.name]
         self._random.shuffle(others)  # so that the nodes of a restarted pool do not all contact the same one first
         for name, addr, port in others:
@@ -346,18 +346,18 @@ class GossipPool(Service):
             try:
                 yield self.join(host_of(addr), port)
             except JoinFailed as error:
-                _log.info("gossip: {name} cannot be joined again: {error}", name=name, error=error)
+                _log.info("gossip: cannot rejoin through {name}: {error}", name=name, error=error)
             else:
-                _log.info("gossip: joined again by {name}", name=name)
+                _log.info("gossip: rejoined through {name}", name=name)
                 return
         if others:
-            _log.warn("gossip: none of the {count} nodes that are remembered can be joined again", count=len(others))
+            _log.warn("gossip: cannot rejoin through any of the {count} nodes in the snapshot", count=len(others))
 
     # ---- outputs of the core ----
 
     def _on_drained(self) -> None:
-        self._protocol.all_sent()
-        self._keep_clocks()
+        self._protocol.record_send_time()
+        self._save_clocks()
 
     def _on_snapshot_written(self, is_whole: bool, seconds: float) -> None:
         """Lines were appended to Serf's snapshot file, or it was written anew."""
@@ -375,7 +375,7 @@ class GossipPool(Service):
         else:
             self.on_event(event)
 
-    def _keep_clocks(self) -> None:
+    def _save_clocks(self) -> None:
         if self._snapshot is not None:
             self._snapshot.tick(self.core.l_times())
 
@@ -383,9 +383,9 @@ class GossipPool(Service):
         self._key_queries.save(changed)
         self.on_event(changed)
 
-    def _on_response(self, answer: serf.QueryAnswer) -> None:
-        if not self._key_queries.add_response(answer):
-            self.on_event(answer)
+    def _on_response(self, response: serf.QueryAnswer) -> None:
+        if not self._key_queries.add_response(response):
+            self.on_event(response)
 
     def _on_query_end(self, ended: serf.QueryEnded) -> None:
         if not self._key_queries.finish(ended):

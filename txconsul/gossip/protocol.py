@@ -24,7 +24,7 @@ from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import factory_for
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.remote_address import written
+from txconsul.net.remote_address import format_address
 from txconsul.swim import outputs as swim
 from txconsul.swim.messages import Alive, BadGossip, ErrorMessage
 from txconsul.swim.packet import Wrapping
@@ -44,19 +44,19 @@ _log = Logger()
 
 
 def printable(text: object) -> str:
-    """Text from another member, for the log: names need not be UTF-8."""
+    """Escape a string from another member for the log, since names need not be valid UTF-8."""
     return str(text).encode("utf-8", "backslashreplace").decode()
 
 
 @lru_cache(maxsize=4096)
 def host_of(addr: bytes) -> str:
-    """An address's text."""
+    """Format an IP address of 4 or 16 bytes as a string."""
     return str(ip_address(addr))
 
 
 @lru_cache(maxsize=4096)
 def addr_of(host: str) -> bytes:
-    """An address's bytes, of IPv4 where that is what it is."""
+    """Pack an IP address into 16 bytes, or into 4 if it is an IPv4 address, even a mapped one."""
     address = ip_address(host)
     mapped = getattr(address, "ipv4_mapped", None)
     return (mapped or address).packed
@@ -104,15 +104,15 @@ class GossipProtocol(DatagramProtocol):
         self._sending_since: float | None = None
 
     @inlineCallbacks
-    def listen(self, host: str, wanted: int) -> Generator[Deferred[Any], Any, int]:
+    def listen(self, host: str, requested_port: int) -> Generator[Deferred[Any], Any, int]:
         """
         Listen on one port with TCP and UDP.
 
         @return: a Deferred of the port.
         """
         quoted = host.replace(":", r"\:")
-        for tries_left in reversed(range(_PORT_TRIES if wanted == 0 else 1)):
-            streams = yield self._network.listen(f"tcp:{wanted}:interface={quoted}", StreamFactory(self))
+        for tries_left in reversed(range(_PORT_TRIES if requested_port == 0 else 1)):
+            streams = yield self._network.listen(f"tcp:{requested_port}:interface={quoted}", StreamFactory(self))
             port: int = streams.getHost().port
             try:
                 packets = yield self._network.datagrams(f"udp:{port}:interface={quoted}", self)
@@ -187,8 +187,8 @@ class GossipProtocol(DatagramProtocol):
             # Members may announce unusable addresses: port 0, no route, another family. The packet counts as lost.
             _log.debug("gossip cannot send to {host}:{port}: {error}", host=host_of(addr), port=port, error=error)
 
-    def all_sent(self) -> None:
-        """All packets of this turn are sent."""
+    def record_send_time(self) -> None:
+        """Record how long it took to send the packets of this turn."""
         if self._sending_since is not None:
             self._pool.on_measured("memberlist.gossip", (self.clock.seconds() - self._sending_since) * 1000)
             self._sending_since = None
@@ -200,15 +200,15 @@ class GossipProtocol(DatagramProtocol):
         work = self._slices.result(steps)
         if isinstance(work, Deferred):
             self._running.add(work)
-            work.addBoth(self._work_ended, work)
+            work.addBoth(self._on_work_done, work)
 
-    def _work_ended(self, result: Failure | None, work: Deferred[None]) -> None:
+    def _on_work_done(self, result: Failure | None, work: Deferred[None]) -> None:
         self._running.discard(work)
         if result is not None and not result.check(CancelledError):
             _log.failure("a gossip stream failed", result)
 
-    def written(self, message: StreamMessage) -> Steps[bytes]:
-        """The bytes of a message for a stream."""
+    def encode(self, message: StreamMessage) -> Steps[bytes]:
+        """Encode a message for a stream, and count its bytes in the metrics."""
         data = yield from write_stream(message, self.wrapping, compress=self._compress)
         self.counts["tcp.sent"] += len(data)
         if type(message) is PushPull:
@@ -230,15 +230,17 @@ class GossipProtocol(DatagramProtocol):
             self._push_pulls[request.number] = self.clock.seconds()
         quoted = host_of(addr).replace(":", r"\:")
         outgoing = OutgoingStream(self, request, max(0.0, request.deadline - self.clock.seconds()))
-        self._network.connect(f"tcp:{quoted}:{port}", factory_for(lambda: outgoing)).addErrback(outgoing.not_connected)
+        self._network.connect(f"tcp:{quoted}:{port}", factory_for(lambda: outgoing)).addErrback(
+            outgoing.connection_failed
+        )
 
-    def answered(self, number: int, answer: StreamMessage | None) -> None:
-        """A request was answered."""
+    def response_received(self, number: int, response: StreamMessage | None) -> None:
+        """Pass the response to a request to the node. It is None if the request needs none."""
         self._end_request(number)
-        self._pool.do(lambda node, now: node.answered(number, answer, now))
+        self._pool.do(lambda node, now: node.answered(number, response, now))
 
     def failed(self, number: int, reason: str) -> None:
-        """A request failed."""
+        """Tell the node that one of its requests has failed."""
         self._end_request(number)
         self._pool.do(lambda node, now: node.failed(number, reason, now))
 
@@ -304,7 +306,7 @@ class IncomingStream(Stream):
             self._owner.run(self._serve(data))
 
     def _serve(self, data: bytes) -> Steps[None]:
-        peer = written(self.transport.getPeer())
+        peer = format_address(self.transport.getPeer())
         try:
             request = yield from self.read(data)
             if request is None:
@@ -315,7 +317,7 @@ class IncomingStream(Stream):
             response = ErrorMessage(error=str(error))
         self._is_served = True
         if response is not None:
-            self.transport.write((yield from self._owner.written(response)))
+            self.transport.write((yield from self._owner.encode(response)))
         self.transport.loseConnection()
 
 
@@ -352,9 +354,9 @@ class OutgoingStream(Stream):
         self._owner.run(self._send_request())
 
     def _send_request(self) -> Steps[None]:
-        self.transport.write((yield from self._owner.written(self._request.message)))
+        self.transport.write((yield from self._owner.encode(self._request.message)))
         if not self._request.wants_answer:
-            self._end(lambda: self._owner.answered(self._request.number, None))
+            self._end(lambda: self._owner.response_received(self._request.number, None))
             self.transport.loseConnection()
 
     def dataReceived(self, data: bytes) -> None:
@@ -369,7 +371,7 @@ class OutgoingStream(Stream):
             self.transport.abortConnection()
             return
         if response is not None:
-            self._end(lambda: self._owner.answered(self._request.number, response))
+            self._end(lambda: self._owner.response_received(self._request.number, response))
             self.transport.loseConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
@@ -377,7 +379,7 @@ class OutgoingStream(Stream):
         if not self._is_reading:
             self._fail("EOF" if reason.check(ConnectionDone) else reason.getErrorMessage())
 
-    def not_connected(self, failure: Failure) -> None:
+    def connection_failed(self, failure: Failure) -> None:
         """The connection attempt failed."""
         self._fail(dial_error(failure, self._target()) or failure.getErrorMessage())
 

@@ -154,7 +154,7 @@ class PoolService(Service):
     def startService(self) -> None:
         super().startService()
         opening = self.pool.open()
-        opening.addCallbacks(lambda _: self._opened(), self._not_opened)
+        opening.addCallbacks(lambda _: self._on_opened(), self._on_open_failed)
         opening.addErrback(lambda failure: _log.failure("gossip cannot join", failure))
 
     @inlineCallbacks
@@ -171,11 +171,11 @@ class PoolService(Service):
         yield self.pool.stopService()
         yield self._worker.close()
 
-    def _opened(self) -> Deferred[None]:
-        _log.info("{name} is at {place}", name=printable(self.pool.name), place=format_address(*self.pool.address))
+    def _on_opened(self) -> Deferred[None]:
+        _log.info("{name} is at {address}", name=printable(self.pool.name), address=format_address(*self.pool.address))
         return self._join()
 
-    def _not_opened(self, failure: Failure) -> None:
+    def _on_open_failed(self, failure: Failure) -> None:
         _log.error("gossip cannot start: {error}", error=printable(failure.getErrorMessage()))
         self._failed()
 
@@ -186,9 +186,11 @@ class PoolService(Service):
             try:
                 yield self.pool.join(host, port)
             except JoinFailed as error:
-                _log.warn("{place} cannot be joined: {error}", place=format_address(host, port), error=printable(error))
+                _log.warn(
+                    "{address} cannot be joined: {error}", address=format_address(host, port), error=printable(error)
+                )
             else:
-                _log.info("joined by {place}", place=format_address(host, port))
+                _log.info("joined by {address}", address=format_address(host, port))
                 return
         if self._joins and self.running:
             self._retry.start(RETRY_SECONDS)

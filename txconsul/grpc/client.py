@@ -170,7 +170,7 @@ class Call(HTTP2Connection):
     # ---- sending ----
 
     def wake(self) -> None:
-        """There is a message to send."""
+        """Send the messages that have become available, as far as flow control allows."""
         try:
             self._send_messages()
         except ProtocolError:  # the server has closed the stream; its event follows

@@ -89,7 +89,7 @@ class Incoming:
         self._is_over = False
 
     def feed(self, data: bytes, size: int) -> None:
-        """@param size: the size for flow control."""
+        """Add received data, and handle its complete messages. C{size} is what it counts for flow control."""
         self._data += data
         self._owed += size
         self._process_messages()

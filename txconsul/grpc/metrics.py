@@ -32,12 +32,12 @@ class GRPCMetrics:
         self._streams = metrics.counter("grpc.server.stream.count", server_type=server_type)
 
     def connected(self) -> None:
-        """A client has connected."""
+        """Count a new connection of a client."""
         self._opened.add()
         self.connections.value += 1
 
     def requested(self) -> None:
-        """A call starts."""
+        """Count a new call."""
         self._requests.add()
         self._streams.add()
         self.streams.value += 1
@@ -53,12 +53,12 @@ class GRPCClientMetrics:
         self._requests = metrics.counter("grpc.client.request.count", server_type=server_type)
 
     def connected(self, call: Call) -> None:
-        """A call starts on its new connection."""
+        """Count a call and its new connection, which counts as open until the call has ended."""
         self._opened.add()
         self._requests.add()
         self._connections.value += 1
-        call.ended.addBoth(self._ended)
+        call.ended.addBoth(self._on_call_ended)
 
-    def _ended(self, result: Failure | None) -> Failure | None:
+    def _on_call_ended(self, result: Failure | None) -> Failure | None:
         self._connections.value -= 1
         return result

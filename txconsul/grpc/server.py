@@ -49,7 +49,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.http.http2_state import GoingAway, HTTP2State
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.remote_address import host_of, written
+from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 
 #: Maximum size of a request. Those of a subscription have some hundred bytes.
@@ -193,19 +193,19 @@ class Stream:
         self.metadata = metadata
         self.headers: list[tuple[str, str]] = []
         self.request = bytearray()
-        self.answers: Answers | None = None
+        self.responses: Answers | None = None
         #: Only for calls with streams in both directions.
         self.incoming: Incoming | None = None
         #: The client has ended its stream.
         self.is_whole = False
         #: The rest of a partly sent message.
         self.unsent = memoryview(b"")
-        self.headed = False
+        self.has_sent_headers = False
         self.ending: tuple[Status, str] | None = None
         self._connection = connection
 
     def wake(self) -> None:
-        """There is a message to send."""
+        """Send the messages that have become available, as far as flow control allows."""
         self._connection.send(self)
 
     def end(self, status: Status = Status.OK, text: str = "") -> None:
@@ -242,7 +242,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._peer = peer
         self._host = host_of(peer)
         self._streams: dict[int, Stream] = {}
-        self._held_up = False
+        self._is_congested = False
         self._ping_sent = False
         self._is_going_away = False
         self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
@@ -267,7 +267,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
 
     def dataReceived(self, data: bytes) -> None:
         self._ping_sent = False
-        if not self._held_up:
+        if not self._is_congested:
             self.setTimeout(self._server.keepalive.interval)
         try:
             events = self._http.receive_data(data)
@@ -278,7 +278,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
             self._server.warnings.warn(
                 (self._host, "gRPC"),
                 "gRPC with {peer}: {what}",
-                peer=written(self._peer),
+                peer=format_address(self._peer),
                 what=str(error) or type(error).__name__,
             )
             self._flush()
@@ -296,12 +296,12 @@ class _Connection(TimeoutMixin, BaseProtocol):
         """
         See L{IPushProducer}: the send buffer is full. Reading is paused, too, so that responses do not accumulate.
         """
-        self._held_up = True
+        self._is_congested = True
         self.transport.pauseProducing()
         self.setTimeout(WRITE_TIMEOUT)
 
     def resumeProducing(self) -> None:
-        self._held_up = False
+        self._is_congested = False
         self.transport.resumeProducing()
         self.setTimeout(self._server.keepalive.interval)
         self._send_all()
@@ -310,8 +310,8 @@ class _Connection(TimeoutMixin, BaseProtocol):
         """See L{IPushProducer}."""
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}: send a ping, unless the other side has not read or not answered the last one."""
-        if self._held_up or self._ping_sent:
+        """See L{TimeoutMixin}: send a ping, or abort if the client does not read or has ignored the last ping."""
+        if self._is_congested or self._ping_sent:
             self.transport.abortConnection()
             return
         self._ping_sent = True
@@ -339,11 +339,11 @@ class _Connection(TimeoutMixin, BaseProtocol):
                 self._server.metrics.requested()
                 stream = self._streams[event.stream_id] = Stream(self, event.stream_id, path, metadata)
                 if path in self._server.conversations:
-                    self._converse(stream, self._server.conversations[path])
+                    self._start_conversation(stream, self._server.conversations[path])
                 elif path not in self._server.methods:
                     stream.end(Status.UNIMPLEMENTED, f"unknown method {path}")
             case DataReceived():
-                self._take(event)
+                self._on_data(event)
             case StreamEnded():
                 self._serve(event.stream_id)
             case StreamReset():
@@ -359,7 +359,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
             case ConnectionTerminated():
                 self.close()
 
-    def _take(self, event: DataReceived) -> None:
+    def _on_data(self, event: DataReceived) -> None:
         stream = self._streams.get(event.stream_id)
         if stream is not None and stream.incoming is not None and stream.ending is None:
             stream.incoming.feed(event.data, event.flow_controlled_length)
@@ -372,14 +372,14 @@ class _Connection(TimeoutMixin, BaseProtocol):
             elif len(stream.request) > REQUEST_BYTES_MAX:
                 stream.end(Status.RESOURCE_EXHAUSTED, f"the request has more than {REQUEST_BYTES_MAX} bytes")
 
-    def _converse(self, stream: Stream, converse: Converse) -> None:
+    def _start_conversation(self, stream: Stream, converse: Converse) -> None:
         def acknowledge(size: int) -> None:
             if stream.number in self._streams:
                 self._http.acknowledge_received_data(size, stream.number)
                 self._flush()
 
         try:
-            stream.answers = conversation = converse(stream)
+            stream.responses = conversation = converse(stream)
         except Exception as error:
             stream.fail(error)
             return
@@ -401,7 +401,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
             stream.end(Status.INTERNAL, "expected one message without compression")
         else:
             try:
-                stream.answers = serve(request[PREFIX_BYTES:], stream)
+                stream.responses = serve(request[PREFIX_BYTES:], stream)
             except Exception as error:
                 stream.fail(error)
             self.send(stream)
@@ -422,8 +422,8 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._take_request(stream)
         if stream.incoming is not None:
             self._http.acknowledge_received_data(stream.incoming.stop(), number)
-        if stream.answers is not None:
-            stream.answers.stop()
+        if stream.responses is not None:
+            stream.responses.stop()
         self._close_if_drained()
 
     def _close_if_drained(self) -> None:
@@ -437,7 +437,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
 
     def _send_all(self) -> None:
         for stream in list(self._streams.values()):
-            if self._held_up:
+            if self._is_congested:
                 return
             self.send(stream)
 
@@ -454,8 +454,8 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._flush()
 
     def _send_messages(self, stream: Stream) -> None:
-        http, number, responses = self._http, stream.number, stream.answers
-        while not self._held_up:
+        http, number, responses = self._http, stream.number, stream.responses
+        while not self._is_congested:
             if not stream.unsent:
                 if stream.ending is not None or responses is None:
                     return
@@ -470,15 +470,15 @@ class _Connection(TimeoutMixin, BaseProtocol):
             room = min(http.local_flow_control_window(number), http.max_outbound_frame_size)
             if room <= 0:
                 return
-            if not stream.headed:
-                stream.headed = True
+            if not stream.has_sent_headers:
+                stream.has_sent_headers = True
                 http.send_headers(number, [*_HEADERS, *stream.headers])
             http.send_data(number, bytes(stream.unsent[:room]))
             stream.unsent = stream.unsent[room:]
             self._flush()
 
     def _end(self, stream: Stream, status: Status, text: str) -> None:
-        headers = [] if stream.headed else list(_HEADERS)
+        headers = [] if stream.has_sent_headers else list(_HEADERS)
         headers.append(("grpc-status", str(int(status))))
         if text:
             headers.append(("grpc-message", quote(text, safe=_PRINTABLE)))

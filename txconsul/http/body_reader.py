@@ -66,7 +66,7 @@ class BodyReader:
             if phase == self.LENGTH or phase == self.DATA:
                 end = min(size, at + self.left)
                 self.left -= end - at
-                wait = self._keep(data, at, end)
+                wait = self._store(data, at, end)
                 at = end
                 if self.left == 0:
                     self._phase = self.DONE if phase == self.LENGTH else self.DATA_END
@@ -80,11 +80,11 @@ class BodyReader:
                     if size - at >= CHUNK_LINE_BYTES_MAX:
                         raise RequestUnreadable(400, _BAD_CHUNK)
                     break
-                self._line(bytes(data[at:end]))
+                self._parse_line(bytes(data[at:end]))
                 at = end
         return at, self._phase == self.DONE, None
 
-    def _line(self, line: bytes) -> None:
+    def _parse_line(self, line: bytes) -> None:
         """Parse a line between the data of chunks."""
         if self._phase == self.SIZE:
             match = _match_chunk_line(line)
@@ -110,7 +110,7 @@ class BodyReader:
             elif _match_trailer(line) is None:
                 raise RequestUnreadable(400, _BAD_TRAILER)
 
-    def _keep(self, data: bytes | bytearray, start: int, end: int) -> object:
+    def _store(self, data: bytes | bytearray, start: int, end: int) -> object:
         self.taken += end - start
         piece = bytes(data[start:end])
         if self._sink is not None:

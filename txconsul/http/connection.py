@@ -1,7 +1,7 @@
 """
 One HTTP connection. Responses are sent in the order of the requests.
 
-Rule 1: a request that is answered at once needs no queue, no Deferred and no delayed call. Rule 2: all memory is
+Rule 1: a request whose response is ready at once needs no queue, no Deferred and no delayed call. Rule 2: all memory is
 limited: requests that wait for their responses (L{PIPELINED_MAX}); responses that the client does not read (the
 transport pauses this producer, which then reads no more requests); bodies (the parser's limits). Rule 3: when the
 client disconnects, everything that waits for it is cancelled.
@@ -86,9 +86,9 @@ class HTTPConnection:
         "_reader",
         "_reading",
         "_serving",
+        "_sink_ready",
         "_stream",
         "_timing",
-        "_waited",
         "_yielded",
         "factory",
         "host",
@@ -105,7 +105,7 @@ class HTTPConnection:
         self._stream: Streaming | None = None
         self._yielded = False  # it waits for its next turn
         self._timing: Deadlines[HTTPConnection] | None = None
-        self._waited: Deferred[None] | None = None
+        self._sink_ready: Deferred[None] | None = None
         self._lingered = 0
         self._closing = False  # no more requests are read
         self._ended = False  # nothing more is written
@@ -141,7 +141,7 @@ class HTTPConnection:
     def readConnectionLost(self) -> None:
         """
         The client has closed its sending side, or the whole connection: this cannot be distinguished yet. The running
-        request may still be answered; waiting ones are cancelled.
+        request may still get its response; waiting ones are cancelled.
         """
         self._half_closed = True
         if self._ended:
@@ -149,7 +149,7 @@ class HTTPConnection:
             return
         if self._queue or self._stream is not None:
             self._set_deadline(self.factory.half_closed)
-        self._settle(False)
+        self._decide_next_step(False)
 
     def writeConnectionLost(self) -> None:
         """The client no longer receives: no response can be sent."""
@@ -202,10 +202,10 @@ class HTTPConnection:
                 except Exception:  # any error: a failed request must not affect others
                     response = factory.failed(request, Failure())
                 if response.__class__ is Response and not self._queue and self._stream is None:
-                    self._put(request, response, out)
+                    self._add_response(request, response, out)
                 else:
                     self._wait(request, response)
-                    self._put_ready(out)
+                    self._add_ready_responses(out)
                 if reader.empty or self._closing:
                     break
                 left -= 1 + (len(out[-1]) // REQUEST_BYTES if out else 0)
@@ -219,11 +219,11 @@ class HTTPConnection:
         self._serving = False
         if out:
             self.transport.write(out[0] if len(out) == 1 else b"".join(out))
-        if not reader.empty or self._is_unsettled():
-            self._settle(left <= 0)
+        if not reader.empty or self._needs_decision():
+            self._decide_next_step(left <= 0)
 
-    def _is_unsettled(self) -> bool:
-        """Whether more than the next request decides how to continue."""
+    def _needs_decision(self) -> bool:
+        """Whether the connection does more than wait for a request: it has a timeout, streams, pauses or closes."""
         return (
             self._timing is not None
             or self._stream is not None
@@ -232,7 +232,7 @@ class HTTPConnection:
             or not self._reading
         )
 
-    def _settle(self, turn_over: bool) -> None:
+    def _decide_next_step(self, turn_over: bool) -> None:
         """Decide what a connection waits for after a turn that left something undone."""
         if self._lost:
             return
@@ -272,13 +272,13 @@ class HTTPConnection:
         self._set_reading()
 
     def _wait_for_sink(self) -> None:
-        waited = self._reader.waiting
-        if not isinstance(waited, Deferred) or self._waited is waited:
+        sink_ready = self._reader.waiting
+        if not isinstance(sink_ready, Deferred) or self._sink_ready is sink_ready:
             return
-        self._waited = waited
+        self._sink_ready = sink_ready
 
         def proceed(result: object) -> None:
-            self._reader.waiting = self._waited = None
+            self._reader.waiting = self._sink_ready = None
             if isinstance(result, Failure):
                 _log.failure("Failed to store a request body", result)
                 if not self._lost:
@@ -286,19 +286,19 @@ class HTTPConnection:
             elif not self._lost:
                 self._serve()
 
-        waited.addBoth(proceed)
+        sink_ready.addBoth(proceed)
 
     def _set_reading(self) -> None:
         busy = self._stream is not None or self._is_queue_full()
-        wanted = self._closing or (
+        should_read = self._closing or (
             not self.paused
             and not self._yielded
             and self._reader.waiting is None
             and (not busy or self._reader.held < AHEAD_BYTES_MAX)
         )
-        if wanted is not self._reading and not self._lost and not self._half_closed:
-            self._reading = wanted
-            if wanted:
+        if should_read is not self._reading and not self._lost and not self._half_closed:
+            self._reading = should_read
+            if should_read:
                 self.transport.resumeProducing()
             else:
                 self.transport.pauseProducing()
@@ -322,17 +322,17 @@ class HTTPConnection:
         """Continue in a later turn, after the other connections."""
         if not self._yielded:
             self._yielded = True
-            self.factory.yielded(self)
+            self.factory.queue_for_turn(self)
             self._set_reading()
 
-    def go_on(self) -> None:
-        """Continue, unless the connection has ended since."""
+    def take_turn(self) -> None:
+        """Continue after L{wait_for_turn}, unless the connection has ended since."""
         self._yielded = False
         if not self._lost:
             self._advance()
 
     def _set_deadline(self, deadlines: Deadlines[HTTPConnection] | None) -> None:
-        """Use this one of the factory's L{Deadlines}, and no other."""
+        """Start one of the factory's timeouts, and stop the previous one. None only stops it."""
         if self._timing is not None and self._timing is not deadlines:
             self._timing.stop(self)
         self._timing = deadlines
@@ -340,7 +340,7 @@ class HTTPConnection:
             deadlines.start(self, self.factory.clock.seconds())
 
     def timed_out(self) -> None:
-        """A deadline has passed."""
+        """Close the connection because a timeout has expired. A slow request gets status 408 first."""
         factory, timing = self.factory, self._timing
         self._timing = None
         if timing is factory.slow_heads or timing is factory.slow_bodies:
@@ -354,7 +354,7 @@ class HTTPConnection:
         out: list[bytes] = []
         self._refuse(None, self.factory.unreadable(self._reader.client, RequestUnreadable(408)), out)
         self.transport.write(b"".join(out))
-        self._settle(False)
+        self._decide_next_step(False)
 
     # ---- responses ----
 
@@ -363,7 +363,7 @@ class HTTPConnection:
         self._queue.append(slot)
         if isinstance(response, Deferred):
             slot.deferred = response
-            response.addCallbacks(self._on_response, self._failed, callbackArgs=(slot,), errbackArgs=(slot,))
+            response.addCallbacks(self._on_response, self._on_failure, callbackArgs=(slot,), errbackArgs=(slot,))
         else:
             self._on_response(response, slot)
         if not request.keep_alive:
@@ -380,15 +380,15 @@ class HTTPConnection:
         if not self._serving and slot is self._queue[0]:
             self._advance()
 
-    def _failed(self, failure: Failure, slot: _Slot) -> None:
+    def _on_failure(self, failure: Failure, slot: _Slot) -> None:
         slot.deferred = None
         if slot in self._queue:
             self._on_response(self.factory.failed(slot.request, failure), slot)
 
-    def _put_ready(self, out: list[bytes]) -> None:
+    def _add_ready_responses(self, out: list[bytes]) -> None:
         """Add the responses that are ready and next in order."""
         while self._queue and (response := self._queue[0].response) is not None and self._stream is None:
-            self._put(self._queue.pop(0).request, response, out)
+            self._add_response(self._queue.pop(0).request, response, out)
 
     def _drop_queue(self) -> None:
         """Cancel the waiting requests."""
@@ -408,18 +408,18 @@ class HTTPConnection:
                 return
             self._stream = None
         out: list[bytes] = []
-        self._put_ready(out)
+        self._add_ready_responses(out)
         if out:
             self.transport.write(b"".join(out))
         if self._stream is not None or (stream is not None and not self._closing and not self._reader.empty):
             self.wait_for_turn()
         elif self._closing or self._reader.empty or self.paused or self._is_queue_full():
-            if not self._reader.empty or self._is_unsettled():
-                self._settle(False)
+            if not self._reader.empty or self._needs_decision():
+                self._decide_next_step(False)
         else:
             self._serve()
 
-    def _put(self, request: Request, response: Response, out: list[bytes]) -> None:
+    def _add_response(self, request: Request, response: Response, out: list[bytes]) -> None:
         """Add the response's bytes to C{out}, or start to stream it."""
         factory = self.factory
         prefix = factory.prefixes.get(response.status) or factory.prefix(response.status)
@@ -471,7 +471,7 @@ class HTTPConnection:
         if self._queue or self._stream is not None:
             self._queue.append(_Slot(request, response))
         else:
-            self._put(request, response, out)
+            self._add_response(request, response, out)
         self._lingered = 1  # the client may still be sending
 
     def close_soon(self) -> None:

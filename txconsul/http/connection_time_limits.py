@@ -31,9 +31,9 @@ class TimeLimits:
         @param write: from a request, or the response before, to its response; then again for a long response's body.
         @param idle: without a request.
         """
-        self.reading = Deadlines(read, _Limited.read_too_long)
+        self.reading = Deadlines(read, _Limited.on_read_timeout)
         self.writing: Deadlines[_Limited] = Deadlines(write, _Limited.abort)
-        self.idle = Deadlines(idle, _Limited.idle_too_long)
+        self.idle = Deadlines(idle, _Limited.on_idle_timeout)
         self.deadlines = (self.reading, self.writing, self.idle)
 
     def connect(self, factory: HTTPFactory, client: str, host: str) -> HTTPConnection:
@@ -54,11 +54,11 @@ class _Limited(HTTPConnection):
 
     def makeConnection(self, transport: ITransport) -> None:
         super().makeConnection(transport)
-        self._choose()
+        self._update_limit()
 
     def dataReceived(self, data: bytes) -> None:
         super().dataReceived(data)
-        self._choose()
+        self._update_limit()
 
     def connectionLost(self, reason: Failure = DONE) -> None:
         super().connectionLost(reason)
@@ -66,13 +66,13 @@ class _Limited(HTTPConnection):
 
     def _advance(self) -> None:
         super()._advance()
-        self._choose()
+        self._update_limit()
 
-    def _put(self, request: Request, response: Response, out: list[bytes]) -> None:
-        super()._put(request, response, out)
+    def _add_response(self, request: Request, response: Response, out: list[bytes]) -> None:
+        super()._add_response(request, response, out)
         self._responding = request  # the next request has its whole time
 
-    def _choose(self) -> None:
+    def _update_limit(self) -> None:
         """Start the limit for what the connection does now, unless it runs already."""
         if self._lost:
             return
@@ -88,11 +88,11 @@ class _Limited(HTTPConnection):
         self._limit, self._responding = limit, responding
         limit.start(self, self.factory.clock.seconds())
 
-    def read_too_long(self) -> None:
+    def on_read_timeout(self) -> None:
         """The request is not complete in time."""
         if not self._closing:
             self._refuse_slow_request()
 
-    def idle_too_long(self) -> None:
+    def on_idle_timeout(self) -> None:
         """There was no further request in time."""
         self.close_soon()

@@ -35,8 +35,8 @@ class Deadlines(Generic[C]):
         """Stop a connection's timeout, if there is one."""
         self._due.pop(connection, None)
 
-    def look(self, now: float) -> None:
-        """Report the expired timeouts."""
+    def expire(self, now: float) -> None:
+        """Remove the timeouts that have expired by C{now}, and call C{expired} with their connections."""
         due = self._due
         while due:
             connection = next(iter(due))

@@ -152,16 +152,16 @@ class Rules:
 
         @raise RequestUnreadable: see L{_parse_block}.
         """
-        known = self._blocks.get(lines)
-        if known is None:
-            known = _parse_block(lines)
+        cached = self._blocks.get(lines)
+        if cached is None:
+            cached = _parse_block(lines)
             if len(lines) <= REMEMBERED_BLOCK_BYTES_MAX:
                 if len(self._blocks) >= REMEMBERED_BLOCKS_MAX:
                     del self._blocks[next(iter(self._blocks))]
-                self._blocks[lines] = known
-        return known
+                self._blocks[lines] = cached
+        return cached
 
-    def remember(self, head: bytes, request: Request) -> None:
+    def cache_request(self, head: bytes, request: Request) -> None:
         """Cache a request without a body."""
         if len(head) <= REMEMBERED_HEAD_BYTES_MAX:
             if len(self.heads) >= REMEMBERED_HEADS_MAX:
@@ -231,18 +231,18 @@ class RequestReader:
         @raise BodyRefused: the body is too large, or its sink failed.
         """
         if self.empty:
-            known = self._rules.heads.get(data)
-            if known is not None:
+            cached = self._rules.heads.get(data)
+            if cached is not None:
                 return Request(
-                    known.method,
-                    known.target,
-                    known.headers,
+                    cached.method,
+                    cached.target,
+                    cached.headers,
                     self.client,
-                    known.version,
-                    known.keep_alive,
+                    cached.version,
+                    cached.keep_alive,
                     b"",
                     None,
-                    known.seen,
+                    cached.seen,
                 )
         self.hold(data)
         return self.next()
@@ -280,7 +280,7 @@ class RequestReader:
             self._release()
         match = _match_request_line(data, at)
         if match is None:
-            raise self._bad_line(data, at)
+            raise self._request_line_error(data, at)
         method, target, minor = match.groups()
         block = self._rules.block(data[match.end() : end])
         if end == len(data):
@@ -299,11 +299,11 @@ class RequestReader:
                 method, target, block.headers, self.client, 10, flags & (_KEEP_ALIVE | _CLOSE) == _KEEP_ALIVE
             )
         if target[0] != 47 or method == b"CONNECT":
-            self._normalise(request)
+            self._normalize_target(request)
         if block.length or flags & (_EXPECT_CONTINUE | _EXPECT_OTHER):
             return self._start_body(request, block)
         if at == 0 and self.empty:
-            self._rules.remember(data, request)
+            self._rules.cache_request(data, request)
         return request
 
     def make_last(self) -> None:
@@ -362,7 +362,7 @@ class RequestReader:
         if not self._line_seen and data.find(b"\n", start) >= 0:
             line = bytes(data)
             if _match_request_line(line) is None:
-                raise self._bad_line(line, 0)
+                raise self._request_line_error(line, 0)
             self._line_seen = True
         if _search_bare_line_feed(data, start) is not None:
             raise RequestUnreadable(400, _LONE_LINE_FEED)
@@ -373,13 +373,13 @@ class RequestReader:
         return None
 
     @staticmethod
-    def _bad_line(data: bytes | bytearray, at: int) -> RequestUnreadable:
+    def _request_line_error(data: bytes | bytearray, at: int) -> RequestUnreadable:
         if _match_other_version(data, at) is not None:
             return RequestUnreadable(505, "unsupported protocol version")
         return RequestUnreadable(400, "malformed request line")
 
     @staticmethod
-    def _normalise(request: Request) -> None:
+    def _normalize_target(request: Request) -> None:
         """
         Replace an absolute target by its path.
 

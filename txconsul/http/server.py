@@ -22,7 +22,7 @@ from txconsul.http.parser import Rules
 from txconsul.http.request import BodySink, Request, RequestUnreadable
 from txconsul.http.response import Response, plain, reason_phrase, status_line, unreadable
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.remote_address import written
+from txconsul.net.remote_address import format_address
 
 #: Handles a request, and returns a response or a Deferred. It should not raise an error; if it does, the status is 500.
 Application = Callable[[Request], "Response | Deferred[Response]"]
@@ -182,7 +182,7 @@ class HTTPFactory:
         limit = self.connections_per_client_max
         if limit > 0 and self._of_client.get(host, 0) >= limit:
             return _Refusal(_TOO_MANY_OF_ONE, self.clock)
-        return self._connect(self, written(address), host)
+        return self._connect(self, format_address(address), host)
 
     # ---- for connections ----
 
@@ -192,7 +192,7 @@ class HTTPFactory:
         if connection.host:
             self._of_client[connection.host] = self._of_client.get(connection.host, 0) + 1
         if self._tick is None:
-            self._ticked()
+            self._on_tick()
 
     def disconnected(self, connection: HTTPConnection) -> None:
         """Remove a closed connection."""
@@ -207,9 +207,9 @@ class HTTPFactory:
             if self._tick is not None:
                 self._tick.cancel()
                 self._tick = None
-            self._all_gone()
+            self._on_all_closed()
 
-    def yielded(self, connection: HTTPConnection) -> None:
+    def queue_for_turn(self, connection: HTTPConnection) -> None:
         """
         Queue a connection that has used its share of this turn. It continues after the others in the queue, if this
         turn's time allows.
@@ -225,7 +225,7 @@ class HTTPFactory:
         for _ in range(len(self._waiting_turn)):  # those that yield again go to the end of the queue
             connection = self._waiting_turn.popleft()
             try:
-                connection.go_on()
+                connection.take_turn()
             except Exception:  # an error in one connection must not stop the others
                 _log.failure("An HTTP connection failed")
                 connection.abort()
@@ -246,13 +246,13 @@ class HTTPFactory:
         )
         return plain(500, reason_phrase(500))
 
-    def _ticked(self) -> None:
+    def _on_tick(self) -> None:
         now = self.clock.seconds()
         self._date = b"Date: %b\r\n" % formatdate(self._now_utc(), usegmt=True).encode("ascii")
         self.prefixes.clear()
         for deadlines in self._deadlines:
-            deadlines.look(now)
-        self._tick = self.clock.callLater(TICK_SECONDS, self._ticked)
+            deadlines.expire(now)
+        self._tick = self.clock.callLater(TICK_SECONDS, self._on_tick)
 
     # ---- stopping ----
 
@@ -277,7 +277,7 @@ class HTTPFactory:
         for connection in list(self.connections):
             connection.abort()
 
-    def _all_gone(self) -> None:
+    def _on_all_closed(self) -> None:
         stopped, self._stopped = self._stopped, None
         if self._stop_call is not None:
             self._stop_call.cancel()

@@ -85,15 +85,15 @@ class Streaming:
                     client=connection.host or "unix",
                     reason=str(reason),
                 )
-                self._break()
+                self._abort()
                 return False
             except Exception:
                 _log.failure("Response aborted")
-                self._break()
+                self._abort()
                 return False
             if isinstance(piece, Deferred):
                 self._awaited = piece
-                piece.addCallbacks(self._arrived, self._failed)
+                piece.addCallbacks(self._on_piece, self._on_failure)
                 if self._awaited is not None or self._closed:
                     return False
             else:
@@ -102,26 +102,26 @@ class Streaming:
                     return False
         return False
 
-    def _arrived(self, piece: bytes) -> None:
+    def _on_piece(self, piece: bytes) -> None:
         self._awaited = None
         if not self._closed and self._write(piece) and not self._connection.paused:
             self._connection.wait_for_turn()
 
-    def _failed(self, failure: Failure) -> None:
+    def _on_failure(self, failure: Failure) -> None:
         self._awaited = None
         if not self._closed:
             _log.failure("Response aborted", failure)
-            self._break()
+            self._abort()
 
     def _write(self, piece: bytes) -> bool:
-        """@return: whether the body can continue."""
+        """Write a part of the body, and return whether the body can continue."""
         if not piece:
             return True
         if self._left is not None:
             self._left -= len(piece)
             if self._left < 0:
                 _log.error("Response aborted: the body is longer than its Content-Length")
-                self._break()
+                self._abort()
                 return False
         self._connection.transport.write(b"%x\r\n%b\r\n" % (len(piece), piece) if self._chunked else piece)
         return not self._closed
@@ -131,13 +131,13 @@ class Streaming:
             _log.error(
                 "Response aborted: the body is shorter than its Content-Length: missing_bytes={left}", left=self._left
             )
-            self._break()
+            self._abort()
             return False
         if self._chunked:
             self._connection.transport.write(b"0\r\n\r\n")
         return True
 
-    def _break(self) -> None:
+    def _abort(self) -> None:
         self.close()
         self._connection.cut_off()
 

@@ -68,8 +68,8 @@ class Counter:
         """Count an event."""
         self.count += 1
 
-    def fold(self) -> None:
-        """End the interval."""
+    def end_interval(self) -> None:
+        """End the interval: add its values to the totals, and start again at zero."""
         self.total += self.count
         self.count = 0
 
@@ -94,8 +94,8 @@ class ExternalCounter(Counter):
         self.count = self._read() - self.total
         return super().aggregate()
 
-    def fold(self) -> None:
-        """See L{Counter.fold}."""
+    def end_interval(self) -> None:
+        """See L{Counter.end_interval}."""
         self.count = 0
         self.total = self._read()
 
@@ -128,9 +128,9 @@ class Sample:
         self.identity = identity
         self.total = 0
         self.total_sum = 0.0
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self.count = 0
         self.sum = self.squares = 0.0
         self.least, self.most = math.inf, -math.inf
@@ -145,11 +145,11 @@ class Sample:
         if value > self.most:
             self.most = value
 
-    def fold(self) -> None:
-        """End the interval."""
+    def end_interval(self) -> None:
+        """End the interval: add its values to the totals, and start again at zero."""
         self.total += self.count
         self.total_sum += self.sum
-        self._begin()
+        self._reset()
 
     def aggregate(self) -> Aggregate | None:
         """The values of this interval so far; None if there are none."""
@@ -181,7 +181,7 @@ class RecentSample(Sample):
         self._recent = array("d", bytes(8 * RECENT))
 
     def add(self, value: float) -> None:
-        """See L{Sample.add}, which is said again here: a call would take as long as all the rest."""
+        """See L{Sample.add}, which is repeated here: a call would take as long as all the rest."""
         self.count += 1
         self.sum += value
         self.squares += value * value
@@ -193,11 +193,11 @@ class RecentSample(Sample):
         self._recent[at % RECENT] = value
         self._at = at + 1
 
-    def fold(self) -> None:
-        """See L{Sample.fold}. After an interval without values there are no quantiles."""
+    def end_interval(self) -> None:
+        """See L{Sample.end_interval}. After an interval without values there are no quantiles."""
         if not self.count:
             self._at = 0
-        super().fold()
+        super().end_interval()
 
     def quantiles(self) -> tuple[float, ...]:
         """See L{Sample.quantiles}."""

@@ -140,7 +140,7 @@ class Metrics:
         @param hostname: inserted between prefix and name of gauges; may be empty.
         @param retention_seconds: how long idle metrics are reported to Prometheus; 0 without Prometheus.
         @param began: start of the first interval, in seconds since 1970.
-        @param keep_values: samples keep their newest values, for L{reported}.
+        @param keep_values: samples keep their newest values, for statsd.
         """
         self._prefix = f"{prefix}." if prefix else ""
         self._gauge_prefix = f"{self._prefix}{hostname}." if hostname else self._prefix
@@ -151,26 +151,28 @@ class Metrics:
         self._idle_intervals: dict[Identity, int] = {}
         self._gauges: list[Callable[[], Iterable[Gauge]]] = []
         self._levels: dict[Identity, Level] = {}
-        self._began = began
+        self._started_at = began
         self._finished: dict[str, object] | None = None
 
     # ---- IMetricSink ----
 
     def counter(self, name: str, **labels: str) -> Counter:
         """See L{IMetricSink}."""
-        return self._registered(Identity(name, tuple(labels.items())), Counter)
+        return self._get_or_create(Identity(name, tuple(labels.items())), Counter)
 
     def sample(self, name: str, **labels: str) -> Sample:
         """See L{IMetricSink}."""
-        return self._registered(Identity(name, tuple(labels.items())), RecentSample if self._distributions else Sample)
+        return self._get_or_create(
+            Identity(name, tuple(labels.items())), RecentSample if self._distributions else Sample
+        )
 
     def counters(self, name: str, *labels: str) -> CounterFamily:
         """See L{IMetricSink}."""
 
         def make(identity: Identity) -> Counter:
-            made = Counter(identity)
-            self._instruments[identity] = _Registered(made, lambda: family.forget(made))
-            return made
+            counter = Counter(identity)
+            self._instruments[identity] = _Registered(counter, lambda: family.forget(counter))
+            return counter
 
         family = CounterFamily(name, labels, make)
         self.counter(name)  # as in Consul, there is a series without labels from the start
@@ -199,7 +201,7 @@ class Metrics:
         """Whether the present rules report a counter or sample with this name."""
         return self.rules(self._prefix + name)
 
-    def _registered(self, identity: Identity, make: Callable[[Identity], I]) -> I:
+    def _get_or_create(self, identity: Identity, make: Callable[[Identity], I]) -> I:
         registered = self._instruments.get(identity)
         if registered is None:
             registered = self._instruments[identity] = _Registered(make(identity), None)
@@ -209,20 +211,20 @@ class Metrics:
 
     def roll(self, now: float) -> dict[str, object]:
         """
-        End the current interval, and begin another.
+        End the current interval, and start the next.
 
         @param now: in seconds since 1970.
         @return: the metrics of the ended interval; see L{document}.
         """
         self._finished = finished = self._summary()
-        self._began = now
+        self._started_at = now
         before = self._idle_intervals
         idle: dict[Identity, int] = {}
         for identity, (instrument, forget) in list(self._instruments.items()):
             if instrument.count:
-                instrument.fold()
+                instrument.end_interval()
                 continue
-            instrument.fold()
+            instrument.end_interval()
             idle[identity] = before.get(identity, 0) + 1
             if forget is not None and idle[identity] >= self._idle_max and forget():
                 del self._instruments[identity], idle[identity]
@@ -247,9 +249,9 @@ class Metrics:
             if not math.isnan(gauge.value)
         ]
         for rows in (counters, samples, gauges):
-            rows.sort(key=_order)
+            rows.sort(key=_sort_key)
         return {
-            "Timestamp": datetime.fromtimestamp(round(self._began), UTC).strftime("%Y-%m-%d %H:%M:%S +0000 UTC"),
+            "Timestamp": datetime.fromtimestamp(round(self._started_at), UTC).strftime("%Y-%m-%d %H:%M:%S +0000 UTC"),
             "Gauges": gauges,
             "Points": [],
             "Counters": counters,
@@ -267,10 +269,10 @@ class Metrics:
                 yield Gauge(name, level.value, labels)
 
     def reported(self) -> list[Reported]:
-        """The metrics of the current interval that have a value."""
-        found = []
+        """The metrics of the current interval that have a value, for statsd and its relatives."""
+        rows = []
         for name, value, labels in self._read_gauges():
-            found.append(Reported("g", self._gauge_prefix + name, self._prefix + name, labels, (value,)))
+            rows.append(Reported("g", self._gauge_prefix + name, self._prefix + name, labels, (value,)))
         for identity, (instrument, _) in self._instruments.items():
             aggregate = instrument.aggregate()
             name = self._prefix + identity.name
@@ -278,18 +280,18 @@ class Metrics:
                 continue
             if isinstance(instrument, Sample):
                 values = instrument.newest()
-                found.append(Reported("ms", name, name, identity.labels, values, len(values) / aggregate.count))
+                rows.append(Reported("ms", name, name, identity.labels, values, len(values) / aggregate.count))
             else:
-                found.append(Reported("c", name, name, identity.labels, (aggregate.count,)))
-        return found
+                rows.append(Reported("c", name, name, identity.labels, (aggregate.count,)))
+        return rows
 
     # ---- totals ----
 
     def exposed(self) -> list[Exposed]:
         """All metrics for Prometheus."""
-        found = []
+        rows = []
         for name, value, labels in self._read_gauges():
-            found.append(Exposed("gauge", self._gauge_prefix + name, labels, value, help=help_of(name) or ""))
+            rows.append(Exposed("gauge", self._gauge_prefix + name, labels, value, help=help_of(name) or ""))
         for identity, (instrument, _) in self._instruments.items():
             instrument.aggregate()  # updates instruments that read their value elsewhere
             name = self._prefix + identity.name
@@ -298,10 +300,10 @@ class Metrics:
             help, labels, count = help_of(identity.name) or "", identity.labels, instrument.total + instrument.count
             if isinstance(instrument, Sample):
                 total = instrument.total_sum + instrument.sum
-                found.append(Exposed("summary", name, labels, total, count, instrument.quantiles(), help))
+                rows.append(Exposed("summary", name, labels, total, count, instrument.quantiles(), help))
             else:
-                found.append(Exposed("counter", name, labels, count, help=help))
-        return found
+                rows.append(Exposed("counter", name, labels, count, help=help))
+        return rows
 
 
 def _row(name: str, labels: Labels, aggregate: Aggregate) -> _Row:
@@ -318,5 +320,5 @@ def _row(name: str, labels: Labels, aggregate: Aggregate) -> _Row:
     }
 
 
-def _order(row: _Row) -> tuple[str, str]:
+def _sort_key(row: _Row) -> tuple[str, str]:
     return row["Name"], ";".join(f"{name}={value}" for name, value in row["Labels"].items())

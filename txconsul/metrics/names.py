@@ -29,42 +29,42 @@ _TABLE = """
     acl.login | sample | | Logins with an auth method
     acl.logout | sample | | Logouts
     acl.policy.* | sample | | Writing and deleting policies
-    acl.ResolveToken | sample | | Finding the rights of a token; not for a token whose rights are cached
+    acl.ResolveToken | sample | | Resolving the permissions of a token, unless they are cached
     acl.role.* | sample | | Writing and deleting roles
     acl.token.bootstrap | sample | | Creating the first management token
-    acl.token.cache_hit | counter | | Requests whose token's rights were cached, on agents that ask a server for them
+    acl.token.cache_hit | counter | | Requests whose token was cached, on agents that ask a server for permissions
     acl.token.cache_miss | counter | | Requests for whose token a server was asked
     acl.token.clone | sample | | Copying tokens
     acl.token.delete | sample | | Deleting tokens
     acl.token.upsert | sample | | Writing tokens
     agent.tls.cert.expiry | gauge | | Seconds until the agent's certificate (C{tls.internal_rpc}) expires
-    api.http | sample | method path | HTTP requests, errors and waiting included, by method and row of the API's table
+    api.http | sample | method path | HTTP requests, errors and waiting included, by method and route
     autopilot.failure_tolerance | gauge | | Voting servers that may fail without loss of the majority
     autopilot.healthy | gauge | | On the leader: 1 if all servers are healthy, else 0
-    cache.catalog-datacenters.* | counter | | Hits, misses and fetches of the cache, of datacenters
-    cache.catalog-list-services.* | counter | | Hits, misses and fetches of the cache, of names of services
-    cache.catalog-services.* | counter | | Hits, misses and fetches of the cache, of instances of services
-    cache.compiled-discovery-chain.* | counter | | Hits, misses and fetches of the cache, of discovery chains
-    cache.connect-ca-root.* | counter | | Hits, misses and fetches of the cache, of the mesh's root certificates
+    cache.catalog-datacenters.* | counter | | Hits, misses and fetches of cached datacenters
+    cache.catalog-list-services.* | counter | | Hits, misses and fetches of cached names of services
+    cache.catalog-services.* | counter | | Hits, misses and fetches of cached instances of services
+    cache.compiled-discovery-chain.* | counter | | Hits, misses and fetches of cached discovery chains
+    cache.connect-ca-root.* | counter | | Hits, misses and fetches of cached root certificates of the mesh
     cache.entries_count | gauge | | Entries in the agent's cache
     cache.evict_expired | counter | | Cache entries removed because no request used them
     cache.fetch_error | counter | fatal | Failed fetches of cache entries; fatal ones remove the entry
     cache.fetch_success | counter | result_not_modified | Successful fetches of cache entries
-    cache.health-services.* | counter | | Hits, misses and fetches of the cache, of the health of services
-    cache.intention-match.* | counter | | Hits, misses and fetches of the cache, of intentions
-    cache.node-services.* | counter | | Hits, misses and fetches of the cache, of services of nodes
-    cache.prepared-query.* | counter | | Hits, misses and fetches of the cache, of prepared queries' answers
+    cache.health-services.* | counter | | Hits, misses and fetches of cached health of services
+    cache.intention-match.* | counter | | Hits, misses and fetches of cached intentions
+    cache.node-services.* | counter | | Hits, misses and fetches of cached services of nodes
+    cache.prepared-query.* | counter | | Hits, misses and fetches of cached results of prepared queries
     catalog.connect.query | counter | service | Catalog queries for the mesh's instances of a service
-    catalog.connect.query-tags | counter | service tag | Of these, queries with a tag
-    catalog.connect.not-found | counter | service | Of these, queries without a result
+    catalog.connect.query-tags | counter | service tag | Catalog queries for mesh instances of a service, with a tag
+    catalog.connect.not-found | counter | service | Catalog queries for mesh instances of a service, with no result
     catalog.deregister | sample | | Deregistrations, until they are committed
     catalog.ingress.query | counter | service | Catalog queries for the ingress gateways of a service
-    catalog.ingress.query-tags | counter | service tag | Of these, queries with a tag
-    catalog.ingress.not-found | counter | service | Of these, queries without a result
+    catalog.ingress.query-tags | counter | service tag | Catalog queries for a service's ingress gateways, with a tag
+    catalog.ingress.not-found | counter | service | Catalog queries for a service's ingress gateways, with no result
     catalog.register | sample | | Registrations, until they are committed
     catalog.service.query | counter | service | Catalog queries for a service
-    catalog.service.query-tags | counter | service tag | Of these, queries with a tag
-    catalog.service.not-found | counter | service | Of these, queries without a result
+    catalog.service.query-tags | counter | service tag | Catalog queries for a service, with a tag
+    catalog.service.not-found | counter | service | Catalog queries for a service, with no result
     client.api.catalog_connect_service_nodes | counter | node | HTTP requests for the mesh's instances of a service
     client.api.catalog_datacenters | counter | node | HTTP requests for the list of datacenters
     client.api.catalog_deregister | counter | node | HTTP requests to deregister
@@ -115,24 +115,24 @@ _TABLE = """
     grpc.server.stream.count | counter | server_type | gRPC streams; each request has one
     grpc.server.streams | gauge | server_type | Open gRPC streams
     health.connect.query | counter | service | Health queries for the mesh's instances of a service
-    health.connect.query-tags | counter | service tag | Of these, queries with a tag
-    health.connect.not-found | counter | service | Of these, queries without a result
+    health.connect.query-tags | counter | service tag | Health queries for mesh instances of a service, with a tag
+    health.connect.not-found | counter | service | Health queries for mesh instances of a service, with no result
     health.ingress.query | counter | service | Health queries for the ingress gateways of a service
-    health.ingress.query-tags | counter | service tag | Of these, queries with a tag
-    health.ingress.not-found | counter | service | Of these, queries without a result
+    health.ingress.query-tags | counter | service tag | Health queries for a service's ingress gateways, with a tag
+    health.ingress.not-found | counter | service | Health queries for a service's ingress gateways, with no result
     health.service.query | counter | service | Health queries for a service
-    health.service.query-tags | counter | service tag | Of these, queries with a tag
-    health.service.not-found | counter | service | Of these, queries without a result
-    host.cpu.idle | gauge | cpu | Idle time, in percent
-    host.cpu.iowait | gauge | cpu | Time waiting for disks, in percent
-    host.cpu.system | gauge | cpu | The kernel's time, in percent
-    host.cpu.total | gauge | cpu | All busy time, in percent
-    host.cpu.user | gauge | cpu | Programs' time, in percent
+    health.service.query-tags | counter | service tag | Health queries for a service, with a tag
+    health.service.not-found | counter | service | Health queries for a service, with no result
+    host.cpu.idle | gauge | cpu | Idle CPU time, in percent
+    host.cpu.iowait | gauge | cpu | CPU time waiting for disks, in percent
+    host.cpu.system | gauge | cpu | CPU time of the kernel, in percent
+    host.cpu.total | gauge | cpu | All busy CPU time, in percent
+    host.cpu.user | gauge | cpu | CPU time of programs, in percent
     host.disk.available | gauge | path | Free bytes in the file system of the data directory
-    host.disk.inodes_percent | gauge | path | Used inodes, in percent
-    host.disk.size | gauge | path | Its size in bytes
-    host.disk.used | gauge | path | Used bytes
-    host.disk.used_percent | gauge | path | Used bytes, in percent
+    host.disk.inodes_percent | gauge | path | Used inodes in the file system of the data directory, in percent
+    host.disk.size | gauge | path | Size of the file system of the data directory, in bytes
+    host.disk.used | gauge | path | Used bytes in the file system of the data directory
+    host.disk.used_percent | gauge | path | Used space in the file system of the data directory, in percent
     host.memory.available | gauge | | Available memory, in bytes
     host.memory.free | gauge | | Unused memory, in bytes
     host.memory.total | gauge | | Memory of the machine, in bytes
@@ -140,7 +140,7 @@ _TABLE = """
     host.memory.used_percent | gauge | | Memory in use, in percent
     host.uptime | gauge | | Seconds since the machine started
     intention.apply | sample | | Writes of intentions, until they are committed
-    kv.replication.lag | gauge | prefix | Seconds since copied keys may differ from their source; 0 while they are equal
+    kv.replication.lag | gauge | prefix | Seconds that replicated keys may be behind their source; 0 if equal
     kv.replication.status | gauge | prefix | 1 on the leader while copying these keys from another datacenter works
     kvs.apply | sample | | Writes of keys, until they are committed
     leader.barrier | sample | | From the election until everything committed before is applied
@@ -153,9 +153,9 @@ _TABLE = """
     memberlist.degraded.timeout | counter | network | Members declared dead with fewer confirmations than possible
     memberlist.gossip | sample | network | Encrypting and sending gossip packets
     memberlist.health.score | gauge | network | Health score of this node: 0 is healthy, higher is worse
-    memberlist.msg.alive | counter | network | Alive messages
-    memberlist.msg.dead | counter | network | Dead messages
-    memberlist.msg.suspect | counter | network | Suspect messages
+    memberlist.msg.alive | counter | network | Gossip messages that a member is alive
+    memberlist.msg.dead | counter | network | Gossip messages that a member has failed or left
+    memberlist.msg.suspect | counter | network | Gossip messages that a member is suspected to have failed
     memberlist.node.instances | gauge | network node_state | Members of the gossip pool
     memberlist.probeNode | sample | network | Probes of a member
     memberlist.pushPullNode | sample | network | State exchanges started by this node
@@ -167,8 +167,8 @@ _TABLE = """
     memberlist.tcp.sent | counter | network | Bytes sent over TCP
     memberlist.udp.received | counter | network | Bytes received in packets
     memberlist.udp.sent | counter | network | Bytes sent in packets
-    members.clients | gauge | datacenter | Client agents
-    members.servers | gauge | datacenter | Servers
+    members.clients | gauge | datacenter | Client agents in the LAN gossip pool
+    members.servers | gauge | datacenter | Servers in the LAN gossip pool
     mesh.active-root-ca.expiry | gauge | | Seconds until the mesh's root certificate expires
     mesh.active-signing-ca.expiry | gauge | | Seconds until the certificate expires that signs those of services
     peering.exported_services | gauge | peer_name peer_id | Services exported to a cluster peer
@@ -200,20 +200,20 @@ _TABLE = """
     raft.restore | counter | | Snapshots that users restored
     raft.restoreUserSnapshot | sample | | Restoring a user's snapshot
     raft.rpc.appendEntries | sample | | From a leader's request to append entries until the response
-    raft.rpc.appendEntries.processLogs | sample | | On a follower, from the commit of a batch to its use
+    raft.rpc.appendEntries.processLogs | sample | | On a follower, from the commit of a batch until it is applied
     raft.rpc.appendEntries.storeLogs | sample | | On a follower, writing and syncing the log
     raft.rpc.installSnapshot | sample | | From a leader's snapshot until it is installed
     raft.rpc.processHeartbeat | sample | | From a leader's heartbeat until the response
-    raft.rpc.requestVote | sample | | From a request for a vote until it is answered
+    raft.rpc.requestVote | sample | | From a request for a vote until the response
     raft.snapshot.create | sample | | Creating the file of a snapshot
     raft.snapshot.persist | sample | | Writing a snapshot to the disk
     raft.snapshot.takeSnapshot | sample | | Taking a snapshot: all steps
     raft.state.candidate | counter | | Times that this server became a candidate
-    raft.state.follower | counter | | Times that it became a follower
-    raft.state.leader | counter | | Times that it became the leader
+    raft.state.follower | counter | | Times that this server became a follower
+    raft.state.leader | counter | | Times that this server became the leader
     raft.thread.fsm.saturation | sample | | Share of time in which log entries are applied, 0 to 1, sampled every second
     raft.thread.main.saturation | sample | | Share of time in which the agent is busy, 0 to 1, sampled every second
-    raft.transition.heartbeat_timeout | counter | | Elections that this server started because it heard of no leader
+    raft.transition.heartbeat_timeout | counter | | Elections that this server started for lack of a leader
     raft.verify_leader | counter | | Checks whether this server still leads
     raft.wal.head_truncations | counter | | Log entries deleted because a snapshot has them
     raft.wal.last_segment_age_seconds | gauge | | Seconds in which the last full log file was filled
@@ -227,21 +227,21 @@ _TABLE = """
     raft.wal.stable_sets | counter | | Writes of term and vote
     raft.wal.tail_truncations | counter | | Log entries deleted because they conflicted with the leader's
     rpc.accept_conn | counter | | Connections accepted by the server port
-    rpc.consistentRead | sample | | Checks before consistent reads
+    rpc.consistentRead | sample | | Confirming the leadership before a consistent read
     rpc.cross-dc | counter | datacenter | Requests to other datacenters
     rpc.queries_blocking | gauge | | Blocking queries that are waiting
-    rpc.query | counter | | Reads
+    rpc.query | counter | | Read requests that this server handled
     rpc.raft_handoff | counter | | Raft connections accepted by the server port
     rpc.rate_limit.exceeded | counter | limit_type op mode | Requests above C{limits.request_limits}, refused or not
-    rpc.rate_limit.log_dropped | counter | | Of these, requests without a line in the log
+    rpc.rate_limit.log_dropped | counter | | Requests above C{limits.request_limits} that were not logged
     rpc.request | counter | | RPC requests received by the server port
     rpc.request_error | counter | | RPC requests that cannot be decoded, or of an unknown method
-    rpc.server.call | sample | method errored request_type rpc_type leader | All calls; see C{prefix_filter}
+    rpc.server.call | sample | method errored request_type rpc_type leader | All RPC calls; see C{prefix_filter}
     runtime.alloc_bytes | gauge | | Resident memory of the process, in bytes
     runtime.gc_pause_ns | sample | | Pauses of the cycle collector, in nanoseconds
     runtime.heap_objects | gauge | | Memory blocks allocated by Python
     runtime.long_turns | counter | | Turns of the reactor that took more than 250 ms; the log says what ran
-    runtime.num_goroutines | gauge | | Threads
+    runtime.num_goroutines | gauge | | Threads of the process
     runtime.sys_bytes | gauge | | Virtual memory of the process, in bytes
     runtime.total_gc_pause_ns | gauge | | All pauses of the cycle collector, in nanoseconds
     runtime.total_gc_runs | gauge | | Runs of the cycle collector
@@ -258,28 +258,28 @@ _TABLE = """
     serf.queue.Intent | sample | network | Length of the queue of join and leave messages, sampled every 30 s
     serf.queue.Query | sample | network | Length of the queue of queries, sampled every 30 s
     serf.snapshot.appendLine | sample | network | Appending changed members to the file from which the agent rejoins
-    serf.snapshot.compact | sample | network | Writing this file anew
+    serf.snapshot.compact | sample | network | Rewriting the file from which the agent rejoins
     session.apply | sample | | Sessions created and destroyed, until that is committed
     session.renew | sample | | Renewals of sessions
     session_ttl.active | gauge | | Sessions with a TTL, on the leader
     session_ttl.invalidate | sample | | Destroying expired sessions
     snapshot_agent.failures | counter | | Scheduled snapshots that failed
     snapshot_agent.last_success | gauge | | Time of the newest scheduled snapshot, in seconds since 1970, on the leader
-    snapshot_agent.size | gauge | | Bytes of its archive, on the leader
-    snapshot_agent.time | sample | | Taking, storing and proving a scheduled snapshot
+    snapshot_agent.size | gauge | | Bytes of the newest scheduled snapshot, on the leader
+    snapshot_agent.time | sample | | Taking, storing and verifying a scheduled snapshot
     state.config_entries | gauge | datacenter kind | Configuration entries
     state.connect_instances | gauge | datacenter kind | Instances of services in the mesh
-    state.kv_entries | gauge | datacenter | Keys
-    state.nodes | gauge | datacenter | Nodes
+    state.kv_entries | gauge | datacenter | Keys in the KV store
+    state.nodes | gauge | datacenter | Nodes in the catalog
     state.peerings | gauge | datacenter | Cluster peers
     state.service_instances | gauge | datacenter | Instances of services
-    state.services | gauge | datacenter | Services
+    state.services | gauge | datacenter | Services in the catalog
     txn.apply | sample | | Transactions, until they are committed
     txn.read | sample | | Transactions that only read
-    version | gauge | version pre_release | 1
+    version | gauge | version pre_release | Always 1; the labels have the version
     xds.server.streams | gauge | version | Connected Envoys
     xds.server.streamStart | sample | | From an Envoy's request until it gets its first configuration
-    xds.server.streamsUnauthenticated | gauge | | Of these, Envoys without a token
+    xds.server.streamsUnauthenticated | gauge | | Connected Envoys without a token
 """
 
 #: By their names without the prefix; C{*} in one stands for anything.
@@ -297,7 +297,7 @@ def row_of(name: str) -> str | None:
 
 
 def help_of(name: str) -> str | None:
-    """The meaning of a metric; None if it is unknown."""
+    """The description of a metric, for Prometheus; None if it is unknown."""
     row = row_of(name)
     return None if row is None else METRICS[row].help.replace("C{", "").replace("}", "")
 

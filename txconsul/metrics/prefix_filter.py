@@ -21,9 +21,9 @@ class PrefixRules:
     def __call__(self, name: str) -> bool:
         """Whether a metric with this name is reported."""
         for length in self._lengths:
-            found = self._rules.get(name[:length])
-            if found is not None:
-                return found
+            is_allowed = self._rules.get(name[:length])
+            if is_allowed is not None:
+                return is_allowed
         return self._otherwise
 
 

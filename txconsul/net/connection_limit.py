@@ -68,7 +68,7 @@ class ConnectionLimit:
         return self.count >= self.maximum and not self._has_spare()
 
     def refuse(self) -> Protocol | None:
-        """The protocol for a connection above the limit."""
+        """Log that the limit is reached, and return a protocol that sends the refusal; None to close at once."""
         now = self._clock.seconds()
         if now >= self._warn_at:
             self._warn_at = now + WARNING_SECONDS

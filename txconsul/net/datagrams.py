@@ -19,7 +19,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.net.dual_stack import ANY_IPV4, MAPPED_PREFIX, open_socket, unmapped
+from txconsul.net.dual_stack import ANY_IPV4, MAPPED_PREFIX, open_socket, strip_ipv4_mapping
 from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX
 
@@ -48,7 +48,7 @@ class SenderAddress(tuple[str, int]):
     source: list[tuple[int, int, bytes]]
 
 
-def _source(ancillary: list[tuple[int, int, bytes]]) -> list[tuple[int, int, bytes]]:
+def _response_ancillary_data(ancillary: list[tuple[int, int, bytes]]) -> list[tuple[int, int, bytes]]:
     """Convert ancillary data of a received datagram to that of its response."""
     for level, kind, info in ancillary:
         if (level, kind) == (socket.IPPROTO_IP, _IP_PKTINFO):  # interface, local address, destination address
@@ -68,12 +68,12 @@ class UDPPort:
     """
 
     def __init__(
-        self, place: socket.socket, receiver: DatagramProtocol, reactor: IReactor, *, is_wildcard: bool = False
+        self, udp_socket: socket.socket, receiver: DatagramProtocol, reactor: IReactor, *, is_wildcard: bool = False
     ) -> None:
         """@param is_wildcard: whether the socket is bound to a wildcard address, with C{IP_PKTINFO}."""
-        self._socket = place
+        self._socket = udp_socket
         self._receive = self._receive_with_destination if is_wildcard else self._receive_plain
-        self._is_ipv6 = place.family == socket.AF_INET6
+        self._is_ipv6 = udp_socket.family == socket.AF_INET6
         self._receiver = receiver
         self._reactor = reactor
         self._open = False
@@ -141,8 +141,8 @@ class UDPPort:
 
     def _receive_with_destination(self) -> tuple[bytes, tuple[str, int]]:
         data, ancillary, _, name = self._socket.recvmsg(DATAGRAM_BYTES_MAX, _ANCILLARY_BYTES)
-        sender = SenderAddress((unmapped(name[0]), name[1]))
-        sender.source = _source(ancillary)
+        sender = SenderAddress((strip_ipv4_mapping(name[0]), name[1]))
+        sender.source = _response_ancillary_data(ancillary)
         return data, sender
 
     def write(self, data: bytes, address: tuple[str, int] | None = None) -> None:
@@ -189,19 +189,19 @@ def open_datagrams(port: int, interface: str, receiver: DatagramProtocol, reacto
         interface = ""
     is_wildcard = interface in _WILDCARDS
 
-    def bind(place: socket.socket, address: tuple[object, ...]) -> None:
-        place.setblocking(False)
-        place.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-        if is_wildcard and place.family == socket.AF_INET6:
-            place.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+    def bind(udp_socket: socket.socket, address: tuple[object, ...]) -> None:
+        udp_socket.setblocking(False)
+        udp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+        if is_wildcard and udp_socket.family == socket.AF_INET6:
+            udp_socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
         elif is_wildcard:
-            place.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
-        place.bind(address)
+            udp_socket.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+        udp_socket.bind(address)
 
     try:
-        place = open_socket(socket.SOCK_DGRAM, interface, port, bind)
+        udp_socket = open_socket(socket.SOCK_DGRAM, interface, port, bind)
     except OSError as error:
         raise CannotListenError(interface, port, error) from error
-    opened = UDPPort(place, receiver, reactor, is_wildcard=is_wildcard)
-    opened.startListening()
-    return opened
+    udp_port = UDPPort(udp_socket, receiver, reactor, is_wildcard=is_wildcard)
+    udp_port.startListening()
+    return udp_port

@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 
 
 def as_cancelled(reason: Failure) -> Failure:
-    """An errback. Twisted has an error of its own for a connection attempt that is cancelled."""
+    """An errback that replaces Twisted's error for a cancelled connection attempt by L{CancelledError}."""
     if reason.check(ConnectingCancelledError):
         raise CancelledError()
     return reason
@@ -25,7 +25,7 @@ def as_cancelled(reason: Failure) -> Failure:
 
 def dial_error(reason: Failure, target: str, host: str = "") -> str | None:
     """
-    The text for a failed connection attempt.
+    Return Go's error message for a failed connection attempt.
 
     @param target: such as C{tcp 10.0.0.1:8301}.
     @param host: the host's name, for errors of its lookup.

@@ -118,11 +118,11 @@ class DirectPort:
                 if not self._open:
                     return
                 continue  # the client has already disconnected
-            self._accepted(connected, name)
+            self._start_connection(connected, name)
             if not self._open:
                 return
 
-    def _accepted(self, connected: socket.socket, name: SocketName) -> None:
+    def _start_connection(self, connected: socket.socket, name: SocketName) -> None:
         try:
             connected.setblocking(False)
             if self._tcp:
@@ -175,7 +175,7 @@ class DirectNetwork:
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         early = self._early.pop(description, None)
         if early is not None:
-            return succeed(self._opened(early, factory))
+            return succeed(self._start_port(early, factory))
         kind, positional, named = parse_description(description)
         if kind in ("tcp", "tcp6"):
             return maybeDeferred(self._listen_tcp, kind, positional, named, factory)
@@ -208,7 +208,7 @@ class DirectNetwork:
             listener = open_listener(interface, port, int(named.get("backlog", BACKLOG)))
         except OSError as error:
             raise CannotListenError(interface, port, error) from error
-        return self._opened(listener, factory)
+        return self._start_port(listener, factory)
 
     def _listen_unix(self, positional: list[str], named: dict[str, str], factory: IProtocolFactory) -> DirectPort:
         path = _required_argument("address", positional, named)
@@ -220,12 +220,12 @@ class DirectNetwork:
             listener.bind(path)
             os.chmod(path, int(named.get("mode", "666"), 8))
             listener.listen(int(named.get("backlog", BACKLOG)))
-            return self._opened(listener, factory, path)
+            return self._start_port(listener, factory, path)
         except OSError as error:
             listener.close()
             raise CannotListenError("unix", path, error) from error
 
-    def _opened(self, listener: socket.socket, factory: IProtocolFactory, unlink: str = "") -> DirectPort:
+    def _start_port(self, listener: socket.socket, factory: IProtocolFactory, unlink: str = "") -> DirectPort:
         listener.setblocking(False)
         port = DirectPort(listener, factory, self.clock, self._poller or poller_for(self.clock), unlink)
         port.startListening()

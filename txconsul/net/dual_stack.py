@@ -30,22 +30,22 @@ def open_socket(
         with suppress(OSError):
             return open_socket(kind, "::", port, bind)
     host, _, zone = interface.partition("%")
-    opened = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind)
+    new_socket = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind)
     try:
         if host == "::":  # the default depends on the machine
-            opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        bind(opened, (host, port, 0, socket.if_nametoindex(zone) if zone else 0) if ":" in host else (host, port))
+            new_socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        bind(new_socket, (host, port, 0, socket.if_nametoindex(zone) if zone else 0) if ":" in host else (host, port))
     except BaseException:
-        opened.close()
+        new_socket.close()
         raise
-    return opened
+    return new_socket
 
 
-def unmapped(host: str) -> str:
+def strip_ipv4_mapping(host: str) -> str:
     """
     The address of a peer of an IPv6 socket, as the peer itself knows it.
 
-    >>> unmapped("::ffff:10.0.0.1"), unmapped("::1"), unmapped("::ffff:1:2:3")
+    >>> strip_ipv4_mapping("::ffff:10.0.0.1"), strip_ipv4_mapping("::1"), strip_ipv4_mapping("::ffff:1:2:3")
     ('10.0.0.1', '::1', '::ffff:1:2:3')
     """
     return host.removeprefix(MAPPED_PREFIX) if "." in host else host

@@ -20,7 +20,7 @@ _KEEPALIVES = {"TCP_KEEPIDLE": KEEPALIVE_SECONDS, "TCP_KEEPINTVL": KEEPALIVE_SEC
 
 def open_listener(interface: str, port: int, backlog: int = BACKLOG) -> socket.socket:
     """
-    Listen.
+    Open a listening TCP socket, with keepalive probes for its connections.
 
     @param interface: see L{open_socket}.
     @raise OSError: the address is in use, or not of this machine.

@@ -105,7 +105,7 @@ class Wire:
         return host
 
     def name_at(self, address: str) -> str | None:
-        """The host with an address."""
+        """The name of the host that has this IP address; None if there is none."""
         return self._addresses.get(address)
 
     def is_up(self, name: str) -> bool:
@@ -118,9 +118,9 @@ class Wire:
 
     # ---- faults ----
 
-    def between(self, one: str, other: str, conditions: Conditions) -> None:
+    def between(self, first: str, other: str, conditions: Conditions) -> None:
         """Set the conditions between two hosts, in both directions."""
-        self._between[one, other] = self._between[other, one] = conditions
+        self._between[first, other] = self._between[other, first] = conditions
 
     def cut(self, from_: Iterable[str], to: Iterable[str]) -> None:
         """Drop all packets from some hosts to others, but not in the other direction."""
@@ -152,7 +152,7 @@ class Wire:
             self.cuts.clear()
             self.blocked.clear()
 
-    def passes(self, from_: str, to: str) -> bool:
+    def can_reach(self, from_: str, to: str) -> bool:
         """Whether packets arrive from one host at another."""
         return (from_, to) not in self.cuts
 
@@ -232,7 +232,7 @@ class MemoryNetwork:
             return to
         return next((address for address in self._addresses if (":" in address) is (":" in to)), self._addresses[0])
 
-    def bound(self, kind: str, address: str, number: int | str) -> Port | None:
+    def port_at(self, kind: str, address: str, number: int | str) -> Port | None:
         """The port that listens on an address of this host."""
         for port in self._ports.get((kind, number), ()):
             if port.interface in (address, "") or (port.interface == "0.0.0.0" and ":" not in address):
@@ -243,7 +243,7 @@ class MemoryNetwork:
 
     def bind(self, port: Port) -> None:
         """
-        Listen. Port 0 is replaced by a free one.
+        Bind a port to its address. Port 0 is replaced by a free one.
 
         @raise CannotListenError: the address is not of this host, or in use.
         """

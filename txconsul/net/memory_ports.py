@@ -89,9 +89,9 @@ class StreamPort(Port):
 
     def accept(self, stream: MemoryStream) -> None:
         """Accept a connection, in a later turn of the process."""
-        self.network.clock.callLater(0, self._accepted, stream)
+        self.network.clock.callLater(0, self._start_protocol, stream)
 
-    def _accepted(self, stream: MemoryStream) -> None:
+    def _start_protocol(self, stream: MemoryStream) -> None:
         try:
             protocol = self._factory.buildProtocol(stream.getPeer()) if self.open else None
         except Exception:
@@ -149,20 +149,20 @@ class DatagramPort(Port):
     def _arrive(self, data: bytes, sender: tuple[str, int], name: str, host: str, port: int) -> None:
         wire = self.network.wire
         network = wire.hosts.get(name)
-        if network is None or not wire.passes(self.network.name, name):
+        if network is None or not wire.can_reach(self.network.name, name):
             return
         if (self.network.name, name, "UDP", port) in wire.blocked:
             return
-        remote = network.bound("UDP", host, port)
+        remote = network.port_at("UDP", host, port)
         if isinstance(remote, DatagramPort):
             if network.paused():
                 network.clock.callLater(0, remote.take, data, sender)
             else:
                 remote.take(data, sender)
-        elif self._to == (host, port) and self.open and wire.passes(name, self.network.name):
-            self.network.clock.callLater(0, self._refused)
+        elif self._to == (host, port) and self.open and wire.can_reach(name, self.network.name):
+            self.network.clock.callLater(0, self._on_refused)
 
-    def _refused(self) -> None:
+    def _on_refused(self) -> None:
         if self.open:
             self._receiver.connectionRefused()
 
@@ -205,38 +205,38 @@ class ConnectionAttempt:
         self._streams: tuple[MemoryStream, MemoryStream] | None = None
         self._retry_seconds = SYN_RETRY_SECONDS
         self._retry_call: IDelayedCall
-        self.done: Deferred[IProtocol] = Deferred(self._cancelled)
+        self.done: Deferred[IProtocol] = Deferred(self._on_cancelled)
         factory.doStart()
         self._timeout = network.clock.callLater(seconds, self._fail, TimeoutError())
-        self._try()
+        self._send_syn()
 
-    def _try(self) -> None:
+    def _send_syn(self) -> None:
         wire, network = self._network.wire, self._network
         name = network.host_at(self._host) if self._host else network.name
         if name is not None:
             wire.clock.callLater(wire.stream_delay(network.name, name), self._arrive, name)
-        self._retry_call = wire.clock.callLater(self._retry_seconds, self._try)
+        self._retry_call = wire.clock.callLater(self._retry_seconds, self._send_syn)
         self._retry_seconds *= 2
 
     def _arrive(self, name: str) -> None:
         """The attempt reaches the other host, unless the connection is cut."""
         network, wire = self._network, self._network.wire
         remote = wire.hosts.get(name)
-        if self.done.called or remote is None or not wire.passes(network.name, name):
+        if self.done.called or remote is None or not wire.can_reach(network.name, name):
             return
         if (network.name, name, "TCP", self._port) in wire.blocked:
             return
         if self._streams is None:
             kind = "TCP" if self._host else "UNIX"
-            listener = remote.bound(kind, self._host or str(self._port), self._port)
+            listener = remote.port_at(kind, self._host or str(self._port), self._port)
             if not isinstance(listener, StreamPort):
                 self._respond(name, self._fail, ConnectionRefusedError())
                 return
-            self._streams = self._pair(remote)
+            self._streams = self._create_streams(remote)
             listener.accept(self._streams[1])
-        self._respond(name, self._accepted)
+        self._respond(name, self._on_accepted)
 
-    def _pair(self, there: MemoryNetwork) -> tuple[MemoryStream, MemoryStream]:
+    def _create_streams(self, remote: MemoryNetwork) -> tuple[MemoryStream, MemoryStream]:
         network = self._network
         own: IAddress
         other: IAddress
@@ -246,21 +246,21 @@ class ConnectionAttempt:
         else:
             own, other = UNIXAddress(None), UNIXAddress(self._port)
         local = MemoryStream(network.wire, network, own, other)
-        far = MemoryStream(network.wire, there, other, own)
+        far = MemoryStream(network.wire, remote, other, own)
         local.other, far.other = far, local
         return local, far
 
     def _respond(self, name: str, function: Callable[..., object], *arguments: object) -> None:
-        """The other host responds."""
+        """Call C{function} when the response of the host C{name} has crossed the wire, unless it is cut."""
         network, wire = self._network, self._network.wire
 
-        def arrived() -> None:
-            if network.alive and wire.passes(name, network.name):
+        def on_arrival() -> None:
+            if network.alive and wire.can_reach(name, network.name):
                 network.clock.callLater(0, function, *arguments)
 
-        wire.clock.callLater(wire.stream_delay(name, network.name), arrived)
+        wire.clock.callLater(wire.stream_delay(name, network.name), on_arrival)
 
-    def _accepted(self) -> None:
+    def _on_accepted(self) -> None:
         if self.done.called or self._streams is None:
             return
         stream = self._streams[0]
@@ -277,7 +277,7 @@ class ConnectionAttempt:
         stream.start(protocol)
         self.done.callback(protocol)
 
-    def _cancelled(self, _: Deferred[IProtocol]) -> None:
+    def _on_cancelled(self, _: Deferred[IProtocol]) -> None:
         if self._host and isinstance(self._port, int):
             address: IAddress = _address("TCP", self._host, self._port)
         else:

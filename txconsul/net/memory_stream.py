@@ -150,10 +150,10 @@ class MemoryStream:
         self._segment, self._segment_created_at = [data], now
         self._transmit(self._segment)
 
-    def _transmit(self, what: list[bytes] | _End) -> None:
-        if what is not self._segment:
+    def _transmit(self, segment: list[bytes] | _End) -> None:
+        if segment is not self._segment:
             self._segment = None
-        self._transit.append(what)
+        self._transit.append(segment)
         now = self._wire.clock.seconds()
         seconds = self._wire.stream_delay(self.network.name, self.other.network.name)
         self._arrives = max(self._arrives, now + seconds)
@@ -189,7 +189,7 @@ class MemoryStream:
         wire, other = self._wire, self.other
         while self._due and self._transit:
             item = self._transit[0]
-            if not wire.passes(self.network.name, other.network.name) or not wire.is_up(other.network.name):
+            if not wire.can_reach(self.network.name, other.network.name) or not wire.is_up(other.network.name):
                 if item is not _RST:
                     self._retry()
                     return
@@ -223,22 +223,22 @@ class MemoryStream:
             return
         else:
             self._retry_seconds = min(self._retry_seconds * 2, RETRY_SECONDS_MAX)
-        self._retry_call = self._wire.clock.callLater(self._retry_seconds, self._retried)
+        self._retry_call = self._wire.clock.callLater(self._retry_seconds, self._retransmit)
 
-    def _retried(self) -> None:
+    def _retransmit(self) -> None:
         self._retry_call = None
         self._deliver()
 
     # ---- receiving ----
 
-    def _receive(self, what: bytes | _End) -> None:
+    def _receive(self, segment: bytes | _End) -> None:
         """Data has arrived at this side; it waits until the process reads it."""
-        if what is _RST:
+        if segment is _RST:
             self._inbox.clear()
             if self._protocol is not None:
                 self._close(ConnectionLost())
                 return
-        self._inbox.append(what)
+        self._inbox.append(segment)
         if self._protocol is not None and not self.network.paused() and not self._read_soon:
             self._read()
         else:
@@ -261,7 +261,7 @@ class MemoryStream:
                 self._finish(Failure(ConnectionLost()), None)
                 return
             if isinstance(item, _End):
-                self._other_ended()
+                self._on_fin()
                 return
             if len(item) > READ_BYTES_MAX:
                 self._inbox.appendleft(item[READ_BYTES_MAX:])
@@ -274,7 +274,7 @@ class MemoryStream:
                 return
             self._acknowledge(len(item))
 
-    def _other_ended(self) -> None:
+    def _on_fin(self) -> None:
         if not self._half_closeable:
             self._finish(Failure(ConnectionDone()), None if self._fin_sent else _FIN)
             return
@@ -294,15 +294,15 @@ class MemoryStream:
         other._unread -= size
         if other._unsent or other._producer is not None:
             seconds = self._wire.stream_delay(self.network.name, other.network.name)
-            self._wire.clock.callLater(seconds, self._acknowledged)
+            self._wire.clock.callLater(seconds, self._on_acknowledgement)
 
-    def _acknowledged(self) -> None:
+    def _on_acknowledgement(self) -> None:
         """The acknowledgement arrives at the other side."""
         other = self.other
         if other._lost:
             return
-        if not self._wire.passes(self.network.name, other.network.name):
-            self._wire.clock.callLater(RETRY_SECONDS_MAX / 8, self._acknowledged)
+        if not self._wire.can_reach(self.network.name, other.network.name):
+            self._wire.clock.callLater(RETRY_SECONDS_MAX / 8, self._on_acknowledgement)
             return
         other._flush()
         if not other._unsent and other._producer is not None and other._producer_paused:
@@ -347,9 +347,9 @@ class MemoryStream:
         """End the connection in a later turn."""
         if self._closing is None and not self._lost:
             self._closing = reason
-            self.network.clock.callLater(0, self._closed)
+            self.network.clock.callLater(0, self._finish_closing)
 
-    def _closed(self) -> None:
+    def _finish_closing(self) -> None:
         if self._closing is not None:
             self._finish(Failure(self._closing), None)
 

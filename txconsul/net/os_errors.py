@@ -7,7 +7,7 @@ import os
 
 def system_error(error: OSError) -> str:
     """
-    Go's text for an error number.
+    Go's message for the error number of an L{OSError}.
 
     >>> system_error(FileNotFoundError(2, "whatever"))
     'no such file or directory'
@@ -20,7 +20,7 @@ def system_error(error: OSError) -> str:
 
 def file_error(error: OSError, name: str, operation: str = "open") -> str:
     """
-    The text of Go's PathError.
+    Format an error with a file as Go's PathError does.
 
     >>> file_error(FileNotFoundError(2, "whatever"), "a.txt")
     'open a.txt: no such file or directory'

@@ -65,18 +65,18 @@ class _Addresses:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._found: dict[str, None] = {}
+        self._hosts: dict[str, None] = {}
         self.addresses: Deferred[list[str]] = Deferred()
 
     def resolutionBegan(self, resolutionInProgress: IHostResolution) -> None:
         """See L{IResolutionReceiver}."""
 
     def addressResolved(self, address: Any) -> None:
-        self._found[address.host] = None
+        self._hosts[address.host] = None
 
     def resolutionComplete(self) -> None:
-        if self._found:
-            self.addresses.callback(list(self._found))
+        if self._hosts:
+            self.addresses.callback(list(self._hosts))
         else:
             self.addresses.errback(DNSLookupError(f"no address found for {self._name}"))
 

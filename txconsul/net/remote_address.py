@@ -7,15 +7,15 @@ from twisted.internet.interfaces import IAddress
 
 
 def host_of(address: IAddress) -> str:
-    """Return the host of a Twisted address; for other kinds of address, their text."""
+    """Return the host of a Twisted address; for other kinds of address, their string form."""
     return getattr(address, "host", None) or str(address)
 
 
-def written(address: IAddress) -> str:
+def format_address(address: IAddress) -> str:
     """
     Format a Twisted address as C{host:port}.
 
-    >>> written(IPv6Address("TCP", "::1", 8300))
+    >>> format_address(IPv6Address("TCP", "::1", 8300))
     '[::1]:8300'
     """
     if not isinstance(address, (IPv4Address, IPv6Address)):

@@ -24,7 +24,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.net.dual_stack import unmapped
+from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.poller import IBufferedDescriptor, Poller
 
@@ -47,7 +47,7 @@ def address_of(family: int, name: Any) -> IPv4Address | IPv6Address | UNIXAddres
     if family == socket.AF_INET:
         return IPv4Address("TCP", *name)
     if family == socket.AF_INET6:
-        host = unmapped(name[0])
+        host = strip_ipv4_mapping(name[0])
         return IPv6Address("TCP", *name) if ":" in host else IPv4Address("TCP", host, name[1])
     return UNIXAddress(name or None)
 
@@ -132,11 +132,11 @@ class Stream:
         except OSError:
             return ConnectionLost()
         if not data:
-            return self._read_ended()
+            return self._on_end_of_input()
         self._protocol.dataReceived(data)
         return None if self._sending else self._close_reason
 
-    def _read_ended(self) -> BaseException | None:
+    def _on_end_of_input(self) -> BaseException | None:
         if not self._half_closeable:
             return ConnectionDone()
         self._reading = False

@@ -110,7 +110,7 @@ class ServerHealth(NamedTuple):
         """Whether the server has a vote."""
         return self.role in (Role.LEADER, Role.VOTER)
 
-    def stable_for(self, seconds: float, now: float) -> bool:
+    def is_stable_for(self, seconds: float, now: float) -> bool:
         """Whether it has been healthy for at least this many seconds."""
         return self.healthy and now - self.stable_since >= seconds
 
@@ -120,12 +120,12 @@ class Health(NamedTuple):
     The health of the whole group.
 
     @ivar servers: by id.
-    @ivar began: when this leader made its first assessment.
+    @ivar started_at: when this leader made its first assessment.
     @ivar failure_tolerance: how many healthy voters may fail while a majority remains.
     """
 
     servers: Mapping[str, ServerHealth] = {}
-    began: float = 0.0
+    started_at: float = 0.0
     healthy: bool = True
     failure_tolerance: int = 0
     leader: str = ""
@@ -211,11 +211,11 @@ def assess(
             healthy=healthy,
             stable_since=old.stable_since if same and old is not None else now,
         )
-    voters = sorted((server for server in servers.values() if server.is_voter), key=_order)
+    voters = sorted((server for server in servers.values() if server.is_voter), key=_sort_key)
     healthy_voters = sum(voter.healthy for voter in voters)
     return Health(
         servers=servers,
-        began=before.began if before is not None else now,
+        started_at=before.started_at if before is not None else now,
         healthy=all(server.healthy for server in servers.values()),
         failure_tolerance=max(0, healthy_voters - _quorum(len(voters))),
         leader=leader if leader in servers else "",
@@ -223,7 +223,7 @@ def assess(
     )
 
 
-def _order(server: ServerHealth) -> tuple[bool, bool, float, str]:
+def _sort_key(server: ServerHealth) -> tuple[bool, bool, float, str]:
     """Sort key: the leader first, then healthy servers, the longest healthy first."""
     since = server.stable_since if server.healthy else -server.stable_since
     return server.role is not Role.LEADER, not server.healthy, since, server.id
@@ -236,11 +236,11 @@ def promotions(health: Health, settings: Settings, now: float) -> list[Change]:
     During the stabilization time after a leader's first assessment every healthy server counts as stable. So neither a
     new group nor a new leader has to wait.
     """
-    needed = settings.server_stabilization_time if now - health.began > settings.server_stabilization_time else 0.0
+    needed = settings.server_stabilization_time if now - health.started_at > settings.server_stabilization_time else 0.0
     return [
         Change(ChangeKind.ADD_VOTER, server.id, server.address, server.known.name)
         for server in health.servers.values()
-        if server.role is Role.NONVOTER and server.stable_for(needed, now)
+        if server.role is Role.NONVOTER and server.is_stable_for(needed, now)
     ]
 
 

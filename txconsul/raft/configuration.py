@@ -39,8 +39,8 @@ def read_configuration(entry: Entry) -> Configuration | None:
 
 def _with_server(configuration: Configuration, server: Server) -> Configuration:
     """Replace the server with the same id, or append C{server}."""
-    servers = tuple(server if each.id == server.id else each for each in configuration.servers)
-    if all(each.id != server.id for each in configuration.servers):
+    servers = tuple(server if other.id == server.id else other for other in configuration.servers)
+    if all(other.id != server.id for other in configuration.servers):
         servers += (server,)
     return check(Configuration(servers=servers))
 
@@ -52,13 +52,13 @@ def with_voter(configuration: Configuration, id: str, address: str) -> Configura
 
 def with_nonvoter(configuration: Configuration, id: str, address: str) -> Configuration:
     """Add C{id} as a non-voter, or change its address. A voter remains a voter."""
-    suffrage = next((each.suffrage for each in configuration.servers if each.id == id), Suffrage.NONVOTER)
+    suffrage = next((server.suffrage for server in configuration.servers if server.id == id), Suffrage.NONVOTER)
     if suffrage != Suffrage.VOTER:
         suffrage = Suffrage.NONVOTER
     return _with_server(configuration, Server(suffrage=suffrage, id=id, address=address))
 
 
-def demoted(configuration: Configuration, id: str) -> Configuration:
+def with_demotion(configuration: Configuration, id: str) -> Configuration:
     """Make C{id} a non-voter."""
     for server in configuration.servers:
         if server.id == id:
@@ -68,7 +68,7 @@ def demoted(configuration: Configuration, id: str) -> Configuration:
 
 def without(configuration: Configuration, id: str) -> Configuration:
     """Remove C{id}. Without such a server nothing changes."""
-    return check(Configuration(servers=tuple(each for each in configuration.servers if each.id != id)))
+    return check(Configuration(servers=tuple(server for server in configuration.servers if server.id != id)))
 
 
 def check(configuration: Configuration) -> Configuration:
@@ -105,7 +105,7 @@ class Membership:
     def _use(self) -> None:
         self.latest_index, self.latest = self._history[-1]
         self._servers = {server.id: server for server in self.latest.servers}
-        self.voters = frozenset(each.id for each in self.latest.servers if each.suffrage == Suffrage.VOTER)
+        self.voters = frozenset(server.id for server in self.latest.servers if server.suffrage == Suffrage.VOTER)
 
     # ---- the configuration in effect ----
 
@@ -139,7 +139,7 @@ class Membership:
 
     def others(self, id: str) -> list[str]:
         """Ids of all members except C{id}, voters or not."""
-        return [each for each in self._servers if each != id]
+        return [member_id for member_id in self._servers if member_id != id]
 
     def address(self, id: str) -> str:
         """The address of C{id}, or empty if it is not a member."""
@@ -151,7 +151,7 @@ class Membership:
         Whether C{id} is the only voter in every configuration that is kept. Otherwise another server may still lead
         until its lease ends or until the change that made C{id} the only voter is committed.
         """
-        earlier = (server for _, each in self._history for server in each.servers)
+        earlier = (server for _, configuration in self._history for server in configuration.servers)
         return self.is_alone(id) and all(server.suffrage != Suffrage.VOTER or server.id == id for server in earlier)
 
     @property
@@ -161,7 +161,9 @@ class Membership:
 
     def at(self, index: int) -> tuple[int, Configuration]:
         """The configuration in effect at C{index} and the index of its entry, for a snapshot up to C{index}."""
-        return max((each for each in self._history if each[0] <= index), default=self._history[0], key=lambda e: e[0])
+        return max(
+            (change for change in self._history if change[0] <= index), default=self._history[0], key=lambda e: e[0]
+        )
 
     # ---- changes of the log ----
 
@@ -190,7 +192,7 @@ class Membership:
 
         @return: whether an earlier configuration is in effect again.
         """
-        remaining = [each for each in self._history if each[0] <= after]
+        remaining = [change for change in self._history if change[0] <= after]
         if len(remaining) == len(self._history) or not remaining:
             return False
         self._history = remaining
@@ -210,7 +212,7 @@ class Membership:
     def compacted(self, index: int) -> None:
         """Drop the configurations before the one in effect at C{index}."""
         keep = self.at(index)[0]
-        self._history = [each for each in self._history if each[0] >= keep]
+        self._history = [change for change in self._history if change[0] >= keep]
 
     def reset(self, index: int, configuration: Configuration, committed: int) -> None:
         """Take the configuration from a snapshot."""

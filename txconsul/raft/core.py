@@ -97,7 +97,7 @@ class RaftCore(Elections, Follower):
                 self._emit(TransferFailed(leadership.transfer.to))
                 leadership.transfer = None
             leadership.wake(now)
-            if leadership.is_held_up(now) and leadership.accepting:
+            if leadership.is_slowed_by_disk(now) and leadership.accepting:
                 self._emit(DiskStalled(self.transfer_leadership(None, now)))
         elif now >= self._election_at and self.role is not Role.STOPPED:
             self._election_timeout(now)
@@ -134,7 +134,7 @@ class RaftCore(Elections, Follower):
         """
         leadership = self._leadership
         if leadership is None or not leadership.accepting:
-            raise self._refusal()
+            raise self._no_leader_error()
         self._now = now
         log = self.log
         index = log.last + 1
@@ -149,7 +149,7 @@ class RaftCore(Elections, Follower):
 
         @return, raise: as L{propose}.
         """
-        self._leading()
+        self._require_leadership()
         self._now = now
         return self._append_own(EntryType.BARRIER, None, appended_at)
 
@@ -162,7 +162,7 @@ class RaftCore(Elections, Follower):
         """
         leadership = self._leadership
         if leadership is None:
-            raise self._refusal()
+            raise self._no_leader_error()
         self._now = now
         self._tickets += 1
         index = max(self.log.commit, leadership.term_start)
@@ -181,7 +181,7 @@ class RaftCore(Elections, Follower):
         return leadership is not None and self.log.commit >= leadership.term_start and leadership.lease_valid(now)
 
     def follower_contacts(self, now: float) -> list[float]:
-        """Seconds since each voting follower answered this leader, for those that have responded."""
+        """Seconds since each voting follower last responded to this leader, for those that have."""
         progress = [] if self._leadership is None else self._leadership.progress.values()
         return [
             now - follower.contact
@@ -239,7 +239,7 @@ class RaftCore(Elections, Follower):
 
     def demote(self, id: str, now: float) -> int:
         """Make a voter a non-voter. As L{add_voter}."""
-        return self._reconfigure(lambda latest: changes.demoted(latest, id), now)
+        return self._reconfigure(lambda latest: changes.with_demotion(latest, id), now)
 
     def remove_server(self, id: str, now: float) -> int:
         """Remove a server. If it is this one, it steps down when the change is committed. As L{add_voter}."""
@@ -247,7 +247,7 @@ class RaftCore(Elections, Follower):
 
     def _reconfigure(self, change: Callable[[Configuration], Configuration], now: float) -> int:
         """Append a changed configuration if the previous one and an entry of this term are committed."""
-        leadership = self._leading()
+        leadership = self._require_leadership()
         if self._change_under_way(leadership):
             raise Unavailable("another configuration change is not committed yet")
         configuration = change(self.members.latest)
@@ -271,7 +271,7 @@ class RaftCore(Elections, Follower):
 
     # ---- restoring a user's snapshot ----
 
-    def begin_restore(self, index: int, now: float) -> tuple[int, int]:
+    def start_restore(self, index: int, now: float) -> tuple[int, int]:
         """
         Prepare to replace the state with a user's snapshot. Proposals are refused until L{restored} or
         L{restore_failed}.
@@ -281,7 +281,7 @@ class RaftCore(Elections, Follower):
             in the log, so every follower receives it as a snapshot.
         @raise NoLeader, Unavailable: as L{add_voter}.
         """
-        leadership = self._leading()
+        leadership = self._require_leadership()
         if self._change_under_way(leadership):
             raise Unavailable("a configuration change is not committed yet")
         self._now = now
@@ -333,11 +333,11 @@ class RaftCore(Elections, Follower):
         @raise NoLeader: this server is not the leader, or is already transferring its leadership.
         @raise RequestRefused: C{to} is not another voter, or there is none.
         """
-        leadership = self._leading()
-        voters = [each for each in leadership.progress.values() if self.members.is_voter(each.id)]
+        leadership = self._require_leadership()
+        voters = [follower for follower in leadership.progress.values() if self.members.is_voter(follower.id)]
         if to is None and voters:
-            to = max(voters, key=lambda each: (each.match, each.contact)).id
-        if to is None or all(each.id != to for each in voters):
+            to = max(voters, key=lambda follower: (follower.match, follower.contact)).id
+        if to is None or all(follower.id != to for follower in voters):
             raise RequestRefused("cannot find peer" if to is None else f"server {to!r} is not another voter")
         self._now = now
         leadership.transfer = Transfer(to, now + self._timing.election)
@@ -355,15 +355,15 @@ class RaftCore(Elections, Follower):
         self._end_role(Role.STOPPED)
         self._set_leader("", "")
 
-    def _refusal(self) -> NoLeader:
+    def _no_leader_error(self) -> NoLeader:
         if self._leadership is None:
             return NoLeader()
         return NoLeader("restore in progress" if self._leadership.restoring else "leadership transfer in progress")
 
-    def _leading(self) -> Leadership:
+    def _require_leadership(self) -> Leadership:
         leadership = self._leadership
         if leadership is None or not leadership.accepting:
-            raise self._refusal()
+            raise self._no_leader_error()
         return leadership
 
     # ---- results from the driver ----
@@ -412,17 +412,17 @@ class RaftCore(Elections, Follower):
 
     def snapshot_sent(self, to: str, now: float) -> None:
         """All bytes of a snapshot were sent. The follower's reply is due within C{Timing.snapshot}."""
-        self._snapshot_waits(to, now, now + self._timing.snapshot)
+        self._wait_for_snapshot(to, now, now + self._timing.snapshot)
 
     def snapshot_failed(self, to: str, now: float) -> None:
         """Sending a snapshot failed. It is tried again after half of C{Timing.snapshot}."""
-        self._snapshot_waits(to, now, now + self._timing.snapshot / 2)
+        self._wait_for_snapshot(to, now, now + self._timing.snapshot / 2)
 
-    def _snapshot_waits(self, to: str, now: float, until: float) -> None:
+    def _wait_for_snapshot(self, to: str, now: float, until: float) -> None:
         self._now = now
         progress = self._progress(to)
         if progress is not None and self._leadership is not None:
-            self._leadership.snapshot_waits(progress, until)
+            self._leadership.set_snapshot_deadline(progress, until)
 
     def unreachable(self, to: str, now: float) -> None:
         """The connection to a server was lost or could not be made. Unanswered messages may not have arrived."""

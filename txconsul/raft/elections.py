@@ -48,7 +48,7 @@ class Elections(ServerState):
     def _start_campaign(self, term: int, pre: bool, now: float) -> Campaign:
         """Start another attempt with this server's own vote and a new deadline."""
         self._change_role(Role.CANDIDATE)
-        number = self._rounds.begin(now, self._timing.heartbeat)
+        number = self._rounds.start(now, self._timing.heartbeat)
         self._campaign = Campaign(term, pre=pre, voters=self.members.voters, round=number)
         self._campaign.count(self.id)
         self._election_at = self._election_deadline(self._timing.election)

@@ -27,7 +27,7 @@ class Follower(ServerState):
     # ---- entries ----
 
     def _on_append(self, message: AppendEntries, sender: str, now: float) -> None:
-        """Handle AppendEntries as in Raft, figure 2. Heartbeats are answered at any time."""
+        """Handle AppendEntries as in Raft, figure 2. Heartbeats get a reply at any time."""
         if message.term < self.term or (message.term == self.term and self.role is Role.LEADER):
             self._reply_to_append(message, sender, success=False)
             return

@@ -58,7 +58,7 @@ class RaftLog:
             self.last = self.durable = snapshot_index
             self.last_term = snapshot_term
         elif store.first > snapshot_index + 1 and self.last_term >= snapshot_term:
-            raise Corrupt(f"the log begins at {store.first}, but there is no snapshot up to there ({snapshot_index})")
+            raise Corrupt(f"the log starts at {store.first}, but there is no snapshot up to there ({snapshot_index})")
 
     def continues_snapshot(self) -> bool:
         """Whether the log continues the snapshot. It does not after a crash before L{reset} was durable."""

@@ -39,7 +39,7 @@ class AppendEntries(msgspec.Struct, frozen=True):
     Entries from the leader, or only a heartbeat (Raft 5.3).
 
     A B{heartbeat} has no entries, and C{prev_log_entry}, C{prev_log_term} and C{leader_commit_index} are 0. It is
-    independent of the log and must be answered at once, even during a slow append or a snapshot.
+    independent of the log and needs a reply at once, even during a slow append or a snapshot.
 
     @ivar leader: the leader's address.
     @ivar prev_log_entry: index of the entry just before C{entries}; 0 before the first.
@@ -291,7 +291,7 @@ class Dropped(msgspec.Struct, frozen=True):
 
 
 class ReadReady(msgspec.Struct, frozen=True):
-    """The read with this ticket may be answered once the entries up to C{index} are applied (Raft 8)."""
+    """The read with this ticket may be served once the entries up to C{index} are applied (Raft 8)."""
 
     ticket: int
     index: int

@@ -1,11 +1,11 @@
 """
 Linearizable reads without a log entry (Raft 8; dissertation 6.4).
 
-A B{read barrier} records the commit index and waits until a majority has answered a message that was sent later. This
+A B{read barrier} records the commit index and waits until a majority has replied to a message that was sent later. This
 confirms that the server was still the leader when the read arrived. Every message has a number, its I{round}, and a
 reply confirms every read that arrived before its round started. So one round of heartbeats serves all waiting reads.
 
-A B{lease} needs no message. While a majority has answered something sent less than C{Timing.lease} ago, none of these
+A B{lease} needs no message. While a majority has replied to something sent less than C{Timing.lease} ago, none of these
 servers has voted for another leader: each refuses votes for longer than that after contact with its leader. The lease
 relies on clocks that run at about the same rate on all servers; the barrier does not.
 """
@@ -28,7 +28,7 @@ class Rounds:
         self._numbers: list[int] = []
         self._times: list[float] = []
 
-    def begin(self, now: float, keep: float) -> int:
+    def start(self, now: float, keep: float) -> int:
         """
         Return the number for a message sent now.
 
@@ -71,7 +71,7 @@ class Reads:
         """
         return bool(self._new) and not self._in_round
 
-    def round_begins(self, number: int) -> None:
+    def start_round(self, number: int) -> None:
         """Messages from this round on confirm all reads that wait now."""
         if self._new:
             self._in_round.append((number, self._new))
@@ -79,9 +79,9 @@ class Reads:
 
     def confirmed(self, number: int, commit: int) -> list[tuple[int, int]]:
         """
-        A majority has answered round C{number} or a later one.
+        A majority has replied to round C{number} or a later one.
 
-        @return: the (ticket, index) pairs that may be answered. A read whose index is not committed yet continues to
+        @return: the (ticket, index) pairs that may be served. A read whose index is not committed yet continues to
             wait.
         """
         ready: list[tuple[int, int]] = []

@@ -11,7 +11,7 @@ next. Each follower's L{Progress} is in one of three modes:
   - B{snapshot}: the entries that the follower needs are no longer kept, so it receives a snapshot. Only heartbeats are
     sent.
 
-Heartbeats have their own timer in every mode. They are independent of the log and are answered at once.
+Heartbeats have their own timer in every mode. They are independent of the log and get a reply at once.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ class Progress(msgspec.Struct, eq=False):
     @ivar next: index of the next entry to send.
     @ivar hint: in L{Mode.PROBE}, whether to include entries, because nothing suggests that they would be refused.
     @ivar in_flight: the unanswered appends: (round, index of the last entry, time of sending).
-    @ivar contact: when the newest message that it has answered was sent; minus infinity before the first.
-    @ivar round: the highest round it has answered.
+    @ivar contact: when the newest message that it has replied to was sent; minus infinity before the first.
+    @ivar round: the highest round it has replied to.
     @ivar heartbeat_at: when the next heartbeat is due.
     @ivar commit_at: when to send the commit index if no append does so earlier. It is repeated every
         C{Timing.heartbeat}, because a restarted follower has lost it: commit indexes are not stored.
@@ -193,7 +193,7 @@ class Leadership:
         value = self.quorum(durable, {id: progress.match for id, progress in self.progress.items()})
         return int(max(min(value, durable), 0))
 
-    def is_held_up(self, now: float) -> bool:
+    def is_slowed_by_disk(self, now: float) -> bool:
         """
         Whether this server's disk has stored nothing for longer than a lease while the others could have committed more
         without this server. Then another leader would be better.
@@ -223,7 +223,7 @@ class Leadership:
     # ---- the lease ----
 
     def note_contact(self, progress: Progress, number: int) -> None:
-        """A follower answered this round, so it still accepts this server as its leader."""
+        """A follower replied to this round, so it still accepts this server as its leader."""
         if number >= self._rounds.next:
             return
         progress.round = max(progress.round, number)
@@ -247,7 +247,7 @@ class Leadership:
         return max(self._quorum_contact, self._since) + self._timing.heartbeat
 
     def confirmed_round(self) -> int:
-        """The newest round that a majority has answered."""
+        """The newest round that a majority has replied to."""
         value = self.quorum(self._rounds.next, {id: progress.round for id, progress in self.progress.items()})
         return int(max(value, 0))
 
@@ -263,7 +263,7 @@ class Leadership:
             self._hand_over(self.transfer)
 
     def _start_read_round(self, now: float) -> None:
-        self.reads.round_begins(self._rounds.next)
+        self.reads.start_round(self._rounds.next)
         for progress in self.progress.values():
             if self._members.is_voter(progress.id):
                 self._heartbeat(progress, now)
@@ -280,8 +280,8 @@ class Leadership:
         self._emit(Send(progress.id, message, progress.address))
 
     def _start_round(self, now: float) -> int:
-        number = self._rounds.begin(now, self._timing.heartbeat)
-        self.reads.round_begins(number)
+        number = self._rounds.start(now, self._timing.heartbeat)
+        self.reads.start_round(number)
         return number
 
     def _heartbeat(self, progress: Progress, now: float) -> None:
@@ -427,7 +427,7 @@ class Leadership:
             self._probe_from(progress, progress.match + 1 if matched else progress.next)
             progress.pause_until = until
 
-    def snapshot_waits(self, progress: Progress, until: float) -> None:
+    def set_snapshot_deadline(self, progress: Progress, until: float) -> None:
         """If the snapshot is not installed by then, check again what the follower needs."""
         if progress.mode is Mode.SNAPSHOT:
             progress.pause_until = until
@@ -441,7 +441,7 @@ class Leadership:
     # ---- time ----
 
     def wake(self, now: float) -> None:
-        """Do what is due: heartbeats, commit indexes, and appends and snapshots that were not answered."""
+        """Do what is due: heartbeats, commit indexes, and appends and snapshots without a reply."""
         for progress in self.progress.values():
             if now >= progress.heartbeat_at:
                 self._heartbeat(progress, now)

@@ -279,7 +279,7 @@ class ServerState:
 
     def _advance_commit(self, now: float) -> None:
         """
-        Commit what a majority has stored (Raft 5.3, 5.4.2), and answer the reads that waited for this or for a round.
+        Commit what a majority has stored (Raft 5.3, 5.4.2), and release the reads that waited for this or for a round.
         """
         leadership = self._leadership
         assert leadership is not None
@@ -287,8 +287,8 @@ class ServerState:
         if leadership.may_commit(index):
             self._commit_to(index, now)
         if self._leadership is not None:
-            for ticket, wanted in leadership.reads.confirmed(leadership.confirmed_round(), self.log.commit):
-                self._emit(ReadReady(ticket, wanted))
+            for ticket, read_index in leadership.reads.confirmed(leadership.confirmed_round(), self.log.commit):
+                self._emit(ReadReady(ticket, read_index))
 
     def _commit_to(self, index: int, now: float) -> None:
         """

@@ -15,16 +15,16 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
 
     @ivar heartbeat: a follower without a message from its leader for this long, and up to twice as long at random,
         starts an election. A leader sends a heartbeat every tenth to fifth of it, and steps down if no majority has
-        answered for this long.
+        replied for this long.
     @ivar election: a candidate tries again after this long, and up to twice as long at random. A leadership transfer
         fails after this long.
-    @ivar lease: no other leader can be elected for this long after the leader sent a message that a majority answered
+    @ivar lease: no other leader can be elected for this long after the leader sent a message that a majority replied to
         (Raft dissertation 6.4.1); at most C{heartbeat}. A leader whose disk stores nothing for this long transfers its
         leadership.
     @ivar commit: a follower without other traffic receives the commit index within this long, and up to twice.
     @ivar retry: an unanswered append is sent again after this long. A transport that detects a loss calls
         C{core.unreachable} earlier.
-    @ivar snapshot: how long a follower may take to answer after all bytes of a snapshot were sent. A failed snapshot is
+    @ivar snapshot: how long a follower may take to reply after all bytes of a snapshot were sent. A failed snapshot is
         tried again after half of it.
     @ivar entries_max: entries in one AppendEntries.
     @ivar entries_bytes_max: bytes of data in one AppendEntries, unless its first entry alone has more. This limits the

@@ -34,7 +34,7 @@ CONTAINERS_MAX = 200_000
 #: Bodies up to this size are not checked for their number of lists and maps.
 _PLAIN_BYTES_MAX = 1 << 16
 #: Cached encoded names of methods; there are about 130.
-_NAMES_KEPT = 512
+_CACHED_NAMES = 512
 
 
 class Request(NamedTuple):
@@ -65,7 +65,7 @@ class Reply(NamedTuple):
     body: bytes
 
 
-@lru_cache(_NAMES_KEPT)
+@lru_cache(_CACHED_NAMES)
 def _method_field(method: str) -> bytes:
     return b"\xadServiceMethod" + pack(method)
 
@@ -85,21 +85,21 @@ def reply(sequence: int, method: str, body: bytes, error: str = "") -> bytes:
 class _Reader:
     """Reads pairs of messages: a header, then a body."""
 
-    __slots__ = ("_edges", "_header")
+    __slots__ = ("_header", "_scanner")
 
     def __init__(self, bytes_max: int, copies: bool = True) -> None:
-        self._edges = MessageScanner(bytes_max, copies)
+        self._scanner = MessageScanner(bytes_max, copies)
         self._header: dict[bytes, object] | None = None
 
     @property
     def held(self) -> int:
         """The number of received bytes that were not returned yet."""
-        return self._edges.held
+        return self._scanner.held
 
     @property
     def within(self) -> bool:
         """Whether the last message is incomplete."""
-        return self._header is not None or self._edges.held > 0
+        return self._header is not None or self._scanner.held > 0
 
     def feed(self, data: bytes) -> None:
         """
@@ -107,12 +107,12 @@ class _Reader:
 
         @raise BadMessage: the message is too large.
         """
-        self._edges.feed(data)
+        self._scanner.feed(data)
 
     def _next(self) -> tuple[dict[bytes, object], bytes] | None:
         header = self._header
         if header is None:
-            raw = self._edges.next()
+            raw = self._scanner.next()
             if raw is None:
                 return None
             if len(raw) > HEADER_BYTES_MAX:
@@ -120,7 +120,7 @@ class _Reader:
             header = unpack(raw)
             if type(header) is not dict:
                 raise BadMessage("a header that is not a map")
-        body = self._edges.next()
+        body = self._scanner.next()
         if body is None:
             self._header = header
             return None

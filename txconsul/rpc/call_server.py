@@ -27,7 +27,7 @@ from txconsul.errors import NoLeader, RequestRefused, TakesTooLong, TxconsulErro
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.remote_address import host_of, written
+from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.rpc import call
 from txconsul.rpc.call import Body
@@ -37,7 +37,7 @@ from txconsul.yamux.stream import INITIAL_WINDOW, Stream
 
 #: Maximum size of all unsent responses together, in bytes. A thousand clients that wait for one large list get their
 #: responses in the same turn, and this must work.
-UNTAKEN_BYTES_MAX = 512 << 20
+UNREAD_BYTES_MAX = 512 << 20
 #: Maximum number of streams of all connections. An idle one needs some 600 bytes. Ten thousand client agents keep 32
 #: each.
 STREAMS_MAX = 1 << 19
@@ -48,8 +48,8 @@ PIECES_SECONDS_MAX = 0.002
 #: Seconds for which a stopping server refuses calls before it closes its connections. A client whose call is lost with
 #: its connection cannot know whether it was carried out, and so does not repeat a write.
 REFUSING_SECONDS = 0.1
-#: Seconds between two looks whether calls are pending, while the server stops.
-_LOOK_SECONDS = 0.01
+#: Seconds between two checks whether calls are pending, while the server stops.
+_POLL_SECONDS = 0.01
 
 T = TypeVar("T")
 
@@ -79,7 +79,7 @@ class CallServer:
     @ivar active: the connections.
     @ivar held: the size of requests that are incomplete, or queued behind another one: per stream at most two of the
         largest.
-    @ivar untaken: the size of responses that clients have not read yet.
+    @ivar unread: the size of responses that clients have not read yet.
     @ivar queue: runs calls, and makes the pieces of long responses. Methods take turns in it.
     @ivar streams: the number of streams on multiplexed connections.
     """
@@ -100,7 +100,7 @@ class CallServer:
         self.warnings = warnings
         self.request_bytes_max = request_bytes_max
         self.held = FairQuota(2 * request_bytes_max)
-        self.untaken = FairQuota(UNTAKEN_BYTES_MAX)
+        self.unread = FairQuota(UNREAD_BYTES_MAX)
         self.streams = FairQuota(STREAMS_MAX)
         self.queue = FairQueue(clock, TURN_SECONDS_MAX)
         self.requests = metrics.counter("rpc.request")
@@ -108,13 +108,13 @@ class CallServer:
         self.active: set[_Connection | _Single] = set()
         self._pending = 0
 
-    def begin(self) -> None:
-        """A response is not complete yet: the call waits for it, or a part of it has not been sent."""
+    def add_pending(self) -> None:
+        """Count a response that is not ready or not completely sent. L{finish} waits for these."""
         self._pending += 1
 
-    def end(self, result: T) -> T:
+    def remove_pending(self, result: T) -> T:
         """
-        What L{begin} has counted is over.
+        A response that L{add_pending} has counted is complete.
 
         @return: the argument, so that this can be a callback.
         """
@@ -130,15 +130,15 @@ class CallServer:
         until = self.clock.seconds() + seconds
         if self.active:  # calls may be on their way
             await deferLater(self.clock, REFUSING_SECONDS)
-        while (self._pending or self.untaken.taken or self.queue.has_waiting) and self.clock.seconds() < until:
-            await deferLater(self.clock, _LOOK_SECONDS)
+        while (self._pending or self.unread.taken or self.queue.has_waiting) and self.clock.seconds() < until:
+            await deferLater(self.clock, _POLL_SECONDS)
 
     def register(self, port: ServerPort) -> None:
         """Serve calls on a port, for multiplexed and single connections."""
-        port.protocols[FirstByte.MULTIPLEX] = self.multiplexed
+        port.protocols[FirstByte.MULTIPLEX] = self.multiplexed_protocol
         port.protocols[FirstByte.RPC] = self.single
 
-    def multiplexed(self, address: IAddress) -> BaseProtocol:
+    def multiplexed_protocol(self, address: IAddress) -> BaseProtocol:
         """Return the protocol for a connection with many streams."""
         return _Connection(self, address).multiplex
 
@@ -151,9 +151,11 @@ class CallServer:
         for connection in list(self.active):
             connection.go_away()
 
-    def log_protocol_error(self, peer: IAddress, about: str, what: str) -> None:
+    def log_protocol_error(self, peer: IAddress, subject: str, message: str) -> None:
         """Log a protocol error of a client, with a rate limit."""
-        self.warnings.warn((host_of(peer), about), "RPC with {peer}: {what}", peer=written(peer), what=what)
+        self.warnings.warn(
+            (host_of(peer), subject), "RPC with {peer}: {message}", peer=format_address(peer), message=message
+        )
 
 
 class _Origin:
@@ -169,14 +171,14 @@ class _Origin:
     def __init__(self, peer: IAddress) -> None:
         self.peer = peer
         self.host = host_of(peer)
-        self.source = written(peer)
+        self.source = format_address(peer)
 
 
 class _Channel(Protocol):
-    """The channel for the responses of a L{_Serving}."""
+    """The channel for the responses of a L{_StreamHandler}."""
 
     @property
-    def held_up(self) -> bool:
+    def is_congested(self) -> bool:
         """Whether earlier data is still unsent."""
 
     def write(self, data: bytes) -> None:
@@ -192,7 +194,7 @@ class _Channel(Protocol):
         """Abort the stream."""
 
 
-class _Serving:
+class _StreamHandler:
     """Handles the calls of one stream, one after the other."""
 
     __slots__ = (
@@ -210,7 +212,7 @@ class _Serving:
         "_remote_ended",
         "_server",
         "_unconsumed",
-        "_untaken",
+        "_unread_bytes",
     )
 
     def __init__(self, server: CallServer, channel: _Channel, origin: _Origin) -> None:
@@ -227,7 +229,7 @@ class _Serving:
         self._is_call_queued = False
         self._is_pump_queued = False
         self._held = 0
-        self._untaken = 0
+        self._unread_bytes = 0
         self._unconsumed = 0
         self._looping = False
         self._remote_ended = False
@@ -275,11 +277,13 @@ class _Serving:
         if self._looping or self._over or self._pieces is not None:
             return
         channel = self._channel
-        if self._untaken and not channel.held_up:
+        if self._unread_bytes and not channel.is_congested:
             self._release_quota()
         self._looping = True
         try:
-            while self._pending_response is None and self._pieces is None and not self._over and not channel.held_up:
+            while (
+                self._pending_response is None and self._pieces is None and not self._over and not channel.is_congested
+            ):
                 if self._is_call_queued:
                     return
                 request = self._reader.next()
@@ -293,9 +297,9 @@ class _Serving:
         finally:
             self._looping = False
             if self._reader.held != self._held and not self._over:
-                self._hold()
+                self._count_buffered()
 
-    def _hold(self) -> None:
+    def _count_buffered(self) -> None:
         """Count the data of requests that cannot be handled yet, also behind a pending call."""
         held = self._reader.held
         more, self._held = held - self._held, held
@@ -308,19 +312,19 @@ class _Serving:
         """Send a response. Unsent data is counted until the client has read it."""
         channel = self._channel
         channel.write(data)
-        if channel.held_up and not self._over:
-            self._untaken += len(data)
-            if not self._server.untaken.take(self._origin.host, len(data)):
-                self._refuse_over_limit("untaken", "too much data in responses that are not read")
+        if channel.is_congested and not self._over:
+            self._unread_bytes += len(data)
+            if not self._server.unread.take(self._origin.host, len(data)):
+                self._refuse_over_limit("unread", "too much data in responses that are not read")
 
     def _release_quota(self) -> None:
-        untaken, self._untaken = self._untaken, 0
-        self._server.untaken.give(self._origin.host, untaken)
+        unread, self._unread_bytes = self._unread_bytes, 0
+        self._server.unread.give(self._origin.host, unread)
 
-    def _refuse_over_limit(self, about: str, what: str) -> None:
-        self._server.log_protocol_error(self._origin.peer, about, what)
-        self.broken(what)
-        self._channel.abandon(what)
+    def _refuse_over_limit(self, subject: str, message: str) -> None:
+        self._server.log_protocol_error(self._origin.peer, subject, message)
+        self.broken(message)
+        self._channel.abandon(message)
 
     def _wait_for_more(self) -> None:
         if self._remote_ended:
@@ -347,15 +351,15 @@ class _Serving:
                 raise IllFormed(request.method)
             response = server.serve(request.method, request.body, self._origin.source)
         except Exception:
-            self._failed(Failure(), request)
+            self._on_failure(Failure(), request)
             return
         if not isinstance(response, Deferred):
             self._reply(request, response)
             return
         self._pending_response = response
-        server.begin()
-        response.addBoth(server.end)
-        response.addCallbacks(self._on_response, self._failed, callbackArgs=(request,), errbackArgs=(request,))
+        server.add_pending()
+        response.addBoth(server.remove_pending)
+        response.addCallbacks(self._on_response, self._on_failure, callbackArgs=(request,), errbackArgs=(request,))
 
     def _on_response(self, body: Body, request: call.Request) -> None:
         self._pending_response = None
@@ -370,7 +374,7 @@ class _Serving:
             self._write(call.reply(request.sequence, request.method, body))
             return
         self._pieces, self._method = body, request.method
-        self._server.begin()
+        self._server.add_pending()
         self._write(call.reply(request.sequence, request.method, b""))
         self._queue_pump()
 
@@ -388,7 +392,7 @@ class _Serving:
         """Send more of a long response, as far as flow control and the time limit of a turn allow."""
         pieces, clock = self._pieces, self._server.clock
         until = clock.seconds() + PIECES_SECONDS_MAX
-        while pieces is not None and not self._over and not self._channel.held_up:
+        while pieces is not None and not self._over and not self._channel.is_congested:
             if clock.seconds() > until:
                 self._queue_pump(later=True)
                 return
@@ -406,7 +410,7 @@ class _Serving:
             else:
                 self._channel.write(piece)
 
-    def _failed(self, failure: Failure, request: call.Request) -> None:
+    def _on_failure(self, failure: Failure, request: call.Request) -> None:
         self._pending_response = None
         if self._over:
             return
@@ -437,7 +441,7 @@ class _Serving:
     def _drop_pieces(self) -> None:
         if self._pieces is not None:
             self._pieces = None
-            self._server.end(None)
+            self._server.remove_pending(None)
 
     def _finish(self) -> None:
         self._over = True
@@ -445,7 +449,7 @@ class _Serving:
         if self._held:
             self._server.held.give(self._origin.host, self._held)
             self._held = 0
-        if self._untaken:
+        if self._unread_bytes:
             self._release_quota()
 
 
@@ -460,11 +464,11 @@ class _Connection:
         self.multiplex = Multiplex(server.clock, False, accept=self._accept, closed=self._closed)
         server.active.add(self)
 
-    def _accept(self, stream: Stream) -> _Serving | None:
+    def _accept(self, stream: Stream) -> _StreamHandler | None:
         if not self._count(len(self.multiplex.session.streams)):
             self._server.log_protocol_error(self._peer, "streams", "too many streams")
             return None
-        return _Serving(self._server, _StreamChannel(self.multiplex, stream), self._origin)
+        return _StreamHandler(self._server, _StreamChannel(self.multiplex, stream), self._origin)
 
     def _count(self, streams: int) -> bool:
         """Update the count of streams. Streams end without notice, so they are counted when a new one starts."""
@@ -494,8 +498,8 @@ class _StreamChannel:
         self._stream = stream
 
     @property
-    def held_up(self) -> bool:
-        return self._multiplex.held_up or bool(self._stream.unsent)
+    def is_congested(self) -> bool:
+        return self._multiplex.is_congested or bool(self._stream.unsent)
 
     def write(self, data: bytes) -> None:
         self._multiplex.write(self._stream, data)
@@ -517,9 +521,9 @@ class _Single(BaseProtocol):
     transport: IStreamTransport
 
     def __init__(self, server: CallServer, peer: IAddress) -> None:
-        self.held_up = False
+        self.is_congested = False
         self._server = server
-        self._serving = _Serving(server, self, _Origin(peer))
+        self._handler = _StreamHandler(server, self, _Origin(peer))
         self._unconsumed = 0
         self._reading = True
 
@@ -529,27 +533,27 @@ class _Single(BaseProtocol):
 
     def dataReceived(self, data: bytes) -> None:
         self._unconsumed += len(data)
-        self._serving.received(data)
+        self._handler.received(data)
         if self._unconsumed > INITIAL_WINDOW and self._reading:
             self._reading = False
             self.transport.pauseProducing()
 
     def readConnectionLost(self) -> None:
-        self._serving.ended()
+        self._handler.ended()
 
     def writeConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}."""
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._server.active.discard(self)
-        self._serving.broken("connection lost")
+        self._handler.broken("connection lost")
 
     def pauseProducing(self) -> None:
-        self.held_up = True
+        self.is_congested = True
 
     def resumeProducing(self) -> None:
-        self.held_up = False
-        self._serving.flushed()
+        self.is_congested = False
+        self._handler.flushed()
 
     def stopProducing(self) -> None:
         """See L{IPushProducer}."""

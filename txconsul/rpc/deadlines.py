@@ -27,7 +27,7 @@ class Timed(Protocol):
         """Whether the timeout does not matter any more."""
 
     def too_late(self) -> None:
-        """The timeout has expired."""
+        """Called when the timeout has expired."""
 
 
 class Deadlines:
@@ -37,7 +37,7 @@ class Deadlines:
         self._clock = clock
         self._heap: list[tuple[float, int, Timed]] = []
         self._number = count()
-        self._alarm = Alarm(clock, self._ring)
+        self._alarm = Alarm(clock, self._expire)
         self._room = _SPENT_MAX
 
     def add(self, timed: Timed, seconds: float) -> None:
@@ -55,7 +55,7 @@ class Deadlines:
         self._heap.clear()
         self._alarm.cancel()
 
-    def _ring(self) -> None:
+    def _expire(self) -> None:
         now = self._clock.seconds()
         heap = self._heap
         due: list[Callable[[], None]] = []

@@ -53,14 +53,14 @@ class Peer(NamedTuple):
 Secure = Callable[[str], IOpenSSLClientConnectionCreator | None]
 
 
-def in_clear(datacenter: str) -> None:
+def no_tls(datacenter: str) -> None:
     """For L{Dialer}: never use TLS."""
 
 
 class Dialer:
     """Opens connections to server ports."""
 
-    def __init__(self, network: INetwork, secure: Secure = in_clear, *, bind_address: str = "") -> None:
+    def __init__(self, network: INetwork, secure: Secure = no_tls, *, bind_address: str = "") -> None:
         """
         @param network: an L{INetwork<txconsul.interfaces.INetwork>}.
         @param secure: called for each connection.
@@ -102,10 +102,10 @@ class Dialer:
         if secured is not None:
             ready = secured.ready
             connecting.addCallback(lambda _: ready)
-        return connecting.addCallbacks(lambda _: None, _unreachable, errbackArgs=(f"tcp {peer.address}", host))
+        return connecting.addCallbacks(lambda _: None, _raise_unreachable, errbackArgs=(f"tcp {peer.address}", host))
 
 
-def _unreachable(failure: Failure, target: str, host: str) -> NoReturn:
+def _raise_unreachable(failure: Failure, target: str, host: str) -> NoReturn:
     raise Unreachable(f"failed to get conn: {dial_error(failure, target, host) or failure.getErrorMessage()}")
 
 
@@ -132,7 +132,7 @@ class _Announcing(ProtocolSwitch):
 @implementer(IHandshakeListener)
 class _Secured(TimeoutMixin, _Announcing):
     """
-    The same inside TLS. Nothing is sent before the remote certificate is verified.
+    Sends the first byte inside TLS. Nothing is sent before the remote certificate is verified.
 
     @ivar ready: fires when it is verified, or fails with the reason.
     """
@@ -143,7 +143,7 @@ class _Secured(TimeoutMixin, _Announcing):
         super().__init__(first_byte, protocol)
         self._warnings = warnings
         self._peer = peer
-        self.ready: Deferred[None] = Deferred(self._given_up)
+        self.ready: Deferred[None] = Deferred(self._on_cancelled)
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
 
     def connectionMade(self) -> None:
@@ -173,7 +173,7 @@ class _Secured(TimeoutMixin, _Announcing):
     def timeoutConnection(self) -> None:
         self.ready.cancel()
 
-    def _given_up(self, ready: Deferred[None]) -> None:
+    def _on_cancelled(self, ready: Deferred[None]) -> None:
         self.setTimeout(None)
         if self.transport is not None:
             self.transport.abortConnection()

@@ -37,7 +37,7 @@ def one_shot_call(
     pending_call = _LoneCall(method, body)
     pending_call.connecting = dialer.dial(peer, FirstByte.TLS_INSECURE, pending_call)
     pending_call.connecting.addErrback(pending_call.fail)
-    return pending_call.answer.addTimeout(timeout, clock, _raise_timeout)
+    return pending_call.response.addTimeout(timeout, clock, _raise_timeout)
 
 
 def _raise_timeout(result: object, seconds: float) -> NoReturn:
@@ -46,9 +46,9 @@ def _raise_timeout(result: object, seconds: float) -> NoReturn:
 
 class _LoneCall(Protocol):
     """
-    The protocol.
+    The protocol of a connection that carries a single call.
 
-    @ivar answer: a Deferred of the response's body.
+    @ivar response: a Deferred of the response's body.
     """
 
     transport: IStreamTransport
@@ -57,7 +57,7 @@ class _LoneCall(Protocol):
     def __init__(self, method: str, body: bytes) -> None:
         self._request = call.request(_SEQUENCE, method, body)
         self._reader = call.ReplyReader()
-        self.answer: Deferred[bytes] = Deferred(lambda _: self._end())
+        self.response: Deferred[bytes] = Deferred(lambda _: self._end())
 
     def connectionMade(self) -> None:
         self.transport.write(self._request)
@@ -69,23 +69,23 @@ class _LoneCall(Protocol):
         except BadMessage as error:
             self.fail(Failure(PeerMisbehaved(f"a malformed response: {error}")))
             return
-        if reply is None or self.answer.called:
+        if reply is None or self.response.called:
             return
         if reply.error:
             self.fail(Failure(RemoteError(reply.error)))
             return
         self._end()
-        self.answer.callback(reply.body)
+        self.response.callback(reply.body)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.fail(Failure(CallLost()))
 
     def fail(self, failure: Failure) -> None:
         """Abort the call with an error."""
-        if not self.answer.called:
+        if not self.response.called:
             self._end()
             error = failure.value
-            self.answer.errback(error if isinstance(error, TxconsulError) else CallLost(str(error)))
+            self.response.errback(error if isinstance(error, TxconsulError) else CallLost(str(error)))
 
     def _end(self) -> None:
         if self.transport is not None:

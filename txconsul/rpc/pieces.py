@@ -37,7 +37,7 @@ Piece = bytes | Deferred[bytes]
 class PeerStalled(PeerMisbehaved):
     """The other side read nothing for L{STUCK_SECONDS}."""
 
-    text = "the other side takes nothing"
+    text = "the other side does not read"
 
 
 @implementer(IPushProducer)
@@ -121,7 +121,7 @@ class PieceWriter:
                     return
                 if isinstance(piece, Deferred):
                     self._awaited = piece
-                    piece.addCallbacks(self._on_piece, self._failed)
+                    piece.addCallbacks(self._on_piece, self._on_failure)
                 else:
                     bytes_written += max(len(piece), PIECE_BYTES_MIN)
                     self._transport.write(piece)
@@ -138,7 +138,7 @@ class PieceWriter:
             self._transport.write(piece)
             self._pump()
 
-    def _failed(self, failure: Failure) -> None:
+    def _on_failure(self, failure: Failure) -> None:
         self._awaited = None
         if not self._over:
             self._end(failure)

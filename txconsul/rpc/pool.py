@@ -92,10 +92,10 @@ class ConnectionPool:
         pending_call = _Call(method, body)
         if self._stopping is not None:
             pending_call.fail(Unreachable("rpc error: shutdown"))
-            return pending_call.answer
+            return pending_call.response
         self.deadlines.add(pending_call, timeout)
-        self.begin(peer, pending_call)
-        return pending_call.answer
+        self.send(peer, pending_call)
+        return pending_call.response
 
     @property
     def peers(self) -> list[Peer]:
@@ -128,46 +128,46 @@ class ConnectionPool:
         for link in list(self._links.values()):
             link.retire()
         if not self._retired:
-            self._stopped()
+            self._finish_stopping()
         elif grace > 0:
             self._grace_over.start(grace)
         else:
             self._abort_retired()
         return stopped
 
-    def begin(self, peer: Peer, made: _Call) -> None:
+    def send(self, peer: Peer, pending_call: _Call) -> None:
         """Send a call, on a connection that accepts new ones."""
         key = (peer, False)
         link = self._links.get(key)
-        if link is not None and link.active >= CROWDED_CALLS and made.method in self._urgent_methods:
+        if link is not None and link.active >= CROWDED_CALLS and pending_call.method in self._urgent_methods:
             key = (peer, True)
             link = self._links.get(key)
         if link is None:
             link = self._links[key] = _Link(self, key)
             link.connect()
-        link.begin(made)
+        link.send(pending_call)
 
-    def retired(self, link: _Link) -> None:
-        """A connection accepts no new calls."""
+    def mark_retired(self, link: _Link) -> None:
+        """Send no new calls on a connection, but keep it until it is closed."""
         if self._links.get(link.key) is link:
             del self._links[link.key]
         self._retired.add(link)
 
-    def gone(self, link: _Link) -> None:
-        """A connection was closed."""
+    def remove(self, link: _Link) -> None:
+        """Remove a closed connection from the pool."""
         if self._links.get(link.key) is link:
             del self._links[link.key]
         self._retired.discard(link)
         if not self._links and not self._retired:
             self.deadlines.stop()
             if self._stopping is not None:
-                self._stopped()
+                self._finish_stopping()
 
     def _abort_retired(self) -> None:
         for link in list(self._retired):
             link.close()
 
-    def _stopped(self) -> None:
+    def _finish_stopping(self) -> None:
         stopped = self._stopping
         self._grace_over.cancel()
         if stopped is not None and not stopped.called:
@@ -178,25 +178,25 @@ class _Call:
     """
     One call.
 
-    @ivar answer: the Deferred that the caller has.
+    @ivar response: the Deferred that the caller has.
     @ivar holder: is notified when the call is cancelled or times out.
     """
 
-    __slots__ = ("answer", "body", "holder", "method", "over")
+    __slots__ = ("body", "holder", "method", "over", "response")
 
     def __init__(self, method: str, body: bytes) -> None:
         self.method = method
         self.body = body
         self.over = False
         self.holder: _Link | _CallStream | None = None
-        self.answer: Deferred[bytes] = Deferred(self._cancelled)
+        self.response: Deferred[bytes] = Deferred(self._on_cancelled)
 
     def end(self, result: bytes | Failure) -> None:
-        """The call has a response, or failed."""
+        """Fire the caller's Deferred with a response or a failure, unless the call is over."""
         if not self.over:
             self.over = True
             self.holder = None
-            self.answer.callback(result)  # type: ignore[arg-type]
+            self.response.callback(result)  # type: ignore[arg-type]
 
     def fail(self, error: TxconsulError) -> None:
         """The call failed."""
@@ -206,13 +206,13 @@ class _Call:
         sent = self._give_up()
         self.fail(CallTimedOut() if sent else Unreachable("failed to get conn: i/o timeout"))
 
-    def _cancelled(self, _: Deferred[bytes]) -> None:
+    def _on_cancelled(self, _: Deferred[bytes]) -> None:
         self._give_up()
         self.over = True
 
     def _give_up(self) -> bool:
         holder, self.holder = self.holder, None
-        return holder is not None and holder.abandoned(self)
+        return holder is not None and holder.abandon(self)
 
 
 class _Link:
@@ -228,7 +228,7 @@ class _Link:
         self.key = key
         self.peer = key[0]
         self._pool = pool
-        self._multiplex = Multiplex(pool.clock, True, gone_away=self.retire, closed=self._closed)
+        self._multiplex = Multiplex(pool.clock, True, gone_away=self.retire, closed=self._on_closed)
         self._connected = False
         self._over = False
         self._retired = False
@@ -245,46 +245,46 @@ class _Link:
 
     # ---- calls ----
 
-    def begin(self, made: _Call) -> None:
+    def send(self, pending_call: _Call) -> None:
         """Send a call as soon as there is a connection."""
-        if made.over:
+        if pending_call.over:
             return
         if not self._connected:
             if self._over:
-                made.fail(self._problem)
+                pending_call.fail(self._problem)
                 return
-            made.holder = self
-            self._waiting[made] = None
+            pending_call.holder = self
+            self._waiting[pending_call] = None
             return
         idle = self._idle
         try:
             stream = idle.pop() if idle else _CallStream(self, self._multiplex, self._pool.reply_bytes_max)
         except SessionOver:
             self.retire()
-            self._pool.begin(self.peer, made)
+            self._pool.send(self.peer, pending_call)
             return
         self.active += 1
-        stream.begin(made, next(self._pool.sequence))
+        stream.send(pending_call, next(self._pool.sequence))
 
-    def abandoned(self, made: _Call) -> bool:
+    def abandon(self, pending_call: _Call) -> bool:
         """
-        A call that waits for the connection was cancelled.
+        Drop a cancelled call that waits for the connection.
 
         @return: whether it was sent.
         """
-        self._waiting.pop(made, None)
+        self._waiting.pop(pending_call, None)
         return False
 
-    def used(self, stream: _CallStream, again: bool) -> None:
+    def release(self, stream: _CallStream, reusable: bool) -> None:
         """
-        The call of a stream has ended.
+        Take back a stream whose call has ended.
 
-        @param again: whether the stream can be reused.
+        @param reusable: whether the stream can be reused.
         """
         self.active -= 1
-        if again and not self._retired and len(self._idle) < self._pool.idle_streams_max:
+        if reusable and not self._retired and len(self._idle) < self._pool.idle_streams_max:
             self._idle.append(stream)
-        elif again:
+        elif reusable:
             stream.end()
         if not self.active:
             self._idle_since = self._pool.clock.seconds()
@@ -293,8 +293,8 @@ class _Link:
             else:
                 self._idle_alarm.set(self._idle_since + self._pool.idle_seconds)
 
-    def lost(self, stream: _CallStream) -> None:
-        """An idle stream was closed."""
+    def remove_idle(self, stream: _CallStream) -> None:
+        """Remove an idle stream that was closed."""
         if stream in self._idle:
             self._idle.remove(stream)
 
@@ -303,14 +303,14 @@ class _Link:
     def connect(self) -> None:
         """Open the connection."""
         connecting = self._connecting = self._pool.dialer.dial(self.peer, FirstByte.MULTIPLEX, self._multiplex)
-        connecting.addCallbacks(self._dialed, self._not_dialed)
+        connecting.addCallbacks(self._on_connected, self._on_connect_failed)
 
     def retire(self) -> None:
         """Accept no new calls, and close after the last pending one."""
         if self._retired or self._over:
             return
         self._retired = True
-        self._pool.retired(self)
+        self._pool.mark_retired(self)
         idle, self._idle = self._idle, []
         for stream in idle:
             stream.end()
@@ -326,25 +326,25 @@ class _Link:
         elif self._connecting is not None:
             self._connecting.cancel()
 
-    def _dialed(self, _: None) -> None:
+    def _on_connected(self, _: None) -> None:
         if self._over:
             return
         self._connected = True
         waiting, self._waiting = self._waiting, {}
         for pending_call in waiting:
-            self.begin(pending_call)
+            self.send(pending_call)
         if not self.active:
             self._idle_since = self._pool.clock.seconds()
             self._idle_alarm.set(self._idle_since + self._pool.idle_seconds)
 
-    def _not_dialed(self, failure: Failure) -> None:
+    def _on_connect_failed(self, failure: Failure) -> None:
         error = failure.value
         if not isinstance(error, Unreachable):
             _log.failure("no connection to {peer}", failure, peer=self.peer.address)
             error = Unreachable(f"failed to get conn: {failure.getErrorMessage()}")
         self._end(error)
 
-    def _closed(self, why: str) -> None:
+    def _on_closed(self, why: str) -> None:
         if why and why != "connection lost":
             _log.warn("connection to {peer} ended: {why}", peer=self.peer.address, why=why)
         self._end(Unreachable(f"failed to get conn: {why or 'the connection is closed'}"))
@@ -356,7 +356,7 @@ class _Link:
         self._idle_alarm.cancel()
         waiting, self._waiting = self._waiting, {}
         self._idle.clear()
-        self._pool.gone(self)
+        self._pool.remove(self)
         for pending_call in waiting:
             pending_call.fail(error)
 
@@ -382,18 +382,18 @@ class _CallStream:
         self._sequence = 0
         self._stream: Stream = multiplex.open(self)
 
-    def begin(self, made: _Call, sequence: int) -> None:
+    def send(self, pending_call: _Call, sequence: int) -> None:
         """Send a call."""
-        made.holder = self
-        self._call = made
+        pending_call.holder = self
+        self._call = pending_call
         self._sequence = sequence
-        self._multiplex.write(self._stream, call.request(sequence, made.method, made.body))
+        self._multiplex.write(self._stream, call.request(sequence, pending_call.method, pending_call.body))
 
     def end(self) -> None:
         """Close the stream."""
         self._multiplex.end(self._stream)
 
-    def abandoned(self, made: _Call) -> bool:
+    def abandon(self, pending_call: _Call) -> bool:
         """
         The call was cancelled, so close the stream.
 
@@ -401,7 +401,7 @@ class _CallStream:
         """
         self._call = None
         self._multiplex.reset(self._stream)
-        self._link.used(self, False)
+        self._link.release(self, False)
         return True
 
     # ---- L{txconsul.yamux.stream.Receiver} ----
@@ -426,30 +426,30 @@ class _CallStream:
         if reply.error:
             # Some servers close the stream after an error, so it is not reused.
             self.end()
-            self._link.used(self, False)
+            self._link.release(self, False)
             pending_call.fail(RemoteError(reply.error))
         else:
-            self._link.used(self, True)
+            self._link.release(self, True)
             pending_call.end(reply.body)
 
     def ended(self) -> None:
         self.end()
-        self._lost(CallLost())
+        self._on_lost(CallLost())
 
     def flushed(self) -> None:
         """See L{Receiver<txconsul.yamux.stream.Receiver>}."""
 
     def broken(self, why: str) -> None:
-        self._lost(CallLost("EOF" if why == "connection lost" else f"{why}: EOF"))
+        self._on_lost(CallLost("EOF" if why == "connection lost" else f"{why}: EOF"))
 
     def _on_protocol_error(self, text: str) -> None:
         self._multiplex.reset(self._stream)
-        self._lost(PeerMisbehaved(f"{self._link.peer.address} sent a malformed response: {text}"))
+        self._on_lost(PeerMisbehaved(f"{self._link.peer.address} sent a malformed response: {text}"))
 
-    def _lost(self, error: TxconsulError) -> None:
+    def _on_lost(self, error: TxconsulError) -> None:
         pending_call, self._call = self._call, None
         if pending_call is None:
-            self._link.lost(self)
+            self._link.remove_idle(self)
             return
-        self._link.used(self, False)
+        self._link.release(self, False)
         pending_call.fail(error)

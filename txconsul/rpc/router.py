@@ -90,7 +90,7 @@ class Area:
         if len(self.servers) > 1 and self.servers[0].name == name:
             self.servers.append(self.servers.pop(0))
 
-    def settle(self) -> None:
+    def use_new_order(self) -> None:
         """Use the new order. Servers that were added meanwhile go to its end, and those that left are removed."""
         now = {server.name: server for server in self.servers}
         remaining = [now.pop(server.name) for server in self.trying if server.name in now]
@@ -117,22 +117,22 @@ class Router:
 
     # ---- events from gossip ----
 
-    def lan_changed(self, server: Server, here: bool, now: float) -> None:
+    def lan_changed(self, server: Server, is_present: bool, now: float) -> None:
         """A server of this datacenter was added or updated, or it has left or failed."""
         known = next((present for present in self._local.servers if present.name == server.name), None)
         if known is not None and self._by_address.get(known.address) is known:
             del self._by_address[known.address]
-        if here:
+        if is_present:
             self._start(self._local, now)
             self._local.add(server, self._random)
             self._by_address[server.address] = server
         else:
             self._local.remove(server.name)
 
-    def wan_changed(self, server: Server, here: bool, now: float) -> None:
+    def wan_changed(self, server: Server, is_present: bool, now: float) -> None:
         """A server of any datacenter was added, or has left. Failed ones are kept: see L{failed}."""
         area = self._wide.get(server.datacenter)
-        if here:
+        if is_present:
             if area is None:
                 area = self._wide[server.datacenter] = Area(server.datacenter)
             self._start(area, now)
@@ -193,17 +193,17 @@ class Router:
 
     # ---- shuffling ----
 
-    def pinged(self, number: int, well: bool, now: float) -> None:
+    def pinged(self, number: int, responded: bool, now: float) -> None:
         """The result of a L{Ping}. Late results are ignored."""
         area = next((area for area in self._areas() if area.trying and area.number == number), None)
         if area is None:
             return
-        if well:
-            self._settle(area, True, now)
+        if responded:
+            self._end_rebalance(area, True, now)
             return
         area.tried += 1
         area.trying.append(area.trying.pop(0))
-        self._try(area, now)
+        self._ping_next(area, now)
 
     def wake(self, now: float) -> None:
         """Shuffle the servers if it is time."""
@@ -212,7 +212,7 @@ class Router:
                 area.trying = [*area.servers]
                 self._random.shuffle(area.trying)
                 area.tried = 0
-                self._try(area, now)
+                self._ping_next(area, now)
 
     def next_deadline(self) -> float | None:
         """Return the time of the next call to L{wake}."""
@@ -230,23 +230,23 @@ class Router:
         if not area.servers:
             area.deadline = now + REBALANCE_SECONDS
 
-    def _try(self, area: Area, now: float) -> None:
+    def _ping_next(self, area: Area, now: float) -> None:
         if area.tried == len(area.trying):
-            self._settle(area, False, now)
+            self._end_rebalance(area, False, now)
         elif area.trying[0].name in self.own:
-            self._settle(area, True, now)
+            self._end_rebalance(area, True, now)
         else:
             self._numbers += 1
             area.number = self._numbers
             self._output.append(Ping(area.number, area.trying[0]))
 
-    def _settle(self, area: Area, well: bool, now: float) -> None:
+    def _end_rebalance(self, area: Area, responded: bool, now: float) -> None:
         """End the search for a new order. If no server responded, the old order stays."""
-        area.reachable = well
-        if well and area.trying[0].name in {server.name for server in area.servers}:
-            area.settle()
+        area.reachable = responded
+        if responded and area.trying[0].name in {server.name for server in area.servers}:
+            area.use_new_order()
         area.trying = []
-        if not well and area is not self._local:
+        if not responded and area is not self._local:
             area.deadline = now + RETRY_SECONDS
             return
         nodes = self._nodes["lan" if area is self._local else "wan"]

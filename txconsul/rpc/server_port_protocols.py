@@ -19,7 +19,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.remote_address import host_of, written
+from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.half_close import HalfClosableTLS, HalfClosableTLSFactory
@@ -140,15 +140,15 @@ class ServerPort(Factory):
         for connection in list(self.connections):
             connection.abandon()
 
-    def opened(self, connection: Connection) -> None:
-        """A connection was opened."""
+    def add_connection(self, connection: Connection) -> None:
+        """Count a new connection towards the limit of its client."""
         self.connections.add(connection)
         if connection.client:
             self._accepted.add()
             self._by_client[connection.client] += 1
 
-    def closed(self, connection: Connection) -> None:
-        """A connection was closed."""
+    def remove_connection(self, connection: Connection) -> None:
+        """Stop counting a closed connection."""
         self.connections.discard(connection)
         if connection.client:
             self._by_client[connection.client] -= 1
@@ -171,7 +171,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         self.callLater = port.clock.callLater  # type: ignore[assignment, method-assign]
 
     def connectionMade(self) -> None:
-        self._port.opened(self)
+        self._port.add_connection(self)
         self.setTimeout(self._port.handshake_timeout or None)
 
     def dataReceived(self, data: bytes) -> None:
@@ -189,7 +189,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.setTimeout(None)
-        self._port.closed(self)
+        self._port.remove_connection(self)
         why = tls_error(reason, self.transport) if self._inside and self.inner is None else None
         if why is not None:
             self._log_problem("TLS", "{peer} does not get through the TLS handshake: {why}", why=why)
@@ -252,7 +252,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
     def _log_problem(self, subject: object, text: str, **values: object) -> None:
         """Log a problem with the remote side, with a rate limit."""
         address: IAddress = self.transport.getPeer()
-        self._port.warnings.warn((host_of(address), subject), text, peer=written(address), **values)
+        self._port.warnings.warn((host_of(address), subject), text, peer=format_address(address), **values)
 
     def timeoutConnection(self) -> None:
         self._log_problem("silent", "{peer} sent no first byte in time: closed")

@@ -35,7 +35,7 @@ class Coalescer(ABC, Generic[Input, Combined]):
         self._outputs: list[Combined] = []
 
     def receive(self, event: Input, now: float) -> bool:
-        """@return: whether the event is delayed. Otherwise the caller delivers it at once."""
+        """Add an event, and return whether it is delayed. Otherwise the caller delivers it at once."""
         if not self._take(event):
             return False
         if self._flush_by is None:
@@ -56,7 +56,7 @@ class Coalescer(ABC, Generic[Input, Combined]):
     def flush(self) -> None:
         """End the delay now."""
         self._flush_by = None
-        self._outputs += self._flushed()
+        self._outputs += self._combine()
 
     def take_output(self) -> Sequence[Combined]:
         """Return the combined events since the last call, in order."""
@@ -72,7 +72,7 @@ class Coalescer(ABC, Generic[Input, Combined]):
         """
 
     @abstractmethod
-    def _flushed(self) -> Sequence[Combined]:
+    def _combine(self) -> Sequence[Combined]:
         """Combine and return the stored events."""
 
 
@@ -91,7 +91,7 @@ class MemberCoalescer(Coalescer[MemberEvent, MembersChanged]):
         self._latest[event.member.name] = event
         return True
 
-    def _flushed(self) -> list[MembersChanged]:
+    def _combine(self) -> list[MembersChanged]:
         """One event of each kind, in the order of L{EventKind}."""
         latest, self._latest = self._latest, {}
         members: dict[EventKind, list[Member]] = {kind: [] for kind in EventKind}
@@ -122,6 +122,6 @@ class UserEventCoalescer(Coalescer[UserEventReceived, UserEventReceived]):
             latest.append(event)
         return True
 
-    def _flushed(self) -> list[UserEventReceived]:
+    def _combine(self) -> list[UserEventReceived]:
         latest, self._latest = self._latest, {}
         return [event for events in latest.values() for event in events]

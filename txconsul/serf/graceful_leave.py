@@ -17,7 +17,7 @@ class GracefulLeave:
     The steps of a graceful leave. Each ends when its message was sent often enough, or after a timeout.
 
     @ivar intent: token of the leave intent.
-    @ivar word: token of SWIM's message that the node is gone.
+    @ivar dead_message: token of SWIM's message that the node is gone.
     """
 
     def __init__(
@@ -34,14 +34,14 @@ class GracefulLeave:
         @param done: called once at the end.
         """
         self.intent = object()
-        self.word = object()
+        self.dead_message = object()
         self._settings = settings
         self._later = later
         self._broadcast = broadcast
         self._done = done
         self._step = 0
 
-    def begin(self, now: float, *, alone: bool) -> None:
+    def start(self, now: float, *, alone: bool) -> None:
         """
         Start. The leave intent is already queued.
 
@@ -54,13 +54,13 @@ class GracefulLeave:
         """A broadcast was sent often enough."""
         if token is self.intent:
             self._later(now, self._intent_sent)
-        elif token is self.word:
+        elif token is self.dead_message:
             self._later(now + self._settings.leave_propagate_delay, self._end)
 
     def _intent_sent(self, now: float) -> None:
         if self._step == 0:
             self._step = 1
-            self._broadcast(now, self.word)
+            self._broadcast(now, self.dead_message)
             wait = self._settings.broadcast_timeout + self._settings.leave_propagate_delay
             self._later(now if self._alone else now + wait, self._end)
 

@@ -91,16 +91,16 @@ class Intents:
         @return: whether to send it on.
         """
         self.clock.witness(intent.l_time)
-        word = self._members.receive_leave(intent.node, intent.l_time, now, staying=self._staying())
-        if word is IntentOutcome.REFUTE:
+        outcome = self._members.receive_leave(intent.node, intent.l_time, now, staying=self._staying())
+        if outcome is IntentOutcome.REFUTE:
             self.broadcast_join(now)
-        if word is IntentOutcome.FORCED:
+        if outcome is IntentOutcome.FORCED:
             member = self._members.get(intent.node)
             assert member is not None
             self._emit(MemberEvent(EventKind.LEAVE, member))
-        if intent.prune and word in (IntentOutcome.NEW, IntentOutcome.FORCED):
+        if intent.prune and outcome in (IntentOutcome.NEW, IntentOutcome.FORCED):
             self._prune(intent.node, now)
-        return word in (IntentOutcome.NEW, IntentOutcome.FORCED)
+        return outcome in (IntentOutcome.NEW, IntentOutcome.FORCED)
 
     def receive_times(self, times: Mapping[str, int], left: Sequence[str], now: float) -> None:
         """

@@ -53,7 +53,7 @@ def list_keys(ring: Keyring | None) -> KeyResponse:
     return KeyResponse(keys=keys, primary_key=b64encode(ring.primary).decode(), result=True)
 
 
-def shortened(response: KeyResponse, keys: int) -> KeyResponse:
+def truncate_keys(response: KeyResponse, keys: int) -> KeyResponse:
     """Truncate a list of keys so that it fits into a response."""
     total = len(response.keys or ())
     return KeyResponse(

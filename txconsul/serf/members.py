@@ -117,9 +117,9 @@ class MemberStates:
 
     # ---- reports from memberlist ----
 
-    def came(self, member: Member) -> Member:
+    def mark_joined(self, member: Member) -> Member:
         """
-        A member joined.
+        Store a member that has joined, with an intent that may have arrived before.
 
         @return: the stored member.
         """
@@ -137,9 +137,9 @@ class MemberStates:
             self.left.pop(member.name, None)
         return known.member
 
-    def changed(self, member: Member) -> Member | None:
+    def update(self, member: Member) -> Member | None:
         """
-        A member changed its tags or address.
+        Store the new tags or address of a member.
 
         @return: the stored member, or None if it is unknown.
         """
@@ -149,9 +149,9 @@ class MemberStates:
         known.member = replace(member, status=known.member.status)
         return known.member
 
-    def went(self, name: str, now: float) -> Member | None:
+    def mark_gone(self, name: str, now: float) -> Member | None:
         """
-        A member is gone.
+        Mark a member as left if it has announced that, otherwise as failed.
 
         @return: the member as left or failed; None if that is not new.
         """

@@ -143,7 +143,7 @@ class SerfNode:
             base=base,
         )
         for member in self.swim.members if base is not None else ():
-            self.members.came(self._member(member))
+            self.members.mark_joined(self._member(member))
         self._handle_swim_outputs(now)
         self._alarms.set(now + settings.reap_interval, self._reap)
         self._alarms.set(now + settings.reconnect_interval, self._reconnect)
@@ -185,9 +185,9 @@ class SerfNode:
         self._handle_swim_outputs(now)
         return response
 
-    def answered(self, number: int, answer: StreamMessage | None, now: float) -> None:
+    def answered(self, number: int, response: StreamMessage | None, now: float) -> None:
         """Handle the response to a request of the SWIM node."""
-        self.swim.answered(number, answer, now)
+        self.swim.answered(number, response, now)
         self._handle_swim_outputs(now)
 
     def failed(self, number: int, reason: str, now: float) -> None:
@@ -211,7 +211,7 @@ class SerfNode:
         """The Lamport times of the member, event and query clocks."""
         return self._intents.clock.time, self._user_events.seen.clock.time, self._queries.seen.clock.time
 
-    def remember(self, l_time: int, event_l_time: int, query_l_time: int) -> None:
+    def restore_clocks(self, l_time: int, event_l_time: int, query_l_time: int) -> None:
         """Continue with the clocks of an earlier run, so that old events are not reported again."""
         self._intents.clock.witness(l_time)
         for seen, time in ((self._user_events.seen, event_l_time), (self._queries.seen, query_l_time)):
@@ -238,7 +238,7 @@ class SerfNode:
             self.settings, later=self._alarms.set, broadcast=self.swim.leave, done=lambda: self._emit(Left())
         )
         self._intents.broadcast_leave(self.name, now, token=self._leaving.intent)
-        self._leaving.begin(now, alone=not self._intents.has_others())
+        self._leaving.start(now, alone=not self._intents.has_others())
         self._handle_swim_outputs(now)
 
     def force_leave(self, name: str, now: float, *, prune: bool = False, token: object = None) -> None:
@@ -297,19 +297,19 @@ class SerfNode:
         Respond to a received query.
 
         @raise TooLarge: the response is too long; the caller may send another one.
-        @raise InvalidRequest: it was answered already, or has timed out.
+        @raise InvalidRequest: it has a response already, or has timed out.
         """
         self._queries.answer(key, payload, now)
         self._handle_swim_outputs(now)
 
-    def keys_kept(self, key: tuple[int, int], problem: str, now: float) -> None:
+    def keyring_saved(self, key: tuple[int, int], problem: str, now: float) -> None:
         """
-        Report that the keyring was saved, as L{RingChanged<txconsul.serf.outputs.RingChanged>} requested. This answers
-        the query.
+        Report that the keyring was saved, as L{RingChanged<txconsul.serf.outputs.RingChanged>} requested. This sends
+        the response to the query.
 
         @param problem: why saving failed; empty if it succeeded or was not necessary.
         """
-        self._queries.keys_kept(key, problem, now)
+        self._queries.keyring_saved(key, problem, now)
         self._handle_swim_outputs(now)
 
     # ---- for the SWIM node's delegate ----
@@ -338,13 +338,13 @@ class SerfNode:
                 taken += [USER_BYTE + message for message in messages]
         return taken
 
-    def refuse_one(self, member: SwimMember) -> str:
+    def member_refusal(self, member: SwimMember) -> str:
         """Why to refuse one member; empty to accept it."""
         if self._allows is not None and member.name != self.name and not self._allows(member.addr):
             return f"{ip_address(member.addr)} is not allowed"
         return "" if self._refuse is None else self._refuse([self._member(member)])
 
-    def refuse_all(self, members: Iterable[SwimMember]) -> Steps[str]:
+    def merge_refusal(self, members: Iterable[SwimMember]) -> Steps[str]:
         """Why to refuse the members of a pool; empty to accept them."""
         if self._refuse is None:
             return ""
@@ -387,7 +387,7 @@ class SerfNode:
             queue.finished.clear()
 
     def _on_sent(self, token: object, now: float) -> None:
-        if self._leaving is not None and token in (self._leaving.intent, self._leaving.word):
+        if self._leaving is not None and token in (self._leaving.intent, self._leaving.dead_message):
             self._leaving.sent(token, now)
         else:  # a member wrongly marked as gone refutes that within an interval
             self._alarms.set(now + self.settings.timing.gossip_interval, lambda _: self._emit(BroadcastSent(token)))
@@ -395,13 +395,13 @@ class SerfNode:
     def _on_member_changed(self, event: swim.MemberChanged, now: float) -> None:
         member = self._member(event.member)
         if event.change is swim.Change.JOINED:
-            self._emit(MemberEvent(EventKind.JOIN, self.members.came(member)))
+            self._emit(MemberEvent(EventKind.JOIN, self.members.mark_joined(member)))
         elif event.change is swim.Change.UPDATED:
-            changed = self.members.changed(member)
+            changed = self.members.update(member)
             if changed is not None:
                 self._emit(MemberEvent(EventKind.UPDATE, changed))
         else:
-            gone = self.members.went(member.name, now)
+            gone = self.members.mark_gone(member.name, now)
             if gone is not None:
                 kind = EventKind.LEAVE if gone.status is Status.LEFT else EventKind.FAILED
                 self._emit(MemberEvent(kind, gone))
@@ -423,17 +423,17 @@ class SerfNode:
             self._intents.broadcast_join(now)
         self._emit(Joined(ended.number, ended.to, ended.problem))
 
-    def _on_pong(self, answer: swim.Ponged) -> None:
-        """A member answered a ping: update the coordinates."""
-        if self.vivaldi is None or not answer.payload:
+    def _on_pong(self, pong: swim.Ponged) -> None:
+        """A member responded to a ping: update the coordinates."""
+        if self.vivaldi is None or not pong.payload:
             return
         try:
-            position = read_coordinate(answer.payload)
-            self.vivaldi.measured(answer.member.name, position, round(answer.rtt * 1e9))
+            position = read_coordinate(pong.payload)
+            self.vivaldi.update(pong.member.name, position, round(pong.rtt * 1e9))
         except (BadMeasurement, BadSerfMessage) as error:
-            self._emit(swim.Problem(f"Ignored network coordinate node={answer.member.name}: {error}", False))
+            self._emit(swim.Problem(f"Ignored network coordinate node={pong.member.name}: {error}", False))
             return
-        self.positions[answer.member.name] = position
+        self.positions[pong.member.name] = position
         self.positions[self.name] = self.vivaldi.position
 
     def _on_message(self, raw: bytes, now: float) -> None:
@@ -450,26 +450,26 @@ class SerfNode:
         match message:
             case LeaveIntent():
                 if self._intents.receive_leave(message, now):
-                    self._pass_on(self._intents.queue, raw)
+                    self._rebroadcast(self._intents.queue, raw)
             case JoinIntent():
                 if self._intents.receive_join(message.node, message.l_time, now):
-                    self._pass_on(self._intents.queue, raw)
+                    self._rebroadcast(self._intents.queue, raw)
             case UserEvent():
                 if self._user_events.receive(message):
-                    self._pass_on(self._user_events.queue, raw)
+                    self._rebroadcast(self._user_events.queue, raw)
             case Query():
                 if self._queries.receive_query(message, now):
-                    self._pass_on(self._queries.queue, raw)
+                    self._rebroadcast(self._queries.queue, raw)
             case QueryResponse():
                 self._queries.receive_response(message, now)
             case _:
                 self._emit(swim.Problem(f"Ignored unexpected Serf message type={type(message).__name__}", True))
 
-    def _pass_on(self, queue: Broadcasts, raw: bytes) -> None:
+    def _rebroadcast(self, queue: Broadcasts, raw: bytes) -> None:
         """Queue a received message for others, if it fits into a packet."""
         if len(raw) <= self.settings.timing.packet_bytes:
             queue.queue("", raw)
-            most = self._queue_most
+            most = self._queue_limit
             if len(queue) > 2 * most:  # in case the queue grows between two runs of C{_check_queues}
                 queue.prune(most)
 
@@ -511,7 +511,7 @@ class SerfNode:
 
     def _check_queues(self, now: float) -> None:
         self._alarms.set(now + self.settings.queue_check_interval, self._check_queues)
-        most = self._queue_most
+        most = self._queue_limit
         for name, queue in zip(("intent", "query", "event"), self.queues, strict=True):
             if len(queue) > most:
                 self._emit(
@@ -523,7 +523,7 @@ class SerfNode:
                 queue.prune(most)
 
     @property
-    def _queue_most(self) -> int:
+    def _queue_limit(self) -> int:
         return max(self.settings.queue_min, 2 * len(self.members))
 
     def _emit(self, output: Event | swim.Output) -> None:

@@ -55,7 +55,7 @@ class UserEventReceived(NamedTuple):
 
 class QueryReceived(NamedTuple):
     """
-    A query that this node should answer, with L{SerfNode.answer<txconsul.serf.node.SerfNode.answer>} and C{key}.
+    A query that this node should respond to, with L{SerfNode.answer<txconsul.serf.node.SerfNode.answer>} and C{key}.
 
     @ivar deadline: when the query times out.
     """
@@ -79,7 +79,7 @@ class QueryAck(NamedTuple):
 
 
 class QueryAnswer(NamedTuple):
-    """A member has answered a query of this node."""
+    """A member has responded to a query of this node."""
 
     key: tuple[int, int]
     sender: str
@@ -120,8 +120,8 @@ class NameLost(NamedTuple):
 
 class RingChanged(NamedTuple):
     """
-    A query has changed the keyring. Save it, then call L{SerfNode.keys_kept<txconsul.serf.node.SerfNode.keys_kept>}
-    with C{key}, which answers the query.
+    A query has changed the keyring. Save it, then call L{SerfNode.keyring_saved<txconsul.serf.node.SerfNode.keys_kept>}
+    with C{key}, which responds to the query.
     """
 
     key: tuple[int, int]

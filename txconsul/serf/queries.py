@@ -12,7 +12,7 @@ from random import Random
 from txconsul.codec import gomsgpack
 from txconsul.errors import InvalidRequest
 from txconsul.serf.dedup_buffer import DedupBuffer
-from txconsul.serf.keyring_queries import INSTALL, LIST, REMOVE, USE, carry_out, list_keys, shortened
+from txconsul.serf.keyring_queries import INSTALL, LIST, REMOVE, USE, carry_out, list_keys, truncate_keys
 from txconsul.serf.members import Member, MemberStates
 from txconsul.serf.messages import (
     BadSerfMessage,
@@ -30,7 +30,7 @@ from txconsul.serf.messages import (
     write_relay,
 )
 from txconsul.serf.outputs import Event, NameLost, QueryAck, QueryAnswer, QueryEnded, QueryReceived, RingChanged
-from txconsul.serf.query import QueryParameters, SentQuery, default_timeout, passes, write_filters
+from txconsul.serf.query import QueryParameters, SentQuery, default_timeout, matches_filters, write_filters
 from txconsul.serf.settings import Settings, TooLarge
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.keyring import Keyring
@@ -41,7 +41,7 @@ _INTERNAL = "_serf_"
 _PING = "_serf_ping"
 _CONFLICT = "_serf_conflict"
 #: The most received queries that wait for a response. Beyond that, the oldest is dropped. Each lasts seconds.
-ASKED_MAX = 1024
+RECEIVED_MAX = 1024
 #: The error message for a failed save of the keyring is cut to this length, because it may contain a long path.
 PROBLEM_CHARACTERS_MAX = 200
 #: The bytes that time and id may add to a response.
@@ -130,7 +130,7 @@ class Queries:
         Respond to a received query.
 
         @raise TooLarge: the response is too long; the caller may send another one.
-        @raise InvalidRequest: it was answered already, or has timed out.
+        @raise InvalidRequest: it has a response already, or has timed out.
         """
         query = self._received.get(key)
         if query is None or query[1] < now:
@@ -143,7 +143,7 @@ class Queries:
         del self._received[key]
         self._respond(message, response, now)
 
-    def keys_kept(self, key: tuple[int, int], problem: str, now: float) -> None:
+    def keyring_saved(self, key: tuple[int, int], problem: str, now: float) -> None:
         """
         Respond to a query that changed the keyring, if it has not timed out.
 
@@ -154,20 +154,20 @@ class Queries:
             self.answer(key, write(KeyResponse(message=problem[:PROBLEM_CHARACTERS_MAX], result=not problem)), now)
         self._received.pop(key, None)
 
-    def receive_query(self, question: Query, now: float) -> bool:
+    def receive_query(self, query: Query, now: float) -> bool:
         """
         Handle a query.
 
         @return: whether to send it on.
         """
-        if not self.seen.is_new(question.l_time, question.id, _NUMBERS):
+        if not self.seen.is_new(query.l_time, query.id, _NUMBERS):
             return False
-        if passes(question.filters or (), self._name, self._tags()):
-            if question.flags & QueryFlag.ACK:
-                ack = QueryResponse(flags=QueryFlag.ACK, from_=self._name, id=question.id, l_time=question.l_time)
-                self._respond(question, ack, now)
-            self._take_query(question, now)
-        return not question.flags & QueryFlag.NO_BROADCAST
+        if matches_filters(query.filters or (), self._name, self._tags()):
+            if query.flags & QueryFlag.ACK:
+                ack = QueryResponse(flags=QueryFlag.ACK, from_=self._name, id=query.id, l_time=query.l_time)
+                self._respond(query, ack, now)
+            self._take_query(query, now)
+        return not query.flags & QueryFlag.NO_BROADCAST
 
     def receive_response(self, response: QueryResponse, now: float) -> None:
         key = (response.l_time, response.id)
@@ -184,46 +184,44 @@ class Queries:
         else:
             self._emit(QueryAnswer(key, response.from_, response.payload or b""))
 
-    def _take_query(self, question: Query, now: float) -> None:
-        key = (question.l_time, question.id)
-        payload = question.payload or b""
-        deadline = now + question.timeout / 1e9
-        if len(self._received) >= ASKED_MAX:
+    def _take_query(self, query: Query, now: float) -> None:
+        key = (query.l_time, query.id)
+        payload = query.payload or b""
+        deadline = now + query.timeout / 1e9
+        if len(self._received) >= RECEIVED_MAX:
             del self._received[next(iter(self._received))]
-        self._received[key] = (question, deadline)
-        if not question.name.startswith(_INTERNAL):
-            self._emit(QueryReceived(key, question.name, payload, question.source_node, deadline))
+        self._received[key] = (query, deadline)
+        if not query.name.startswith(_INTERNAL):
+            self._emit(QueryReceived(key, query.name, payload, query.source_node, deadline))
             return
-        if question.name in (INSTALL, USE, REMOVE):
-            response = carry_out(question.name, payload, self._keyring)
+        if query.name in (INSTALL, USE, REMOVE):
+            response = carry_out(query.name, payload, self._keyring)
             if response.result:
                 self._emit(RingChanged(key))
                 return
             response_payload: bytes | None = write(response)
         else:
-            response_payload = self._internal_response(question.name, payload)
+            response_payload = self._internal_response(query.name, payload)
         if response_payload is not None:
             try:
                 self.answer(key, response_payload, now)
                 return
             except TooLarge as error:
-                self._emit(Problem(f"Cannot answer internal query name={question.name}: {error}", False))
+                self._emit(Problem(f"Cannot respond to internal query name={query.name}: {error}", False))
         del self._received[key]
 
-    def _respond(self, question: Query, response: QueryResponse, now: float) -> None:
+    def _respond(self, query: Query, response: QueryResponse, now: float) -> None:
         """Send a response to the node that sent the query, and copies through relays if requested."""
-        to = (question.addr, question.port)
-        if question.source_node == self._name and to == self._home():
+        to = (query.addr, query.port)
+        if query.source_node == self._name and to == self._home():
             self.receive_response(response, now)
             return
         raw = write(response)
         self._send(to, raw)
-        factor = question.relay_factor
+        factor = query.relay_factor
         if not factor or len(self._members) < factor + 1:
             return
-        header = RelayHeader(
-            dest_addr=Destination(ip=question.addr, port=question.port), dest_name=question.source_node
-        )
+        header = RelayHeader(dest_addr=Destination(ip=query.addr, port=query.port), dest_name=query.source_node)
         relayed = write_relay(header, raw)
         if len(relayed) > self._settings.answer_bytes_max:
             return
@@ -258,7 +256,7 @@ class Queries:
         room = self._settings.answer_bytes_max
         while keep > 0 and len(write(QueryResponse(from_=self._name, payload=write(response)))) + _NUMBERS > room:
             keep -= 1
-            response = shortened(whole, keep)
+            response = truncate_keys(whole, keep)
         return write(response)
 
     def resolve_conflict(self, now: float) -> None:

@@ -62,16 +62,16 @@ def write_filters(parameters: QueryParameters) -> tuple[bytes, ...] | None:
     return tuple(filters) or None
 
 
-def passes(filters: Sequence[bytes], name: str, tags: Mapping[str, str]) -> bool:
+def matches_filters(filters: Sequence[bytes], name: str, tags: Mapping[str, str]) -> bool:
     """
     Whether a node passes the filters of a query. No node passes an invalid filter.
 
     @param name: the node's name.
     """
-    return all(_passes(condition, name, tags) for condition in filters)
+    return all(_matches_filter(condition, name, tags) for condition in filters)
 
 
-def _passes(data: bytes, name: str, tags: Mapping[str, str]) -> bool:
+def _matches_filter(data: bytes, name: str, tags: Mapping[str, str]) -> bool:
     try:
         if data[:1] == bytes([_BY_NODES]):
             names = gomsgpack.unpack(data[1:])
@@ -91,7 +91,7 @@ class SentQuery:
     @ivar key: Lamport time and id, which the responses repeat.
     """
 
-    __slots__ = ("_acked", "_answered", "_most", "deadline", "key")
+    __slots__ = ("_acked", "_most", "_responded", "deadline", "key")
 
     def __init__(self, key: tuple[int, int], deadline: float, members: int) -> None:
         """@param members: the highest possible number of responses."""
@@ -99,11 +99,11 @@ class SentQuery:
         self.deadline = deadline
         self._most = members
         self._acked: set[str] = set()
-        self._answered: set[str] = set()
+        self._responded: set[str] = set()
 
     def is_new(self, sender: str, *, ack: bool) -> bool:
         """Whether this is the member's first ack or response. Relays deliver duplicates."""
-        senders = self._acked if ack else self._answered
+        senders = self._acked if ack else self._responded
         if sender in senders or len(senders) >= self._most:
             return False
         senders.add(sender)

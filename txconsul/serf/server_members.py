@@ -29,7 +29,7 @@ class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
     A server as described by its tags.
 
     @ivar name: its name in the pool; C{short_name} is without the datacenter that the WAN pool appends.
-    @ivar host: its address as text; its RPC port is C{port}.
+    @ivar host: its address as a string; its RPC port is C{port}.
     @ivar wan_join_port: its port in the WAN pool; 0 if it is not a member.
     @ivar lan_join_port: its port in the present pool.
     @ivar grpc_port: 0 for none, as in C{grpc_tls_port}.
@@ -159,6 +159,6 @@ def release_of(text: str) -> tuple[int, int, int]:
     return (0, 0, 0) if match is None else _three_numbers(match)
 
 
-def _three_numbers(found: re.Match[str]) -> tuple[int, int, int]:
-    major, minor, patch = (_number(text) for text in found.groups())
+def _three_numbers(match: re.Match[str]) -> tuple[int, int, int]:
+    major, minor, patch = (_number(text) for text in match.groups())
     return major, minor, patch

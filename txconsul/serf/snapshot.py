@@ -27,7 +27,7 @@ LINE_BYTES_MAX = 128 * 1024
 #: The most problems that are reported one by one.
 _PROBLEMS_MAX = 10
 #: The length to which an invalid line is cut in a message.
-_SHOWN_BYTES = 80
+_EXCERPT_BYTES = 80
 
 _ALIVE, _NOT_ALIVE = b"alive: ", b"not-alive: "
 _CLOCK, _EVENT_CLOCK, _QUERY_CLOCK = b"clock: ", b"event-clock: ", b"query-clock: "
@@ -89,15 +89,15 @@ class Snapshot:
             if problem:
                 skipped += 1
                 if skipped <= _PROBLEMS_MAX:
-                    shown = line[:_SHOWN_BYTES].decode("utf-8", "backslashreplace").rstrip("\n")
-                    problems.append(f"Skipped line {number}: {problem}: {shown!r}")
+                    excerpt = line[:_EXCERPT_BYTES].decode("utf-8", "backslashreplace").rstrip("\n")
+                    problems.append(f"Skipped line {number}: {problem}: {excerpt!r}")
         if skipped > _PROBLEMS_MAX:
             problems.append(f"Skipped {skipped - _PROBLEMS_MAX} more lines")
         self._damaged = skipped > 0
         return problems
 
     def _replay(self, line: bytes) -> str:
-        """@return: why the line is invalid; empty if it is valid."""
+        """Apply one line of the file. Return why it is invalid; empty if it is valid."""
         if line.startswith(_ALIVE):
             name, space, place = line[len(_ALIVE) :].rpartition(b" ")
             address = _read_address(place)
@@ -143,7 +143,7 @@ class Snapshot:
         if known is None or event.kind is EventKind.UPDATE:
             return b""
         del self._members[name]
-        return self._count_bytes(_NOT_ALIVE + _bytes(name) + b"\n")
+        return self._count_bytes(_NOT_ALIVE + _encode(name) + b"\n")
 
     def tick(self, l_time: int, query_l_time: int) -> bytes:
         """
@@ -199,7 +199,7 @@ def _alive_line(name: str, address: Address) -> bytes:
     addr, port = address
     host = ip_address(addr)
     quoted = f"[{host}]" if host.version == 6 else str(host)
-    return b"%s%s %s:%d\n" % (_ALIVE, _bytes(name), quoted.encode(), port)
+    return b"%s%s %s:%d\n" % (_ALIVE, _encode(name), quoted.encode(), port)
 
 
 def _can_be_written(member: Member) -> bool:
@@ -239,5 +239,5 @@ def _decode(data: bytes) -> str:
     return data.decode("utf-8", "surrogateescape")
 
 
-def _bytes(text: str) -> bytes:
+def _encode(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")

@@ -38,10 +38,10 @@ class SwimDelegate(Delegate):
         return any(map(len, self._node.queues))
 
     def refuse_alive(self, member: Member) -> str:
-        return self._node.refuse_one(member)
+        return self._node.member_refusal(member)
 
     def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
-        return self._node.refuse_all(
+        return self._node.merge_refusal(
             Member(
                 node.name, node.addr, node.port, node.meta or b"", node.vsn, node.incarnation, State(node.state), 0.0
             )

@@ -67,7 +67,7 @@ class Vivaldi:
         """Drop the measurements of a node that is gone. Another node may reuse its name."""
         self._filters.pop(node, None)
 
-    def measured(self, node: str, other: Position, rtt: int) -> Position:
+    def update(self, node: str, other: Position, rtt: int) -> Position:
         """
         Update the coordinate with one measurement.
 

@@ -27,8 +27,8 @@ RETRY_SECONDS = 30.0
 _log = Logger()
 
 
-def ignored(is_whole: bool, seconds: float) -> None:
-    """See L{Journal}: nothing is measured."""
+def ignore_duration(is_whole: bool, seconds: float) -> None:
+    """The default C{measured} callback of a L{Journal}."""
 
 
 class Journal:
@@ -42,7 +42,7 @@ class Journal:
         whole: Callable[[], bytes],
         *,
         files: Files | None = None,
-        measured: Callable[[bool, float], object] = ignored,
+        measured: Callable[[bool, float], object] = ignore_duration,
     ) -> None:
         """
         @param worker: does blocking work, one task after the other.
@@ -97,7 +97,7 @@ class Journal:
         """
         Write what is pending now.
 
-        @return: a Deferred firing with an empty text when that is durable, or with the reason if it failed.
+        @return: a Deferred firing with an empty string when that is durable, or with the reason if it failed.
         """
         done: Deferred[str] = Deferred()
         self._waiting.append(done)
@@ -125,9 +125,9 @@ class Journal:
 
     def _write_in(self, seconds: float) -> None:
         if self._call is None and not self._writing:
-            self._call = self._clock.callLater(seconds, self._due)
+            self._call = self._clock.callLater(seconds, self._on_timer)
 
-    def _due(self) -> None:
+    def _on_timer(self) -> None:
         self._call = None
         self._write()
 
@@ -149,7 +149,9 @@ class Journal:
                 done.callback("")
             return
         self._writing = True
-        work.addCallbacks(lambda _: self._succeed(is_whole, started_at), self._fail).addCallback(self._written, waiting)
+        work.addCallbacks(lambda _: self._succeed(is_whole, started_at), self._fail).addCallback(
+            self._on_written, waiting
+        )
 
     def _succeed(self, is_whole: bool, started_at: float) -> str:
         self._measured(is_whole, self._clock.seconds() - started_at)
@@ -166,7 +168,7 @@ class Journal:
         )
         return str(failure.value)
 
-    def _written(self, problem: str, waiting: list[Deferred[str]]) -> None:
+    def _on_written(self, problem: str, waiting: list[Deferred[str]]) -> None:
         self._writing = False
         if problem:
             waiting, self._waiting = waiting + self._waiting, []

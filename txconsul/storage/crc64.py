@@ -71,21 +71,21 @@ class XZCRC64:
         return end[position - 8 : position][::-1]
 
 
-def _find() -> Callable[[bytes, int, int], int] | None:
+def _find_lzma_crc64() -> Callable[[bytes, int, int], int] | None:
     """Find liblzma's function of data, length and previous CRC; None if this Python does not have it."""
     try:
         import _lzma
 
-        found = ctypes.CDLL(getattr(_lzma, "__file__", None)).lzma_crc64
+        symbol = ctypes.CDLL(getattr(_lzma, "__file__", None)).lzma_crc64
     except (ImportError, OSError, AttributeError):
         return None
-    found.restype = ctypes.c_uint64
-    found.argtypes = (ctypes.c_char_p, ctypes.c_size_t, ctypes.c_uint64)
-    function: Callable[[bytes, int, int], int] = found
+    symbol.restype = ctypes.c_uint64
+    symbol.argtypes = (ctypes.c_char_p, ctypes.c_size_t, ctypes.c_uint64)
+    function: Callable[[bytes, int, int], int] = symbol
     return function if function(b"123456789", 9, 0) == _CHECK else None
 
 
-_function = _find()
+_function = _find_lzma_crc64()
 
 
 def crc64() -> CRC64 | XZCRC64:

@@ -28,7 +28,7 @@ FORMAT = 1
 #: The largest accepted format file, lock or node id.
 _TEXT_BYTES_MAX = 4096
 #: Seconds between two attempts to lock a directory.
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 #: The files that Consul itself has in C{raft/}.
 _CONSULS = ("raft.db", "wal")
@@ -74,7 +74,7 @@ class DataDirectory:
         @raise DirectoryRefused: it is in use, may belong to a newer program or to Consul, or cannot be written.
         """
         try:
-            fresh = self._make()
+            fresh = self._create()
             self._take_lock(time.monotonic() + patience)
         except OSError as error:
             raise DirectoryRefused(_unusable_message(self.path, error)) from None
@@ -99,8 +99,8 @@ class DataDirectory:
             os.close(self._lock)
             self._lock = None
 
-    def _make(self) -> bool:
-        """@return: whether the directory was empty."""
+    def _create(self) -> bool:
+        """Create the directory if it is missing, restrict it to its owner, and return whether it is empty."""
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         mode = self.path.stat().st_mode & 0o777
         if mode & 0o077:
@@ -112,12 +112,12 @@ class DataDirectory:
         path = self.path / "lock"
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            while not _locks(descriptor):
+            while not _try_lock(descriptor):
                 if time.monotonic() >= until:
                     holder = os.pread(descriptor, _TEXT_BYTES_MAX, 0).decode("ascii", "replace").strip()
                     by = f" (process {holder})" if holder.isdigit() else ""
                     raise DirectoryRefused(f"data directory {self.path}: another txconsul uses it{by}")
-                time.sleep(_LOOK_SECONDS)
+                time.sleep(_POLL_SECONDS)
         except BaseException:
             os.close(descriptor)
             raise
@@ -149,7 +149,7 @@ class DataDirectory:
             )
 
 
-def _locks(descriptor: int) -> bool:
+def _try_lock(descriptor: int) -> bool:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

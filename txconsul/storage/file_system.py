@@ -63,7 +63,7 @@ class Files:
 
     def sync_directory(self, path: str) -> None:
         """Make the names in a directory durable."""
-        with opened(self, path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+        with open_descriptor(self, path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
             os.fsync(descriptor)
 
     def rename(self, old: str, new: str) -> None:
@@ -96,7 +96,7 @@ class Files:
 
 
 @contextmanager
-def opened(files: Files, path: str, flags: int) -> Iterator[int]:
+def open_descriptor(files: Files, path: str, flags: int) -> Iterator[int]:
     """Open a file for the duration of a block, which gets the descriptor."""
     descriptor = files.open(path, flags)
     try:
@@ -125,7 +125,7 @@ def write_file(files: Files, path: str, data: bytes) -> None:
 
     @raise OSError: it exists already, or the disk failed.
     """
-    with opened(files, path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor:
+    with open_descriptor(files, path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor:
         write_all(files, descriptor, data, 0)
         files.sync(descriptor)
 

@@ -82,9 +82,9 @@ class FileWriter:
         self._busy = True
         changes, self._queued = self._queued, {}
         waiting, self._waiting = self._waiting, {}
-        self._worker.run(_make_changes, changes).addBoth(self._finished, waiting)
+        self._worker.run(_make_changes, changes).addBoth(self._on_written, waiting)
 
-    def _finished(self, errors: dict[Path, str] | Failure, waiting: dict[Deferred[None], tuple[Path, ...]]) -> None:
+    def _on_written(self, errors: dict[Path, str] | Failure, waiting: dict[Deferred[None], tuple[Path, ...]]) -> None:
         if isinstance(errors, Failure):
             self._log.failure("Cannot write files", errors)
             errors = {path: errors.getErrorMessage() for paths in waiting.values() for path in paths}
@@ -103,7 +103,7 @@ class FileWriter:
 
 
 def _make_changes(changes: Changes) -> dict[Path, str]:
-    """@return: the reason for each change that failed."""
+    """Write and delete files, and return the reason for each change that failed."""
     errors = {}
     for path, content in changes.items():
         try:

@@ -31,11 +31,11 @@ class LimitedWorker:
             return fail(Unavailable("too many requests are waiting for the disk"))
         result: Deferred[T] = Deferred()
 
-        def finished(outcome: T | Failure) -> None:
+        def on_done(outcome: T | Failure) -> None:
             self._unfinished -= 1
             result.callback(outcome)
 
         task = self._worker.run(work, *arguments)
         self._unfinished += 1
-        task.addBoth(finished)
+        task.addBoth(on_done)
         return result

@@ -41,8 +41,8 @@ class LogCounts(msgspec.Struct):
     tail_truncations: int = 0
     last_segment_age_seconds: float = 0.0
 
-    def wrote(self, entries: int, size: int) -> None:
-        """A batch was written. Without entries, it only truncates the log."""
+    def count_batch(self, entries: int, size: int) -> None:
+        """Count a written batch, unless it has no entries and only truncates the log."""
         if entries:
             self.log_appends += 1
             self.log_entries_written += entries

@@ -136,7 +136,7 @@ def encode_frames(entries: Sequence[Entry], parts: list[bytes], lengths: list[in
     """
     frame, checksum, crc = _FRAME.pack, _CRC.pack, crc32
     before = len(lengths)
-    add, measured = parts.extend, lengths.append
+    add, add_length = parts.extend, lengths.append
     try:
         for entry in entries:
             data = entry.data
@@ -147,7 +147,7 @@ def encode_frames(entries: Sequence[Entry], parts: list[bytes], lengths: list[in
                 size = len(data)
                 head = frame(size, entry.index, entry.term, entry.type, 0, entry.appended_at)
             add((head, data, checksum(crc(data, crc(head)))))
-            measured(size + _FRAME_BYTES)
+            add_length(size + _FRAME_BYTES)
     except error as reason:
         del lengths[before:], parts[3 * before :]
         raise ValueError(f"the log cannot store this entry: {reason}") from None
@@ -208,8 +208,8 @@ def _unusual_frame(entry: Entry) -> tuple[bytes, bytes]:
     extra = b""
     if entry.extensions is not None or len(when) != _TIME_BYTES:
         flags |= _HAS_EXTRA
-        given = entry.extensions
-        extra = _EXTRA.pack(0 if given is None else len(given) + 1, len(when)) + (given or b"") + when
+        extensions = entry.extensions
+        extra = _EXTRA.pack(0 if extensions is None else len(extensions) + 1, len(when)) + (extensions or b"") + when
         when = b""
     return _FRAME.pack(len(extra) + len(data), entry.index, entry.term, entry.type, flags, when) + extra, data
 
@@ -288,13 +288,13 @@ def decode_frame(data: bytes | memoryview, at: int, index: int) -> Entry:
     if flags & _HAS_EXTRA:
         if size < _EXTRA.size:
             raise Damaged("truncated extensions")
-        given, time_bytes = _EXTRA.unpack_from(data, start)
+        length_plus_one, time_bytes = _EXTRA.unpack_from(data, start)
         start += _EXTRA.size
-        if start + max(given - 1, 0) + time_bytes > end:
+        if start + max(length_plus_one - 1, 0) + time_bytes > end:
             raise Damaged("truncated extensions")
-        if given:
-            extensions = bytes(data[start : start + given - 1])
-            start += given - 1
+        if length_plus_one:
+            extensions = bytes(data[start : start + length_plus_one - 1])
+            start += length_plus_one - 1
         when = bytes(data[start : start + time_bytes])
         start += time_bytes
     body: bytes | None = None if flags & _NO_DATA else bytes(data[start:end])

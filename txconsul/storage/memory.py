@@ -99,8 +99,8 @@ class MemoryDisk:
             if name != "append" or argument:
                 getattr(self.log, name)(argument)
 
-    def synced(self, count: int) -> None:
-        """The oldest C{count} changes are durable."""
+    def make_durable(self, count: int) -> None:
+        """Write the oldest C{count} unsynced changes, so that they survive a crash."""
         self._write(self.unsynced[:count])
         del self.unsynced[:count]
 
@@ -230,7 +230,7 @@ class MemoryLogStore:
             for waiting in done:
                 waiting.errback(DiskFull())
         else:
-            disk.synced(count)
+            disk.make_durable(count)
             for waiting in done:
                 waiting.callback(newest)
         if self._waiting and not self._running:

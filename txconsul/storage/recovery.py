@@ -18,7 +18,7 @@ from typing import NamedTuple
 from twisted.logger import Logger
 
 from txconsul.errors import Corrupt
-from txconsul.storage.file_system import Files, disk_error, opened, replace_file, write_all
+from txconsul.storage.file_system import Files, disk_error, open_descriptor, replace_file, write_all
 from txconsul.storage.log_index import LogIndex, Segment, TermRuns
 from txconsul.storage.log_segment_format import (
     BATCH_MAGIC,
@@ -69,7 +69,7 @@ def read_newest(files: Files, directory: str) -> Newest | None:
     """
     path = os.path.join(directory, NOTE_NAME)
     try:
-        with opened(files, path, os.O_RDONLY) as descriptor:
+        with open_descriptor(files, path, os.O_RDONLY) as descriptor:
             text = files.read(descriptor, _NOTE_BYTES_MAX, 0)
     except FileNotFoundError:
         return None
@@ -135,10 +135,10 @@ class _Recovery:
     def run(self) -> Recovered:
         """Read every segment, the oldest first."""
         sequences = self._sequences()
-        noted = read_newest(self._files, self._directory)
-        if noted is not None and (not sequences or sequences[-1] < noted.sequence):
+        newest = read_newest(self._files, self._directory)
+        if newest is not None and (not sequences or sequences[-1] < newest.sequence):
             raise Corrupt(
-                f"{self._path(noted.sequence)}: the newest segment of the log is missing, and with it"
+                f"{self._path(newest.sequence)}: the newest segment of the log is missing, and with it"
                 " acknowledged writes"
             )
         data, header = b"", None
@@ -151,14 +151,14 @@ class _Recovery:
                 if sequences[position + 1] != sequence + 1:
                     raise Corrupt(f"{self._path(sequence + 1)}: this segment of the log is missing")
                 following = self._load(sequence + 1)
-            if noted is not None and sequence == noted.sequence and len(data) < noted.size:
+            if newest is not None and sequence == newest.sequence and len(data) < newest.size:
                 raise Corrupt(
-                    f"{self._path(sequence)}: the file was cut short: it has {len(data)} bytes of {noted.size}"
+                    f"{self._path(sequence)}: the file was cut short: it has {len(data)} bytes of {newest.size}"
                 )
-            self._segment(sequence, data, header, None if following is None else following[1].previous_end)
+            self._read_segment(sequence, data, header, None if following is None else following[1].previous_end)
             if following is not None:
                 data, header = following
-        if sequences and (noted is None or noted.sequence < sequences[-1]):
+        if sequences and (newest is None or newest.sequence < sequences[-1]):
             with suppress(OSError):  # the disk may be full, and the server must start all the same
                 write_newest(self._files, self._directory, Newest(sequences[-1], len(data)))
         return Recovered(self._index, self._terms, self._number, self._note)
@@ -177,7 +177,7 @@ class _Recovery:
 
     def _load(self, sequence: int) -> tuple[bytes, SegmentHeader]:
         path = self._path(sequence)
-        with opened(self._files, path, os.O_RDONLY) as descriptor:
+        with open_descriptor(self._files, path, os.O_RDONLY) as descriptor:
             size = self._files.size(descriptor)
             pieces, have = [], 0
             while have < size and (piece := self._files.read(descriptor, size - have, have)):
@@ -192,7 +192,7 @@ class _Recovery:
             raise Corrupt(f"{path}: the header belongs to segment {header.sequence}")
         return data, header
 
-    def _segment(self, sequence: int, data: bytes, header: SegmentHeader, end: int | None) -> None:
+    def _read_segment(self, sequence: int, data: bytes, header: SegmentHeader, end: int | None) -> None:
         """@param end: where the last batch ends according to the next segment; None in the last segment."""
         path = self._path(sequence)
         segment = Segment(path, sequence, header.salt, len(data))
@@ -208,14 +208,14 @@ class _Recovery:
             except Damaged as error:
                 if end is not None:
                     raise Corrupt(f"{path}: damaged at offset {at}: {error}") from None
-                self._tail(path, data, at, header.salt, str(error))
+                self._repair_tail(path, data, at, header.salt, str(error))
                 return
-            self._take(path, at, batch)
+            self._add_batch(path, at, batch)
             at = batch.header.end
         if end is not None and at != end:
             raise Corrupt(f"{path}: damaged at offset {at}: its batches must end at {end}")
 
-    def _take(self, path: str, at: int, batch: Batch) -> None:
+    def _add_batch(self, path: str, at: int, batch: Batch) -> None:
         """Add a valid batch, which must continue the log."""
         header = batch.header
         if header.number != self._number + 1:
@@ -238,7 +238,7 @@ class _Recovery:
             self._last = header.first + len(batch.offsets) - 1
         self._index.add(header.first, batch.offsets, header.end)
 
-    def _tail(self, path: str, data: bytes, at: int, salt: bytes, reason: str) -> None:
+    def _repair_tail(self, path: str, data: bytes, at: int, salt: bytes, reason: str) -> None:
         """Handle the rest of the last segment: zeros, or a batch that was written only in part."""
         torn = data[at:].rstrip(b"\0")
         if not torn:
@@ -254,6 +254,6 @@ class _Recovery:
                 f"{path}: damaged at offset {at} ({reason}), before batch {later.number} at offset {position}"
             )
         self._note = f"{path}: cut {len(torn)} bytes of an unfinished write at offset {at} ({reason})"
-        with opened(self._files, path, os.O_RDWR) as descriptor:
+        with open_descriptor(self._files, path, os.O_RDWR) as descriptor:
             write_all(self._files, descriptor, bytes(len(torn)), at)
             self._files.sync_data(descriptor)

@@ -3,9 +3,11 @@ The log on disk: preallocated segment files, to which batches of entries are app
 
 Rule 1: only one batch is written at a time, in the log's own thread: one write, one fdatasync. Entries appended
 meanwhile form the next batch (group commit).
+
 Rule 2: written data is never overwritten. Truncations and resets are recorded in the header of the next batch. So a
 crash at any moment leaves either the log before or the log after the change.
-Rule 3: the state in memory (L{first}, L{last}, the tail, the terms) is the log as the caller sees it; L{LogIndex} is
+
+Rule 3: the state in memory (C{first}, C{last}, the tail, the terms) is the log as the caller sees it; L{LogIndex} is
 the log as it is on the disk. They differ by the batch that is being written and the next one.
 
 Sources: Raft (Ongaro and Ousterhout, 2014) 5.3 for the requirements; the format is specific to txconsul,
@@ -242,9 +244,9 @@ class SegmentLog:
         self._tail.truncate(index)
         self._terms.truncate(index)
         self.last = min(self.last, index)
-        self._durable = self._still_durable()
+        self._durable = self._durable_index()
 
-    def _still_durable(self) -> int:
+    def _durable_index(self) -> int:
         """The newest entry that is durable and visible to the caller; 0 if there is none."""
         durable = self._index.last
         for cut in (None if self._flight is None else self._flight.cut, self._cut):
@@ -315,40 +317,40 @@ class SegmentLog:
         self._parts, self._lengths, self._cut = [], [], None
         self._flight = flight
         work = self._create if header else self._write
-        self._worker.run(work, segment, header + data).addCallbacks(self._written, self._unwritten)
+        self._worker.run(work, segment, header + data).addCallbacks(self._on_written, self._on_write_failed)
 
-    def _written(self, _: None) -> None:
+    def _on_written(self, _: None) -> None:
         """A batch is durable: update the index, start the next batch, and fire the Deferreds."""
         flight, self._flight = self._flight, None
         assert flight is not None
         self._number += 1
-        self._counts.wrote(flight.count, flight.size)
+        self._counts.count_batch(flight.count, flight.size)
         if flight.new:
-            self._rotated()
+            self._count_rotation()
             self._index.segments.append(flight.segment)
         if flight.cut is not None:
             self._index.cut(flight.cut)
         self._index.add(flight.first, flight.offsets, flight.end)
         if flight.cut is not None:
             self._delete(self._index.take_old(0))
-        self._durable = self._still_durable()
+        self._durable = self._durable_index()
         self._tail.trim(self._durable)
         durable = self._durable
         if self._waiters:
             self._start()
         for done in flight.waiters:
             done.callback(durable)
-        self._end()
+        self._finish_closing()
 
-    def _rotated(self) -> None:
-        """There is a new segment."""
+    def _count_rotation(self) -> None:
+        """Update the metrics for a new segment."""
         now = self._seconds()
         if self._index.segments:
             self._counts.segment_rotations += 1
             self._counts.last_segment_age_seconds = now - self._segment_since
         self._segment_since = now
 
-    def _unwritten(self, failure: Failure) -> None:
+    def _on_write_failed(self, failure: Failure) -> None:
         """A write failed. If the disk is full, drop what is not durable; otherwise the log stays broken."""
         flight, self._flight = self._flight, None
         assert flight is not None
@@ -357,7 +359,7 @@ class SegmentLog:
         if isinstance(failure.value, DiskFull):
             self._drop_pending(0)
             self._cut = _merge_cuts(flight.cut, self._cut)
-            durable = self._still_durable()
+            durable = self._durable_index()
             self._forget_after(durable)
         else:
             self._broken = str(failure.value)
@@ -366,7 +368,7 @@ class SegmentLog:
                 self.log.failure("Error in the thread of the log", failure)
         for done in waiters:
             done.errback(DiskFailed(self._broken) if self._broken is not None else failure.value)
-        self._end()
+        self._finish_closing()
 
     def close(self) -> Deferred[None]:
         """See L{ILogStore.close}. Entries without a requested sync are dropped."""
@@ -374,10 +376,10 @@ class SegmentLog:
             self._closing = []
         closed: Deferred[None] = Deferred()
         self._closing.append(closed)
-        self._end()
+        self._finish_closing()
         return closed
 
-    def _end(self) -> None:
+    def _finish_closing(self) -> None:
         """After L{close}, release everything when no write is running."""
         if self._closing is None or self._flight is not None:
             return
@@ -385,11 +387,11 @@ class SegmentLog:
             self._released = True
             self._stop_reading()
             self._worker.run(self._release)
-            self._worker.close().addBoth(self._ended)
+            self._worker.close().addBoth(self._on_worker_closed)
         elif self._ended_already:
-            self._ended(None)
+            self._on_worker_closed(None)
 
-    def _ended(self, _: object) -> None:
+    def _on_worker_closed(self, _: object) -> None:
         self._ended_already = True
         assert self._closing is not None
         closing, self._closing = self._closing, []

@@ -51,9 +51,9 @@ def write_archive(meta: SnapshotMeta, state: BinaryIO, modified: int) -> Iterato
     """
     packer = zlib.compressobj(COMPRESSION_LEVEL, zlib.DEFLATED, _GZIP)
     line = encode_meta(msgspec.structs.replace(meta, crc=None))
-    yield packer.compress(_member(META_NAME, len(line), modified) + _pad_to_block(line))
+    yield packer.compress(_tar_header(META_NAME, len(line), modified) + _pad_to_block(line))
     digest, size = hashlib.sha256(), 0
-    yield packer.compress(_member(STATE_NAME, meta.size, modified))
+    yield packer.compress(_tar_header(STATE_NAME, meta.size, modified))
     while piece := state.read(_PIECE_BYTES):
         size += len(piece)
         digest.update(piece)
@@ -62,11 +62,11 @@ def write_archive(meta: SnapshotMeta, state: BinaryIO, modified: int) -> Iterato
     if size != meta.size:
         raise Corrupt(f"{STATE_NAME} has {size} bytes, {META_NAME} says {meta.size}")
     sums = f"{hashlib.sha256(line).hexdigest()}  {META_NAME}\n{digest.hexdigest()}  {STATE_NAME}\n".encode()
-    end = bytes(-size % _BLOCK) + _member(SUMS_NAME, len(sums), modified) + _pad_to_block(sums) + bytes(2 * _BLOCK)
+    end = bytes(-size % _BLOCK) + _tar_header(SUMS_NAME, len(sums), modified) + _pad_to_block(sums) + bytes(2 * _BLOCK)
     yield packer.compress(end) + packer.flush()
 
 
-def _member(name: str, size: int, modified: int) -> bytes:
+def _tar_header(name: str, size: int, modified: int) -> bytes:
     info = tarfile.TarInfo(name)
     info.size, info.mode, info.mtime = size, 0o600, modified
     return info.tobuf(tarfile.GNU_FORMAT)  # differs from ustar only above 8 GiB
@@ -113,7 +113,7 @@ class ArchiveReader:
                 plain = self._unpacker.decompress(data, _PIECE_BYTES)
             except zlib.error as error:
                 raise Corrupt(f"snapshot archive: not gzip, or damaged: {error}") from None
-            self._tar(plain)
+            self._parse_tar(plain)
             data = self._unpacker.unused_data if self._unpacker.eof else self._unpacker.unconsumed_tail
 
     def finish(self) -> SnapshotMeta:
@@ -125,7 +125,7 @@ class ArchiveReader:
         """
         try:
             while not self._unpacker.eof and (plain := self._unpacker.decompress(b"", _PIECE_BYTES)):
-                self._tar(plain)
+                self._parse_tar(plain)
         except zlib.error as error:
             raise Corrupt(f"snapshot archive: not gzip, or damaged: {error}") from None
         if not self._unpacker.eof or self._name or self._pending:
@@ -155,13 +155,13 @@ class ArchiveReader:
         if sums:
             raise Corrupt(f"snapshot archive: {SUMS_NAME} contains an unknown file {min(sums)!r}")
 
-    def _tar(self, plain: bytes) -> None:
+    def _parse_tar(self, plain: bytes) -> None:
         """Parse unpacked bytes: headers, members, padding."""
         at, size = 0, len(plain)
         while at < size:
             if self._name and self._left:
                 take = min(self._left, size - at)
-                self._content(plain[at : at + take])
+                self._add_content(plain[at : at + take])
                 self._left -= take
                 at += take
                 if not self._left:
@@ -183,9 +183,9 @@ class ArchiveReader:
                 if len(self._pending) == _BLOCK:
                     block = bytes(self._pending)
                     self._pending.clear()
-                    self._header(block)
+                    self._parse_header(block)
 
-    def _header(self, block: bytes) -> None:
+    def _parse_header(self, block: bytes) -> None:
         if not any(block):
             self._ended = True
             return
@@ -204,7 +204,7 @@ class ArchiveReader:
         if not self._left:
             self._end_member()
 
-    def _content(self, data: bytes) -> None:
+    def _add_content(self, data: bytes) -> None:
         self._digest.update(data)
         if self._name == STATE_NAME:
             self._spool.write(data)

@@ -147,7 +147,7 @@ class SnapshotSink:
         except OSError as error:
             self._remove()
             raise disk_error(error, self._directory) from None
-        store.written(meta.id)
+        store.add_complete(meta.id)
         return meta
 
     def _close(self) -> None:
@@ -296,7 +296,7 @@ class SnapshotStore:
         return self.worker.run(lambda: self._discard(id))
 
     def _discard(self, id: str) -> None:
-        """In the thread."""
+        """In the thread: delete a snapshot durably."""
         path = os.path.join(self.directory, id)
         with DiskErrors(path):
             self._delete(path)
@@ -308,12 +308,12 @@ class SnapshotStore:
         self.files.rename(path, path + _TEMPORARY)
         self.remove_tree(path + _TEMPORARY)
 
-    def written(self, id: str) -> None:
-        """A snapshot is complete. Called in the thread."""
+    def add_complete(self, id: str) -> None:
+        """In the thread: mark a new snapshot as verified, and delete the oldest ones."""
         self._verified.add(id)
-        self._reap()
+        self._delete_old()
 
-    def _reap(self) -> None:
+    def _delete_old(self) -> None:
         """Delete all but the newest. A failed deletion is repeated with the next snapshot."""
         try:
             for id in self._ids()[self._kept :]:
@@ -341,10 +341,10 @@ class SnapshotStore:
 
     def _meta(self, id: str) -> SnapshotMeta:
         path = os.path.join(self.directory, id, META_NAME)
-        line = self._small(path)
+        line = self._read_small_file(path)
         if line is None:
             raise Corrupt(f"{path}: the file is missing")
-        sums = self._small(os.path.join(self.directory, id, SUMS_NAME))
+        sums = self._read_small_file(os.path.join(self.directory, id, SUMS_NAME))
         if sums is not None and sums != f"{hashlib.sha256(line).hexdigest()}  {META_NAME}\n".encode():
             raise Corrupt(f"{path}: the checksum in {SUMS_NAME} does not match")
         try:
@@ -355,7 +355,7 @@ class SnapshotStore:
             raise Corrupt(f"{path}: it describes snapshot {meta.id!r}, term {meta.term}, index {meta.index}")
         return meta
 
-    def _small(self, path: str) -> bytes | None:
+    def _read_small_file(self, path: str) -> bytes | None:
         try:
             with self.files.reader(path) as stream:
                 return stream.read(META_BYTES_MAX + 1)

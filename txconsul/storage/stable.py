@@ -10,7 +10,7 @@ an interrupted write can damage only one:
     never confirmed; or the disk has damaged one of two equal copies;
   - both are damaged, or the file has another length: L{Corrupt}.
 
-Source: Raft 5.1 and figure 2 (currentTerm and votedFor are on stable storage before answering).
+Source: Raft 5.1 and figure 2 (currentTerm and votedFor are on stable storage before responding).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from zope.interface import implementer
 
 from txconsul.errors import Corrupt, DiskFailed
 from txconsul.interfaces import IStableStore
-from txconsul.storage.file_system import DiskErrors, Files, opened, write_all
+from txconsul.storage.file_system import DiskErrors, Files, open_descriptor, write_all
 from txconsul.storage.log_metrics import LogCounts
 
 #: Bytes of one copy: the largest sector size in use, so that writing one copy cannot damage the other.
@@ -115,7 +115,7 @@ class StableStore:
         if data is None:
             self._generation = 0
             return 0, ""
-        newest = self._choose(data)
+        newest = self._newest_valid_copy(data)
         self._generation = newest.generation
         whole = encode_copy(newest)
         if data != whole * 2:
@@ -143,7 +143,7 @@ class StableStore:
         self._generation += 1
         self._counts.stable_sets += 1
 
-    def _choose(self, data: bytes) -> Vote:
+    def _newest_valid_copy(self, data: bytes) -> Vote:
         if len(data) != 2 * COPY_BYTES:
             raise Corrupt(f"{self._path}: it has {len(data)} bytes, not {2 * COPY_BYTES}: term and vote are lost")
         copies = data[:COPY_BYTES], data[COPY_BYTES:]
@@ -168,7 +168,7 @@ class StableStore:
     def _read(self) -> bytes | None:
         files = self._files
         try:
-            with opened(files, self._path, os.O_RDONLY) as descriptor:
+            with open_descriptor(files, self._path, os.O_RDONLY) as descriptor:
                 size, data = files.size(descriptor), b""
                 while len(data) < min(size, 3 * COPY_BYTES) and (
                     more := files.read(descriptor, size - len(data), len(data))
@@ -181,7 +181,7 @@ class StableStore:
     def _write(self, copy: bytes) -> None:
         """Write both copies in place, one after the other."""
         files = self._files
-        with DiskErrors(self._path), opened(files, self._path, os.O_RDWR) as descriptor:
+        with DiskErrors(self._path), open_descriptor(files, self._path, os.O_RDWR) as descriptor:
             for offset in (0, COPY_BYTES):
                 with self._tracking_errors():
                     write_all(files, descriptor, copy, offset)
@@ -191,7 +191,7 @@ class StableStore:
     def _create(self, copy: bytes) -> None:
         """Create the file with both copies. It gets its final name when it is durable."""
         files, new = self._files, self._path + ".new"
-        with self._tracking_errors(), opened(files, new, os.O_RDWR | os.O_CREAT | os.O_TRUNC) as descriptor:
+        with self._tracking_errors(), open_descriptor(files, new, os.O_RDWR | os.O_CREAT | os.O_TRUNC) as descriptor:
             write_all(files, descriptor, copy * 2, 0)
             files.sync(descriptor)
         with self._tracking_errors(is_lost=True):

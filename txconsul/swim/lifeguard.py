@@ -25,19 +25,19 @@ class Awareness:
         """Add C{by}: below 0 for good signs, above 0 for bad ones."""
         self.score = min(max(self.score + by, 0), self._worst)
 
-    def scaled(self, timeout: float) -> float:
+    def scale_timeout(self, timeout: float) -> float:
         """A timeout for other members, longer while this member is unhealthy."""
         return timeout * (self.score + 1)
 
 
-def suspicion_timeout(confirmations: int, wanted: int, minimum: float, maximum: float) -> float:
+def suspicion_timeout(confirmations: int, expected: int, minimum: float, maximum: float) -> float:
     """
     The timeout from the start of the suspicion, in seconds.
 
     @param confirmations: how many other members have confirmed it, without the first one.
-    @param wanted: how many confirmations lead to the shortest timeout; not 0.
+    @param expected: how many confirmations lead to the shortest timeout; not 0.
     """
-    share = log(confirmations + 1.0) / log(wanted + 1.0)
+    share = log(confirmations + 1.0) / log(expected + 1.0)
     return max(minimum, floor(1000.0 * (maximum - share * (maximum - minimum))) / 1000.0)
 
 
@@ -49,25 +49,25 @@ class Suspicion:
     @ivar confirmations: how many other members have confirmed it.
     """
 
-    __slots__ = ("_accusers", "_maximum", "_minimum", "_start", "_wanted", "confirmations", "deadline")
+    __slots__ = ("_accusers", "_expected", "_maximum", "_minimum", "_start", "confirmations", "deadline")
 
-    def __init__(self, accuser: str, wanted: int, minimum: float, maximum: float, now: float) -> None:
+    def __init__(self, accuser: str, expected: int, minimum: float, maximum: float, now: float) -> None:
         """
         @param accuser: the member that reported it first. Its repetitions do not count as confirmations.
-        @param wanted: how many confirmations are possible; 0 in a pool that is too small for any.
+        @param expected: how many confirmations are possible; 0 in a pool that is too small for any.
         """
         self._accusers = {accuser}
-        self._wanted = wanted
+        self._expected = expected
         self._minimum = minimum
         self._maximum = maximum
         self._start = now
         self.confirmations = 0
-        self.deadline = now + (maximum if wanted > 0 else minimum)
+        self.deadline = now + (maximum if expected > 0 else minimum)
 
     @property
     def lacks_confirmations(self) -> bool:
         """Whether there are fewer confirmations than possible."""
-        return self.confirmations < self._wanted
+        return self.confirmations < self._expected
 
     def confirm(self, accuser: str) -> bool:
         """
@@ -75,9 +75,11 @@ class Suspicion:
 
         @return: whether it was new, and should be sent to others.
         """
-        if self.confirmations >= self._wanted or accuser in self._accusers:
+        if self.confirmations >= self._expected or accuser in self._accusers:
             return False
         self._accusers.add(accuser)
         self.confirmations += 1
-        self.deadline = self._start + suspicion_timeout(self.confirmations, self._wanted, self._minimum, self._maximum)
+        self.deadline = self._start + suspicion_timeout(
+            self.confirmations, self._expected, self._minimum, self._maximum
+        )
         return True

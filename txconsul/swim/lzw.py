@@ -29,10 +29,10 @@ class BadCompression(PeerMisbehaved):
 
 def compress(data: bytes) -> bytes:
     """Compress. Takes about 0.2 us per byte."""
-    return b"".join(compressing(data))
+    return b"".join(compress_in_pieces(data))
 
 
-def compressing(data: bytes) -> Iterator[bytes]:
+def compress_in_pieces(data: bytes) -> Iterator[bytes]:
     """Compress C{data} like L{compress}, and yield the result in pieces."""
     table: dict[int, int] = {}
     out = bytearray()
@@ -90,10 +90,10 @@ def decompress(data: bytes | memoryview, bytes_max: int) -> bytes:
     @param bytes_max: larger output is refused before it takes memory.
     @raise BadCompression: the data ends early, uses an undefined code, or is too large.
     """
-    return b"".join(decompressing(data, bytes_max))
+    return b"".join(decompress_in_pieces(data, bytes_max))
 
 
-def decompressing(data: bytes | memoryview, bytes_max: int) -> Iterator[bytes]:
+def decompress_in_pieces(data: bytes | memoryview, bytes_max: int) -> Iterator[bytes]:
     """Decompress C{data} like L{decompress}, and yield the result in pieces."""
     table: list[bytes] = [*_LITERALS, b"", b""]
     pieces: list[bytes] = []

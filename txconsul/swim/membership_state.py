@@ -166,7 +166,7 @@ class MembershipState:
         return known.state is State.LEFT or (known.state is State.DEAD and after > 0 and now - known.changed > after)
 
     def suspect(self, message: Suspect, now: float) -> None:
-        """Handle a suspect message: a member did not answer another one."""
+        """Handle a suspect message: a member did not respond to another one."""
         known = self.members.get(message.node)
         if known is None or message.incarnation < known.incarnation:
             return
@@ -185,12 +185,12 @@ class MembershipState:
         self._broadcast(message, message.node)
         self.members.put(replace(known, incarnation=message.incarnation, state=State.SUSPECT, changed=now))
         count, timing = len(self.members), self._timing
-        wanted = timing.suspicion_mult - 2
-        if count - 2 < wanted:
-            wanted = 0
+        expected = timing.suspicion_mult - 2
+        if count - 2 < expected:
+            expected = 0
         minimum = suspicion_minimum(timing.suspicion_mult, count, timing.probe_interval)
         maximum = timing.suspicion_max_timeout_mult * minimum
-        running = self._suspicions[message.node] = Suspicion(message.from_, wanted, minimum, maximum, now)
+        running = self._suspicions[message.node] = Suspicion(message.from_, expected, minimum, maximum, now)
         self._expire_at(running.deadline, message.node)
 
     def _expire_at(self, when: float, name: str) -> None:
@@ -276,7 +276,7 @@ class MembershipState:
             else:
                 self.suspect(Suspect(from_=self.name, incarnation=node.incarnation, node=node.name), now)
 
-    def versions_clash(self, nodes: Sequence[NodeState]) -> str:
+    def version_conflict(self, nodes: Sequence[NodeState]) -> str:
         """
         Return why the members of two pools cannot all communicate; empty if they can.
 

@@ -271,23 +271,25 @@ class SwimNode:
         self.schedule_gossip(now)
         return response
 
-    def answered(self, number: int, answer: StreamMessage | None, now: float) -> None:
+    def answered(self, number: int, response: StreamMessage | None, now: float) -> None:
         """Handle the response to a L{Request}. It is None when a request without a response was sent."""
         if number in self._exchanges:
             to, join = self._exchanges.pop(number)
-            if type(answer) is PushPull:
-                self._start_merge(answer._replace(join=join), Exchanged(number, to, ""), now)
+            if type(response) is PushPull:
+                self._start_merge(response._replace(join=join), Exchanged(number, to, ""), now)
             else:
                 problem = (
-                    answer.error if type(answer) is ErrorMessage else f"unexpected answer to a push/pull: {answer}"
+                    response.error
+                    if type(response) is ErrorMessage
+                    else f"unexpected response to a push/pull: {response}"
                 )
                 self.emit(Exchanged(number, to, problem))
-        self._prober.answered(number, answer)
+        self._prober.on_stream_response(number, response)
         self.schedule_gossip(now)
 
     def failed(self, number: int, reason: str, now: float) -> None:
         """A L{Request} failed: no connection, no response in time, or an invalid response."""
-        self._prober.answered(number, None)
+        self._prober.on_stream_response(number, None)
         if number in self._exchanges:
             to, _ = self._exchanges.pop(number)
             self.emit(Exchanged(number, to, reason))
@@ -305,14 +307,14 @@ class SwimNode:
             return member.state is not State.LEFT and member.name != self.name
 
         for member in self.random_members(self.timing.gossip_nodes, is_receiver):
-            messages = self._take(self._room)
+            messages = self._take_broadcasts(self._room)
             for data in _packets(messages):
                 self.emit(Send(member.address, data, member.verifies_checksums))
             if not messages:
                 break
 
     def _push_pull(self, now: float) -> None:
-        self._set_exchange(now)
+        self._schedule_push_pull(now)
         for member in self.random_members(1, lambda member: member.state is State.ALIVE and member.name != self.name):
             self.exchange(member.address, now, join=False)
 
@@ -341,7 +343,7 @@ class SwimNode:
             self.alarms.set(now + _MERGE_PAUSE, self._continue_merge)
 
     def _merge(self, remote: PushPull, exchange: Exchanged | None) -> Steps[None]:
-        problem = self.membership.versions_clash(remote.nodes)
+        problem = self.membership.version_conflict(remote.nodes)
         if not problem and remote.join:
             problem = yield from self.delegate.refuse_merge(remote.nodes)
         if not problem:
@@ -360,11 +362,11 @@ class SwimNode:
 
     def send(self, to: Address, message: bytes) -> None:
         """Send a message in a packet, filled up with broadcasts."""
-        others = self._take(self._room - _PART_BYTES - len(message))
+        others = self._take_broadcasts(self._room - _PART_BYTES - len(message))
         for data in _packets([message, *others]):
             self.emit(Send(to, data, False))
 
-    def _take(self, room: int) -> list[bytes]:
+    def _take_broadcasts(self, room: int) -> list[bytes]:
         """Return broadcasts that fit into C{room} bytes: membership messages first, then those of the layer above."""
         broadcasts = self.membership.broadcasts
         messages: list[bytes] = []
@@ -392,10 +394,10 @@ class SwimNode:
         """Add an output for the driver."""
         self._outputs.append(output)
 
-    def random_members(self, count: int, suits: Callable[[Member], bool]) -> list[Member]:
+    def random_members(self, count: int, is_suitable: Callable[[Member], bool]) -> list[Member]:
         """
-        Return up to C{count} different random members that suit. A small pool is searched completely, a large one only
-        at enough random places.
+        Return up to C{count} different random members that are suitable. A small pool is searched completely, a large
+        one only at enough random places.
         """
         places, random, chosen = self.members.places, self.random, dict[str, Member]()
         if places < count * _TRIES:
@@ -406,7 +408,7 @@ class SwimNode:
         while order:
             for place in order:
                 member = self.members.at(place)
-                if member is not None and suits(member):
+                if member is not None and is_suitable(member):
                     chosen[member.name] = member
                     if len(chosen) == count:
                         return list(chosen.values())
@@ -421,10 +423,10 @@ class SwimNode:
         self._gossip_phase = now + random.random() * timing.gossip_interval - timing.gossip_interval
         self._prober.start(now + random.random() * timing.probe_interval)
         if timing.push_pull_interval > 0:
-            self._set_exchange(now + random.random() * timing.push_pull_interval)
+            self._schedule_push_pull(now + random.random() * timing.push_pull_interval)
         self.schedule_gossip(now)
 
-    def _set_exchange(self, now: float) -> None:
+    def _schedule_push_pull(self, now: float) -> None:
         interval = push_pull_interval(self.timing.push_pull_interval, len(self.members))
         self.alarms.set(now + interval, self._push_pull)
 
@@ -439,4 +441,4 @@ def _packets(messages: list[bytes]) -> list[bytes]:
     """Pack messages that fit into one packet: usually one packet, but several if they are too many for one compound."""
     if len(messages) == 1:
         return messages
-    return [compound(messages[begin : begin + PARTS_MAX]) for begin in range(0, len(messages), PARTS_MAX)]
+    return [compound(messages[start : start + PARTS_MAX]) for start in range(0, len(messages), PARTS_MAX)]

@@ -58,7 +58,7 @@ def compound(messages: list[bytes]) -> bytes:
     return bytes([Kind.COMPOUND, len(messages)]) + lengths + b"".join(messages)
 
 
-def compressed(data: bytes) -> bytes:
+def with_compression(data: bytes) -> bytes:
     """Add a layer of compression."""
     return compression_layer(lzw.compress(data))
 
@@ -68,7 +68,7 @@ def compression_layer(data: bytes) -> bytes:
     return bytes([Kind.COMPRESS]) + gomsgpack.encode(Compressed(buf=data))
 
 
-def decompressing(fields: object, bytes_max: int) -> Iterator[bytes]:
+def decompress_in_pieces(fields: object, bytes_max: int) -> Iterator[bytes]:
     """
     Remove a layer of compression, and yield the data in pieces.
 
@@ -79,7 +79,7 @@ def decompressing(fields: object, bytes_max: int) -> Iterator[bytes]:
     if layer.algo != _ALGORITHM_LZW:
         raise BadGossip(f"unknown compression algorithm {layer.algo}")
     try:
-        yield from lzw.decompressing(layer.buf, bytes_max)
+        yield from lzw.decompress_in_pieces(layer.buf, bytes_max)
     except lzw.BadCompression as error:
         raise BadGossip(str(error)) from None
 
@@ -134,7 +134,7 @@ class Wrapping:
         label = 2 + len(self.label) if self.label else 0
         return label + (OVERHEAD_BYTES if self.keyring is not None and self.encrypts else 0)
 
-    def sealed_bytes(self, size: int) -> int:
+    def encrypted_size(self, size: int) -> int:
         """The length of C{size} bytes after encryption."""
         return size + OVERHEAD_BYTES
 
@@ -149,7 +149,7 @@ class Wrapping:
         @param checksum: whether the receiver verifies checksums.
         """
         if compress:
-            shorter = compressed(data)
+            shorter = with_compression(data)
             if len(shorter) < len(data):
                 data = shorter
         if checksum:
@@ -224,7 +224,7 @@ def _unpack(data: bytes, opened: Opened, depth: int, room: int) -> int:
             if kind == Kind.COMPOUND:
                 inner = parts(data, opened.damage)
             else:
-                whole = b"".join(decompressing(gomsgpack.unpack(data[1:]), room))
+                whole = b"".join(decompress_in_pieces(gomsgpack.unpack(data[1:]), room))
                 room -= len(whole)
                 inner = (whole,)
             for part in inner:

@@ -40,7 +40,7 @@ class Probe(msgspec.Struct, eq=False):
     @ivar sent: when the ping was sent.
     @ivar deadline: when the whole probe ends.
     @ivar is_direct: whether the direct ping has not timed out yet. Only a direct response gives a round-trip time.
-    @ivar nacks_wanted: how many helpers support nacks.
+    @ivar nacks_expected: how many helpers support nacks.
     @ivar by_stream: whether the member responded over a stream. This does not end the probe, because packets should
         work.
     """
@@ -51,24 +51,24 @@ class Probe(msgspec.Struct, eq=False):
     deadline: float
     is_direct: bool = True
     nacks: int = 0
-    nacks_wanted: int = 0
+    nacks_expected: int = 0
     by_stream: bool = False
 
     @property
     def missing_nacks(self) -> int:
         """How much this failed probe lowers this node's own health (Lifeguard)."""
-        return self.nacks_wanted - self.nacks if self.nacks_wanted else 1
+        return self.nacks_expected - self.nacks if self.nacks_expected else 1
 
 
 class Relay(NamedTuple):
     """
     An indirect ping for another member.
 
-    @ivar asker: the address of that member.
+    @ivar requester: the address of that member.
     @ivar number: its own sequence number.
     """
 
-    asker: Address
+    requester: Address
     number: int
 
 
@@ -131,7 +131,7 @@ class Prober:
 
     def _start_probe(self, member: Member, now: float) -> None:
         node, timing, number = self._node, self._node.timing, self._next_sequence()
-        deadline = now + node.membership.awareness.scaled(timing.probe_interval)
+        deadline = now + node.membership.awareness.scale_timeout(timing.probe_interval)
         probe = self._probe = Probe(number, member, now, deadline)
         node.counts["degraded.probe"] += node.health_score > 0
         ping = write_message(self._ping(number, member.name))
@@ -156,7 +156,7 @@ class Prober:
             lambda candidate: candidate.state is State.ALIVE and candidate.name not in (node.name, member.name),
         ):
             nack = helper.protocol_max >= _NACKS
-            probe.nacks_wanted += nack
+            probe.nacks_expected += nack
             request = IndirectPing(
                 nack=nack,
                 node=member.name,
@@ -172,10 +172,10 @@ class Prober:
             number = node.request(member.address, self._ping(probe.number, member.name), probe.deadline)
             self._stream_pings[number] = probe
 
-    def answered(self, number: int, answer: StreamMessage | None) -> None:
+    def on_stream_response(self, number: int, response: StreamMessage | None) -> None:
         """A request over a stream has ended, with a response or without. It may be a ping."""
         probe = self._stream_pings.pop(number, None)
-        if probe is not None and type(answer) is Ack and answer.seq_no == probe.number:
+        if probe is not None and type(response) is Ack and response.seq_no == probe.number:
             probe.by_stream = True
 
     def on_ack(self, ack: Ack, now: float) -> None:
@@ -191,13 +191,13 @@ class Prober:
             return
         relay = self._relays.pop(ack.seq_no, None)
         if relay is not None:
-            node.send(relay.asker, write_message(Ack(seq_no=relay.number)))
+            node.send(relay.requester, write_message(Ack(seq_no=relay.number)))
 
     def on_nack(self, nack: Nack) -> None:
         """A helper got no response, either."""
         probe = self._probe
         if probe is not None and nack.seq_no == probe.number:
-            probe.nacks = min(probe.nacks + 1, probe.nacks_wanted)
+            probe.nacks = min(probe.nacks + 1, probe.nacks_expected)
 
     def _end(self, probe: Probe, now: float) -> None:
         """Neither the member nor any helper responded in time."""
@@ -211,7 +211,7 @@ class Prober:
             node.emit(Problem(f"Member answers over TCP but not over UDP, check the network node={name}", True))
             return
         node.membership.awareness.change(probe.missing_nacks)
-        node.emit(Problem(f"Suspecting member, no ping was answered node={name}", False))
+        node.emit(Problem(f"Suspecting member, no ping got a response node={name}", False))
         node.membership.suspect(Suspect(from_=node.name, incarnation=probe.member.incarnation, node=name), now)
 
     # ---- being probed ----
@@ -239,7 +239,7 @@ class Prober:
     def _send_nack(self, number: int) -> None:
         relay = self._relays.get(number)
         if relay is not None:
-            self._node.send(relay.asker, write_message(Nack(seq_no=relay.number)))
+            self._node.send(relay.requester, write_message(Nack(seq_no=relay.number)))
 
     def _ping(self, number: int, name: str) -> Ping:
         me = self._node.me

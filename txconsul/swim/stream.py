@@ -32,7 +32,7 @@ from txconsul.swim.messages import (
     read_record,
     write_message,
 )
-from txconsul.swim.packet import Wrapping, compression_layer, decompressing, with_label
+from txconsul.swim.packet import Wrapping, compression_layer, decompress_in_pieces, with_label
 
 #: The largest encrypted frame, and the largest user message or user state: memberlist's own limit.
 FRAME_BYTES_MAX = 20 << 20
@@ -78,9 +78,9 @@ def write_stream(message: StreamMessage, wrapping: Wrapping, *, compress: bool) 
     """Encode a request or a response."""
     data = yield from _join_pieces(_pieces(message))
     if compress and len(data) <= COMPRESSED_BYTES_MAX:
-        data = compression_layer((yield from _join_pieces(lzw.compressing(data))))
+        data = compression_layer((yield from _join_pieces(lzw.compress_in_pieces(data))))
     if wrapping.keyring is not None and wrapping.encrypts:
-        head = bytes([Kind.ENCRYPT]) + wrapping.sealed_bytes(len(data)).to_bytes(4, "big")
+        head = bytes([Kind.ENCRYPT]) + wrapping.encrypted_size(len(data)).to_bytes(4, "big")
         data = head + wrapping.encrypt(data, head + wrapping.label)
     return with_label(wrapping.label, data)
 
@@ -109,7 +109,7 @@ def _join_pieces(pieces: Iterable[bytes]) -> Steps[bytes]:
 
 class StreamReader:
     """
-    Reads one request or answer from a connection.
+    Reads one request or response from a connection.
 
     Call L{feed} with the incoming bytes until it returns a message. Later bytes are ignored, as in memberlist.
     """
@@ -142,7 +142,7 @@ class StreamReader:
         return (yield from self._plain.feed(bytes(self._data)))
 
     def _read_label(self) -> bool:
-        """@return: whether enough has arrived to verify the label, or that there is none."""
+        """Verify and remove the pool's label at the start of the stream. Return False if more bytes are needed."""
         data, wrapping = self._data, self._wrapping
         if not data:
             return False
@@ -233,11 +233,11 @@ class _PlainReader:
         if kind == Kind.USER:
             if self._user is None:
                 self._user = read_record(UserHeader, unpack())
-                _within(self._user.user_msg_len, FRAME_BYTES_MAX, "user message")
+                _check_limit(self._user.user_msg_len, FRAME_BYTES_MAX, "user message")
             payload = self._read_rest(self._user.user_msg_len)
             return None if payload is None else User(payload=payload)
         if kind == Kind.COMPRESS and self._may_compress:
-            data = yield from _join_pieces(decompressing(unpack(), UNPACKED_BYTES_MAX))
+            data = yield from _join_pieces(decompress_in_pieces(unpack(), UNPACKED_BYTES_MAX))
             return (yield from _read_whole(data, "compressed"))
         if kind in _SMALL:
             return read_fields(kind, unpack())  # type: ignore[return-value]
@@ -247,8 +247,8 @@ class _PlainReader:
         header = self._header
         if header is None:
             header = self._header = read_record(PushPullHeader, self._unpacker.unpack())
-            _within(header.nodes, NODES_MAX, "number of members")
-            _within(header.user_state_len, FRAME_BYTES_MAX, "user state")
+            _check_limit(header.nodes, NODES_MAX, "number of members")
+            _check_limit(header.user_state_len, FRAME_BYTES_MAX, "user state")
         while len(self._nodes) < header.nodes:
             self._nodes.append(read_record(NodeState, self._unpacker.unpack()))
         state = self._read_rest(header.user_state_len)
@@ -260,7 +260,7 @@ class _PlainReader:
         return bytes(self._rest) if len(self._rest) == size else None
 
 
-def _within(value: int, most: int, what: str) -> None:
+def _check_limit(value: int, most: int, what: str) -> None:
     """@raise BadGossip: the value exceeds the limit."""
     if value > most:
         raise BadGossip(f"{what} is larger than limit ({value})")

@@ -48,7 +48,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     One side of a multiplexed connection.
 
     @ivar session: the core. After direct calls to it, L{schedule_drain} must be called.
-    @ivar held_up: the connection has unsent data. Callers that can wait should not write more now.
+    @ivar is_congested: the connection has unsent data. Callers that can wait should not write more now.
     """
 
     transport: IStreamTransport
@@ -69,7 +69,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         @param gone_away: called when the other side accepts no new streams.
         @param closed: called once with the reason when the session has ended.
         """
-        self.held_up = False
+        self.is_congested = False
         self._clock = clock
         self._client = client
         self._accept = accept
@@ -127,7 +127,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     def schedule_drain(self) -> None:
         """The core had input: handle its outputs at the end of this turn."""
         if self._soon is None and not self._draining and not self._lost:
-            self._soon = self._clock.callLater(0, self._turn_ends)
+            self._soon = self._clock.callLater(0, self._on_turn_end)
 
     # ---- the connection ----
 
@@ -152,16 +152,16 @@ class Multiplex(TimeoutMixin, BaseProtocol):
 
     def pauseProducing(self) -> None:
         """See L{IPushProducer}: the connection's send buffer is full."""
-        self.held_up = True
+        self.is_congested = True
         if not self._closing:
             self.setTimeout(WRITE_TIMEOUT)
 
     def resumeProducing(self) -> None:
         """See L{IPushProducer}: the send buffer has space again."""
-        self.held_up = False
+        self.is_congested = False
         self.setTimeout(None)
         self._send_unsent()
-        if self.held_up or self._closing:
+        if self.is_congested or self._closing:
             return
         for stream in list(self.session.streams.values()):
             if stream.receiver is not None:
@@ -173,7 +173,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
 
     # ---- outputs ----
 
-    def _turn_ends(self) -> None:
+    def _on_turn_end(self) -> None:
         self._soon = None
         self._drain()
 
@@ -226,17 +226,17 @@ class Multiplex(TimeoutMixin, BaseProtocol):
             self._close(output.why)
 
     def _send(self, data: bytes) -> None:
-        if not self._unsent and not self.held_up and len(data) <= _PIECE_BYTES:
+        if not self._unsent and not self.is_congested and len(data) <= _PIECE_BYTES:
             self.transport.write(data)
             return
-        for begin in range(0, len(data), _PIECE_BYTES):
-            self._unsent.append(data[begin : begin + _PIECE_BYTES])
+        for start in range(0, len(data), _PIECE_BYTES):
+            self._unsent.append(data[start : start + _PIECE_BYTES])
         self._unsent_bytes += len(data)
         self._send_unsent()
 
     def _send_unsent(self) -> None:
         unsent = self._unsent
-        while unsent and not self.held_up:
+        while unsent and not self.is_congested:
             data = unsent.popleft()
             self._unsent_bytes -= len(data)
             self.transport.write(data)
@@ -258,7 +258,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
                 self.transport.abortConnection()
             else:
                 self.transport.loseConnection()
-                if not self.held_up:
+                if not self.is_congested:
                     self.setTimeout(WRITE_TIMEOUT)
         self._closed(why)
 

@@ -251,15 +251,15 @@ class Session:
         if self.over:
             return
         if self._pong_due is not None and self._pong_due <= now:
-            self._close("no answer to a keepalive ping")
+            self._close("no response to a keepalive ping")
             return
         if self._pong_due is None and self._ping_due <= now:
             self._ping_number = (self._ping_number + 1) & 0xFFFFFFFF
             self._pong_due = now + KEEPALIVE_TIMEOUT
             self._frames.append(_HEADER.pack(0, _PING, _SYN, 0, self._ping_number))
         opening = self._opening
-        while opening and (opening[0][0] <= now or _is_settled(opening[0][1])):
-            if not _is_settled(opening.popleft()[1]):
+        while opening and (opening[0][0] <= now or _is_acknowledged_or_over(opening[0][1])):
+            if not _is_acknowledged_or_over(opening.popleft()[1]):
                 self._close("a stream was not acknowledged in time")
                 return
         closing = self._closing
@@ -273,7 +273,7 @@ class Session:
             return None
         deadline = self._ping_due if self._pong_due is None else self._pong_due
         opening, closing = self._opening, self._closing
-        while opening and _is_settled(opening[0][1]):
+        while opening and _is_acknowledged_or_over(opening[0][1]):
             opening.popleft()
         if opening:
             deadline = min(deadline, opening[0][0])
@@ -314,7 +314,7 @@ class Session:
                 if self._frame_ends:
                     self._frame_ends = False
                     if self._frame_stream is not None and not self._frame_stream.over:
-                        self._fin(self._frame_stream)
+                        self._on_fin(self._frame_stream)
                 self._frame_stream = None
             if size - position < _HEADER_BYTES:
                 self._buffer = data[position:]
@@ -324,11 +324,11 @@ class Session:
             if version:
                 raise _Misbehaved(f"a frame of version {version}")
             if kind == _DATA:
-                self._data(flags, id, length, now)
+                self._on_data(flags, id, length, now)
             elif kind == _WINDOW_UPDATE:
-                self._window_update(flags, id, length, now)
+                self._on_window_update(flags, id, length, now)
             elif kind == _PING:
-                self._ping(flags, length, now)
+                self._on_ping(flags, length, now)
             elif kind == _GO_AWAY:
                 self._on_go_away(length, now)
                 if self.over:
@@ -336,13 +336,13 @@ class Session:
             else:
                 raise _Misbehaved(f"a frame of the unknown type {kind}")
 
-    def _data(self, flags: int, id: int, length: int, now: float) -> None:
-        stream = self._stream(flags, id, now)
+    def _on_data(self, flags: int, id: int, length: int, now: float) -> None:
+        stream = self._stream_of_frame(flags, id, now)
         self._frame_left = length
         if stream is None:
             return
         if flags & _RST:
-            self._rst(stream, now)
+            self._on_rst(stream, now)
         elif length:
             if length > stream.receive_window:
                 raise _Misbehaved(f"{length} bytes for a window of {stream.receive_window}")
@@ -352,10 +352,10 @@ class Session:
             self._frame_stream = stream
             self._frame_ends = bool(flags & _FIN)
         elif flags & _FIN:
-            self._fin(stream)
+            self._on_fin(stream)
 
-    def _window_update(self, flags: int, id: int, length: int, now: float) -> None:
-        stream = self._stream(flags, id, now)
+    def _on_window_update(self, flags: int, id: int, length: int, now: float) -> None:
+        stream = self._stream_of_frame(flags, id, now)
         if stream is None:
             return
         if length:
@@ -365,22 +365,22 @@ class Session:
             if stream.unsent and stream.announced:
                 self._send_unsent(stream)
         if flags & _RST:
-            self._rst(stream, now)
+            self._on_rst(stream, now)
         elif flags & _FIN and not stream.over:
-            self._fin(stream)
+            self._on_fin(stream)
 
-    def _stream(self, flags: int, id: int, now: float) -> Stream | None:
+    def _stream_of_frame(self, flags: int, id: int, now: float) -> Stream | None:
         """Return the stream of a frame; None if it is closed and the frame can be ignored."""
         if flags & _SYN:
-            return self._opened(id)
+            return self._on_syn(id)
         stream = self.streams.get(id)
         if stream is not None and flags & _ACK and not stream.acknowledged and self._is_own_stream(id):
             if not stream.announced:
                 raise _Misbehaved("a stream was acknowledged before it was opened")
-            self._acknowledged(stream, now)
+            self._on_ack(stream, now)
         return stream
 
-    def _opened(self, id: int) -> Stream | None:
+    def _on_syn(self, id: int) -> Stream | None:
         if id in self.streams or not id or self._is_own_stream(id):
             raise _Misbehaved(f"an invalid stream number {id}")
         if self._leaving or self._pending >= BACKLOG or len(self.streams) >= SESSION_STREAMS_MAX:
@@ -393,11 +393,11 @@ class Session:
         self._output.append(Opened(stream))
         return stream
 
-    def _rst(self, stream: Stream, now: float) -> None:
+    def _on_rst(self, stream: Stream, now: float) -> None:
         self._drop(stream, Event.GOT_RST, now)
         self._output.append(Broken(stream, "stream reset"))
 
-    def _fin(self, stream: Stream) -> None:
+    def _on_fin(self, stream: Stream) -> None:
         state = TRANSITIONS.get((stream.state, Event.GOT_FIN))
         if state is None:
             raise _Misbehaved(f"a second end of a stream ({stream.state.value})")
@@ -406,7 +406,7 @@ class Session:
         if state is State.CLOSED:
             self._forget(stream)
 
-    def _ping(self, flags: int, number: int, now: float) -> None:
+    def _on_ping(self, flags: int, number: int, now: float) -> None:
         if flags & _SYN:
             self._frames.append(_HEADER.pack(0, _PING, _ACK, 0, number))
         elif number == self._ping_number and self._pong_due is not None:
@@ -439,7 +439,7 @@ class Session:
         if stream.unsent or stream.ending:
             self._send_unsent(stream)
 
-    def _acknowledged(self, stream: Stream, now: float) -> None:
+    def _on_ack(self, stream: Stream, now: float) -> None:
         stream.acknowledged = True
         self._unacknowledged -= 1
         self._announce_waiting(now)
@@ -507,5 +507,5 @@ _GO_AWAY_TEXTS: Mapping[int, str] = {
 }
 
 
-def _is_settled(stream: Stream) -> bool:
+def _is_acknowledged_or_over(stream: Stream) -> bool:
     return stream.acknowledged or stream.over

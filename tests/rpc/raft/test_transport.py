@@ -400,7 +400,7 @@ class ServingTests(TransportTestCase):
         self.ask(append(5), append(6))
         self.wire.lose()
         self.answer(*[AppendEntriesReply(7, True, round=m.round) for _, m in self.heard.messages])  # type: ignore[union-attr]
-        self.assertEqual((self.wire.take(), self.transport._expected, self.transport.servings), (b"", {}, set()))
+        self.assertEqual((self.wire.take(), self.transport._expected, self.transport.responders), (b"", {}, set()))
 
     def test_tooManyUnanswered(self) -> None:
         """Reading pauses while too many requests are pending, and continues after that."""

@@ -20,7 +20,7 @@ from txconsul.records.query import Context
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.pieces import INCOMING_BYTES_MAX, STUCK_SECONDS, TURN_BYTES_MAX
 from txconsul.rpc.snapshot.client import SavedThere, SnapshotClient
-from txconsul.rpc.snapshot.messages import MESSAGE_BYTES_MAX, Beginning, Op, SnapshotOptions, SnapshotReply
+from txconsul.rpc.snapshot.messages import MESSAGE_BYTES_MAX, HeaderReader, Op, SnapshotOptions, SnapshotReply
 from txconsul.rpc.snapshot.server import OPERATIONS_MAX, SILENCE_TIMEOUT, SnapshotServer
 
 PIECE = bytes(range(256)) * 64
@@ -281,7 +281,7 @@ class MessageTests(WireCase):
                 self.assertEqual(sent[0], 5)
                 sent, kind = sent[1:], SnapshotOptions
             for size in (1, 10, len(sent)):
-                beginning = Beginning()
+                beginning = HeaderReader()
                 at, found = 0, None
                 while found is None:
                     found = beginning.feed(sent[at : at + size], kind)
@@ -292,7 +292,7 @@ class MessageTests(WireCase):
 
     def test_tooLong(self) -> None:
         """A first message that is too long is refused."""
-        beginning = Beginning()
+        beginning = HeaderReader()
         self.assertRaises(
             BadMessage,
             beginning.feed,

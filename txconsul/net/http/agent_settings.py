@@ -53,7 +53,7 @@ class Settings:
 
     @property
     def host(self) -> str:
-        """For the header Host."""
+        """The value of the C{Host} header."""
         return "localhost" if self.unix else self.address
 
     @property
@@ -78,21 +78,21 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
     """
     flags = parsed.values
 
-    def choice(flag: str, variable: str) -> str:
+    def flag_or_variable(flag: str, variable: str) -> str:
         """The flag's value, else the variable's."""
-        given = flags.get(flag)
-        return str(given) if given else environment.get(variable, "")
+        value = flags.get(flag)
+        return str(value) if value else environment.get(variable, "")
 
-    scheme = "https" if _switch("CONSUL_HTTP_SSL", environment, False, warn) else "http"
-    address = choice("http-addr", "CONSUL_HTTP_ADDR") or _DEFAULT_ADDRESS
+    scheme = "https" if _boolean_variable("CONSUL_HTTP_SSL", environment, False, warn) else "http"
+    address = flag_or_variable("http-addr", "CONSUL_HTTP_ADDR") or _DEFAULT_ADDRESS
     scheme, address, prefix, unix = _split_address(address, scheme)
-    server_name = choice("tls-server-name", "CONSUL_TLS_SERVER_NAME")
+    server_name = flag_or_variable("tls-server-name", "CONSUL_TLS_SERVER_NAME")
     if server_name.rfind(":") > server_name.rfind("]"):
         server_name = server_name.rpartition(":")[0]
     params = {
         "dc": flags.get("datacenter") or "",
-        "ns": choice("namespace", "CONSUL_NAMESPACE"),
-        "partition": choice("partition", "CONSUL_PARTITION"),
+        "ns": flag_or_variable("namespace", "CONSUL_NAMESPACE"),
+        "partition": flag_or_variable("partition", "CONSUL_PARTITION"),
     }
     user, _, password = environment.get("CONSUL_HTTP_AUTH", "").partition(":")
     return Settings(
@@ -102,18 +102,20 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
         prefix=prefix,
         token=_token(flags, environment),
         auth=(user, password) if user or password else None,
-        ca_file=choice("ca-file", "CONSUL_CACERT"),
-        ca_path=choice("ca-path", "CONSUL_CAPATH"),
-        client_cert=choice("client-cert", "CONSUL_CLIENT_CERT"),
-        client_key=choice("client-key", "CONSUL_CLIENT_KEY"),
+        ca_file=flag_or_variable("ca-file", "CONSUL_CACERT"),
+        ca_path=flag_or_variable("ca-path", "CONSUL_CAPATH"),
+        client_cert=flag_or_variable("client-cert", "CONSUL_CLIENT_CERT"),
+        client_key=flag_or_variable("client-key", "CONSUL_CLIENT_KEY"),
         server_name=server_name.strip("[]"),
         # Consul stops verifying if it does not know the word; here a typing error keeps it on
-        verify=_switch("CONSUL_HTTP_SSL_VERIFY", environment, True, warn),
+        verify=_boolean_variable("CONSUL_HTTP_SSL_VERIFY", environment, True, warn),
         params=tuple((key, value) for key, value in params.items() if value),
     )
 
 
-def _switch(variable: str, environment: Mapping[str, str], default: bool, warn: Callable[[str], None]) -> bool:
+def _boolean_variable(
+    variable: str, environment: Mapping[str, str], default: bool, warn: Callable[[str], None]
+) -> bool:
     text = environment.get(variable, "")
     if not text:
         return default

@@ -45,7 +45,7 @@ MayFollow = Callable[[SplitResult, SplitResult], bool]
 
 
 def same_host(before: SplitResult, after: SplitResult) -> bool:
-    """Whether a redirect stays at its host."""
+    """Whether a redirect keeps the scheme, the host and the port."""
     return (after.scheme, after.netloc) == (before.scheme, before.netloc)
 
 
@@ -89,16 +89,18 @@ class HTTPClient:
             self._connection.close()
             self._connection = None
 
-    async def request(self, text: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b"") -> Response:
+    async def request(
+        self, url_string: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b""
+    ) -> Response:
         """
         Send a request, and follow redirects.
 
-        @param text: a URL.
+        @param url_string: a URL.
         @raise ValueError: the URL, the method or a header is invalid.
         @raise CannotDial: there is no connection.
         @raise PeerMisbehaved: there is no valid response.
         """
-        url = _parse_url(text)
+        url = _parse_url(url_string)
         response = await self._request(url, method, headers, body)
         for _ in range(REDIRECTS_MAX):
             location = response.headers.get("location")
@@ -151,7 +153,7 @@ class HTTPClient:
         self, url: SplitResult, method: str, headers: Headers, body: bytes, proxy: SplitResult | None
     ) -> bytes:
         """
-        A request's bytes.
+        Encode a request, with the default headers and those for authentication.
 
         @raise ValueError: the method or a header is invalid.
         """
@@ -182,8 +184,8 @@ class HTTPClient:
         return text.encode("utf-8", "surrogateescape") + b"\r\n\r\n" + body
 
 
-def _parse_url(text: str) -> SplitResult:
-    url = urlsplit(text)
+def _parse_url(url_string: str) -> SplitResult:
+    url = urlsplit(url_string)
     if url.scheme not in PORTS:
         raise ValueError(f'unsupported protocol scheme "{url.scheme}"')
     if not url.netloc.rpartition("@")[2]:

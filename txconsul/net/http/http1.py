@@ -110,7 +110,7 @@ class HTTPClientProtocol(Protocol):
     def dataReceived(self, data: bytes) -> None:
         self.has_received = True
         if self._response is None:
-            self.close()  # there is no request that this could answer
+            self.close()  # there is no request that this could be the response to
             return
         try:
             self._parser.feed_data(data)

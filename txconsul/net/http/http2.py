@@ -71,7 +71,7 @@ class HTTP2Connection(Protocol, ABC):
         self.flush()
 
     def flush(self) -> None:
-        """Send what is written."""
+        """Write the frames that the h2 library has queued to the transport."""
         data = self.http.data_to_send()
         if data and self.transport is not None:
             self.transport.write(data)
@@ -116,7 +116,7 @@ class HTTP2Client(HTTP2Connection):
         self._body = b""
 
     def ping(self) -> Deferred[None]:
-        """Fires when the ping came back; fails with L{PeerMisbehaved}."""
+        """Send a ping. The Deferred fires with its acknowledgement, or fails with L{PeerMisbehaved}."""
         self.http.ping(PING)
         return self._wait()
 

@@ -42,7 +42,7 @@ def proxy_for(url: SplitResult, environment: Mapping[str, str]) -> SplitResult |
     if not setting or not url.hostname:
         return None
     port = str(url.port or PORTS[url.scheme])
-    if _is_here(url.hostname) or _is_excepted(
+    if _is_loopback(url.hostname) or _is_excepted(
         url.hostname.rstrip("."), port, _environment_value(environment, "NO_PROXY")
     ):
         return None
@@ -58,20 +58,20 @@ def _environment_value(environment: Mapping[str, str], name: str) -> str:
     return environment.get(name) or environment.get(name.lower()) or ""
 
 
-def _address(text: str) -> IPv4Address | IPv6Address | None:
+def _parse_ip(text: str) -> IPv4Address | IPv6Address | None:
     try:
         return ip_address(text)
     except ValueError:
         return None
 
 
-def _is_here(host: str) -> bool:
-    address = _address(host)
+def _is_loopback(host: str) -> bool:
+    address = _parse_ip(host)
     return host == "localhost" or (address is not None and address.is_loopback)
 
 
 def _is_excepted(host: str, port: str, exceptions: str) -> bool:
-    address = _address(host)
+    address = _parse_ip(host)
     for text in (entry.strip().lower() for entry in exceptions.split(",")):
         if text == EVERY:
             return True
@@ -83,14 +83,14 @@ def _is_excepted(host: str, port: str, exceptions: str) -> bool:
                 pass
             continue
         try:
-            name, wanted = split_address(text, 0)
+            name, exception_port = split_address(text, 0)
         except ValueError:
             continue
-        if not name or (wanted and str(wanted) != port):
+        if not name or (exception_port and str(exception_port) != port):
             continue
-        excepted = _address(name)
-        if excepted is not None:
-            if excepted == address:
+        exception_address = _parse_ip(name)
+        if exception_address is not None:
+            if exception_address == address:
                 return True
             continue
         name = name.removeprefix("*")
@@ -108,7 +108,7 @@ def authorization(url: SplitResult) -> str:
 
 
 def tunnel(network: INetwork, proxy: SplitResult) -> Connect:
-    """Connects through a proxy; see C{connect} of L{txconsul.net.dialing.dial}."""
+    """Return a function for L{txconsul.net.dialing.dial} that connects through an HTTP proxy, with C{CONNECT}."""
 
     async def connect(target: Target, factory: IProtocolFactory) -> IProtocol:
         host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])

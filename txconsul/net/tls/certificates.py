@@ -16,7 +16,7 @@ from OpenSSL import SSL, crypto
 
 from txconsul.errors import TxconsulError
 
-Found = TypeVar("Found")
+T = TypeVar("T")
 
 _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 
@@ -90,14 +90,14 @@ def pair(chain: bytes, key: bytes) -> Identity:
     return _check_key_matches(Identity(certificates(chain), _private_key(key)))
 
 
-def _check_key_matches(found: Identity) -> Identity:
+def _check_key_matches(candidate: Identity) -> Identity:
     try:
-        found.load_into(SSL.Context(SSL.TLS_METHOD))
+        candidate.load_into(SSL.Context(SSL.TLS_METHOD))
     except (SSL.Error, TypeError) as error:  # the latter for a type of key that cannot sign
         raise TLSUnusable(f"certificate and key do not go together: {_openssl_message(error)}") from error
     except ValueError as error:
         raise TLSUnusable(f"a certificate is damaged: {error}") from error
-    return found
+    return candidate
 
 
 def _openssl_message(error: Exception) -> str:
@@ -120,7 +120,9 @@ def identity(cert_file: str, key_file: str, ca_file: str, ca_path: str) -> Ident
     trusted = _authorities(ca_file, ca_path)
     if not cert_file or not key_file:
         return Identity(trusted=trusted)
-    identity = Identity(_read("cert_file", cert_file, certificates), _read("key_file", key_file, _private_key), trusted)
+    identity = Identity(
+        _load_file("cert_file", cert_file, certificates), _load_file("key_file", key_file, _private_key), trusted
+    )
     try:
         return _check_key_matches(identity)
     except TLSUnusable as error:
@@ -128,7 +130,7 @@ def identity(cert_file: str, key_file: str, ca_file: str, ca_path: str) -> Ident
 
 
 def _authorities(ca_file: str, ca_path: str) -> tuple[crypto.X509, ...]:
-    authorities = _read("ca_file", ca_file, certificates) if ca_file else ()
+    authorities = _load_file("ca_file", ca_file, certificates) if ca_file else ()
     if not ca_path:
         return authorities
     try:
@@ -137,18 +139,18 @@ def _authorities(ca_file: str, ca_path: str) -> tuple[crypto.X509, ...]:
         raise TLSUnusable(f"ca_path {ca_path}: {error.strerror}") from error
     for path in paths:
         if os.path.isfile(path):
-            authorities += _read("ca_path", path, certificates)
+            authorities += _load_file("ca_path", path, certificates)
     if not authorities:
         raise TLSUnusable(f"ca_path {ca_path}: no certificate in it")
     return authorities
 
 
-def _read(what: str, path: str, load: Callable[[bytes], Found]) -> Found:
-    """@param what: the key of the configuration that names the file."""
+def _load_file(setting: str, path: str, load: Callable[[bytes], T]) -> T:
+    """@param setting: the key of the configuration that names the file."""
     try:
         with open(path, "rb") as file:
             return load(file.read())
     except OSError as error:
-        raise TLSUnusable(f"{what} {path}: {error.strerror}") from error
+        raise TLSUnusable(f"{setting} {path}: {error.strerror}") from error
     except TLSUnusable as error:
-        raise TLSUnusable(f"{what} {path}: {error}") from error
+        raise TLSUnusable(f"{setting} {path}: {error}") from error

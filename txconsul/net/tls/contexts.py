@@ -115,15 +115,15 @@ def server_options(
         if not identity.trusted:
             raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names an authority")
         options["trustRoot"] = trust_root(identity)
-    built = CertificateOptions(**options)
-    context = built.getContext()
+    certificate_options = CertificateOptions(**options)
+    context = certificate_options.getContext()
     identity.load_into(context)
-    built.certificate = identity.chain[0]  # only to be read: the context exists already
+    certificate_options.certificate = identity.chain[0]  # only to be read: the context exists already
     context.set_alpn_select_callback(partial(_select_protocol, tuple(protocols)))
     if verify_incoming:
         context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback)
         trust_partial_chains(context)
-    return built
+    return certificate_options
 
 
 def _select_protocol(ours: Sequence[bytes], connection: SSL.Connection, theirs: Sequence[bytes]) -> Any:
@@ -164,8 +164,8 @@ def _ciphers(names: Sequence[str]) -> object:
     unknown = [name for name in names if name not in CIPHER_SUITES]
     if unknown:
         raise TLSUnusable(f"tls_cipher_suites: unknown {', '.join(unknown)}; known are {', '.join(CIPHER_SUITES)}")
-    spelled = ":".join(CIPHER_SUITES[name] for name in names)
-    return AcceptableCiphers.fromOpenSSLCipherString(spelled)
+    cipher_string = ":".join(CIPHER_SUITES[name] for name in names)
+    return AcceptableCiphers.fromOpenSSLCipherString(cipher_string)
 
 
 @implementer(IOpenSSLServerConnectionCreator)

@@ -48,7 +48,7 @@ def tls_connection(transport: ITransport) -> SSL.Connection:
 
 def tls_error(reason: Failure, transport: ITransport | None = None) -> str | None:
     """
-    The text for a lost connection.
+    Return Go's error message for a connection that was lost because of TLS.
 
     @param transport: of the protocol inside TLS, if it had one.
     @return: None if the reason is not an error of TLS.

@@ -20,7 +20,7 @@ from twisted.python.failure import Failure
 from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.raft.messages import Message
-from txconsul.rpc.raft.decoding import Answer, BadRaft, Responses
+from txconsul.rpc.raft.decoding import BadRaft, Response, Responses
 
 #: A connection without requests for this long is closed: a follower rarely sends any.
 IDLE_SECONDS = 60.0
@@ -50,7 +50,7 @@ class AppendPipeline:
         dial: Dial,
         clock: IReactorTime,
         encode: Callable[[Message], bytes],
-        answered: Callable[[Message, Answer, float], object],
+        on_response: Callable[[Message, Response, float], object],
         lost: Callable[[], object],
         timeout: float,
         in_flight_max: int,
@@ -58,7 +58,7 @@ class AppendPipeline:
     ) -> None:
         """
         @param name: the server and the purpose, for logs.
-        @param answered: called with a request, its response, and the seconds between them.
+        @param on_response: called with a request, its response, and the seconds between them.
         @param lost: called when requests may not have arrived.
         @param timeout: in seconds, for connecting, and for each response once it is the next.
         @param in_flight_max: maximum number of requests without a response. Further ones are queued.
@@ -69,13 +69,13 @@ class AppendPipeline:
         self._dial = dial
         self._clock = clock
         self._encode = encode
-        self._on_response = answered
+        self._on_response = on_response
         self._lost = lost
         self._timeout = timeout
         self._in_flight_max = in_flight_max
         self._in_flight: deque[tuple[Message, float]] = deque()  # requests, and when they were sent
         self._waiting: deque[Message] = deque(maxlen=waiting_max)
-        self._alarm = Alarm(clock, self._overdue)
+        self._alarm = Alarm(clock, self._on_timeout)
         self._attempt = 0
         self._dialling: Deferred[None] | None = None
         self._connecting = False
@@ -124,12 +124,12 @@ class AppendPipeline:
         dialling = self._dial(self.address, _Connection(self, attempt))
         if self._connecting and self._attempt == attempt:
             self._dialling = dialling
-        dialling.addErrback(self._not_connected, attempt)
+        dialling.addErrback(self._on_connect_failed, attempt)
 
-    def _not_connected(self, reason: Failure, attempt: int) -> None:
+    def _on_connect_failed(self, reason: Failure, attempt: int) -> None:
         if self._attempt == attempt and self._connecting:
             self._dialling = None
-            self._break(reason.getErrorMessage())
+            self._fail(reason.getErrorMessage())
 
     def connected(self, connection: _Connection, attempt: int) -> None:
         """The connection is ready: send the queued requests."""
@@ -141,28 +141,28 @@ class AppendPipeline:
         self._connection = connection
         self._pump(True)
 
-    def received(self, connection: _Connection, answer: Answer) -> None:
+    def received(self, connection: _Connection, response: Response) -> None:
         """A response to the oldest request was received."""
         if connection is not self._connection:
             return
         if not self._in_flight:
-            self._break("a response without a request")
+            self._fail("a response without a request")
             return
         request, sent = self._in_flight.popleft()
         if self._failures:
             self._failures = 0
             self.log.info("{name}: connected again address={address}", name=self._name, address=self.address)
-        self._on_response(request, answer, self._clock.seconds() - sent)
+        self._on_response(request, response, self._clock.seconds() - sent)
         if connection is self._connection:
             self._pump(True)
 
     def broken(self, connection: _Connection, reason: str) -> None:
         """The connection was lost, or must be closed."""
         if connection is self._connection:
-            self._break(reason)
+            self._fail(reason)
 
     def _pump(self, progress: bool) -> None:
-        """@param progress: something was received, so the timeout for the next response starts again."""
+        """Send queued requests. With C{progress}, the timeout for the next response starts again."""
         waiting, in_flight, connection = self._waiting, self._in_flight, self._connection
         assert connection is not None
         if not in_flight:
@@ -174,18 +174,18 @@ class AppendPipeline:
         if progress:
             self._alarm.set(self._clock.seconds() + (self._timeout if in_flight else IDLE_SECONDS))
 
-    def _overdue(self) -> None:
+    def _on_timeout(self) -> None:
         if self._in_flight:
-            self._break(f"no response within {self._timeout:g} s")
+            self._fail(f"no response within {self._timeout:g} s")
         elif self._connection is not None:
             self.close()
         else:
-            self._break(f"no connection within {self._timeout:g} s")
+            self._fail(f"no connection within {self._timeout:g} s")
 
-    def _break(self, reason: str) -> None:
-        wanted = bool(self._in_flight or self._waiting)
+    def _fail(self, reason: str) -> None:
+        had_requests = bool(self._in_flight or self._waiting)
         self.close()
-        if not wanted:
+        if not had_requests:
             return
         self._failures += 1
         pause = min(PAUSE_SECONDS * 2 ** min(self._failures - 1, 10), PAUSE_SECONDS_MAX)
@@ -205,8 +205,8 @@ class _Connection(Protocol):
 
     transport: IStreamTransport
 
-    def __init__(self, lane: AppendPipeline, attempt: int) -> None:
-        self._lane = lane
+    def __init__(self, pipeline: AppendPipeline, attempt: int) -> None:
+        self._pipeline = pipeline
         self._attempt = attempt
         self._responses = Responses()
 
@@ -222,14 +222,14 @@ class _Connection(Protocol):
             self.transport.abortConnection()
 
     def connectionMade(self) -> None:
-        self._lane.connected(self, self._attempt)
+        self._pipeline.connected(self, self._attempt)
 
     def dataReceived(self, data: bytes) -> None:
         try:
             for response in self._responses.feed(data):
-                self._lane.received(self, response)
+                self._pipeline.received(self, response)
         except BadRaft as error:
-            self._lane.broken(self, str(error))
+            self._pipeline.broken(self, str(error))
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._lane.broken(self, reason.getErrorMessage())
+        self._pipeline.broken(self, reason.getErrorMessage())

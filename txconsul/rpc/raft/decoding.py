@@ -110,7 +110,7 @@ class Request(NamedTuple):
     legacy: int | None = None
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """
     A received response.
 
@@ -359,12 +359,12 @@ class Requests:
         self._type: int | None = None
         self.snapshot_left = 0
         #: The number of bytes that were added to the values, and of those that belong to returned requests.
-        self._added = self._given = 0
+        self._added = self._returned = 0
 
     @property
     def held(self) -> int:
         """The size of an incomplete request."""
-        return self._added - self._given
+        return self._added - self._returned
 
     def feed(self, data: bytes) -> Iterator[Request | bytes]:
         """
@@ -394,7 +394,7 @@ class Requests:
                 item = self._request()
             if not item:
                 return
-            self._given = self._values.position
+            self._returned = self._values.position
             yield item
 
     def _request(self) -> Request | None:
@@ -434,7 +434,7 @@ class Responses:
         self._values = _Values(RESPONSE_BYTES_MAX)
         self._error: str | None = None
 
-    def feed(self, data: bytes) -> Iterator[Answer]:
+    def feed(self, data: bytes) -> Iterator[Response]:
         """
         Add received data. The result must be exhausted before the next call.
 
@@ -448,10 +448,10 @@ class Responses:
                 return
             if self._error is None:
                 if type(value) is not bytes:
-                    raise BadRaft("a response does not begin with a string")
+                    raise BadRaft("a response does not start with a string")
                 self._error = value.decode("utf-8", "backslashreplace")
                 continue
             if value is not None and type(value) is not dict:
                 raise BadRaft("a response is not a map")
             error, self._error = self._error, None
-            yield Answer(error, value)
+            yield Response(error, value)

@@ -19,7 +19,7 @@ from txconsul.records.raft.log import Entry, Suffrage
 from txconsul.rpc.raft.decoding import Header, Kind
 
 #: Encoded batches of entries that are cached for the other followers.
-_BATCHES_KEPT = 4
+_CACHED_BATCHES = 4
 
 
 def _encode_signed(number: int) -> bytes:
@@ -136,16 +136,16 @@ class RequestEncoder:
         if not entries:
             return b"\x90"
         first, last = entries[0], entries[-1]
-        for kept_first, kept_last, written in self._batches:
+        for cached_first, cached_last, encoded in self._batches:
             # Entries of a leader are unique objects, and the entries between two of them never change.
-            if kept_first is first and kept_last is last:
-                return written
+            if cached_first is first and cached_last is last:
+                return encoded
         write = gomsgpack.to_wire(Entry)
-        written = gomsgpack.pack([write(entry) for entry in entries])
-        self._batches.append((first, last, written))
-        if len(self._batches) > _BATCHES_KEPT:
+        encoded = gomsgpack.pack([write(entry) for entry in entries])
+        self._batches.append((first, last, encoded))
+        if len(self._batches) > _CACHED_BATCHES:
             del self._batches[0]
-        return written
+        return encoded
 
 
 _COMMITTED = gomsgpack.pack("Committed")

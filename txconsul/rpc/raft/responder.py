@@ -20,7 +20,7 @@ from zope.interface import implementer
 from txconsul.interfaces import ISnapshotReceiver
 from txconsul.metrics.instruments import Sample
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.remote_address import host_of, written
+from txconsul.net.remote_address import format_address, host_of
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message, TimeoutNow
 from txconsul.rpc.raft.decoding import (
     NOBODY,
@@ -48,7 +48,7 @@ class ResponseSlot(msgspec.Struct, eq=False):
     """The place of one response in the order of its connection."""
 
     timers: tuple[Sample, ...] = ()
-    began: float = 0.0
+    started_at: float = 0.0
     data: bytes | None = None
 
 
@@ -75,7 +75,7 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     def connectionMade(self) -> None:
         self._host = host_of(self.transport.getPeer())
-        self._raft.servings.add(self)
+        self._raft.responders.add(self)
         # Reading is paused while the other side does not read its responses.
         self.transport.registerProducer(self, True)
 
@@ -90,13 +90,13 @@ class RaftResponder(TimeoutMixin, Protocol):
                     self._on_request(event)
                 if self._broken:
                     return
-            self._hold()
+            self._limit_incomplete()
         except BadRaft as error:
             self._abort_with_error(str(error))
             return
-        self._consider_reading()
+        self._update_reading()
 
-    def _hold(self) -> None:
+    def _limit_incomplete(self) -> None:
         """
         Limit the size and the duration of incomplete requests.
 
@@ -117,10 +117,10 @@ class RaftResponder(TimeoutMixin, Protocol):
         else:
             self.setTimeout(SILENCE_SECONDS)
 
-    def _abort_with_error(self, what: str) -> None:
+    def _abort_with_error(self, problem: str) -> None:
         """Log a protocol error, and abort the connection."""
-        peer = written(self.transport.getPeer())
-        self._raft.warnings.warn(self._host, "Raft connection from {peer}: {what}", peer=peer, what=what)
+        peer = format_address(self.transport.getPeer())
+        self._raft.warnings.warn(self._host, "Raft connection from {peer}: {problem}", peer=peer, problem=problem)
         self.abort()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
@@ -128,7 +128,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         self.setTimeout(None)
         if self._held:
             self._raft.held.give(self._host, self._held)
-        self._raft.servings.discard(self)
+        self._raft.responders.discard(self)
         self._raft.forget(self._rounds)
         self._slots.clear()
         receiver, self._receiver = self._receiver, None
@@ -145,21 +145,21 @@ class RaftResponder(TimeoutMixin, Protocol):
     def pauseProducing(self) -> None:
         """The other side does not read its responses."""
         self._congested = True
-        self._consider_reading()
+        self._update_reading()
 
     def resumeProducing(self) -> None:
         """The other side reads again."""
         self._congested = False
-        self._consider_reading()
+        self._update_reading()
 
     def stopProducing(self) -> None:
         """The connection ends."""
 
-    def _consider_reading(self) -> None:
-        wanted = not self._congested and len(self._slots) < PENDING_MAX
-        if wanted is not self._reading and not self._broken:
-            self._reading = wanted
-            if wanted:
+    def _update_reading(self) -> None:
+        should_read = not self._congested and len(self._slots) < PENDING_MAX
+        if should_read is not self._reading and not self._broken:
+            self._reading = should_read
+            if should_read:
                 self.transport.resumeProducing()
             else:
                 self.transport.pauseProducing()
@@ -190,19 +190,19 @@ class RaftResponder(TimeoutMixin, Protocol):
             refusal = InstallSnapshotReply(consensus.term, False)
             self._fill(slot, encode_reply(refusal, NOBODY, f"unsupported snapshot version {legacy}"))
         else:
-            self._ask(slot, sender, message)
+            self._pass_to_consensus(slot, sender, message)
 
-    def _ask(self, slot: ResponseSlot, sender: str, message: Message) -> None:
+    def _pass_to_consensus(self, slot: ResponseSlot, sender: str, message: Message) -> None:
         consensus = self._raft.consensus
         assert consensus is not None
-        slot.timers, slot.began = self._raft.timers(message), self._raft.clock.seconds()
+        slot.timers, slot.started_at = self._raft.timers(message), self._raft.clock.seconds()
         number = self._raft.expect(self, slot)
         self._rounds.add(number)
         message = replace(message, round=number)
         if isinstance(message, InstallSnapshot):
             self._receiver = consensus.receive_snapshot(sender, message)
             if not message.size:
-                self._snapshot_ends()
+                self._finish_snapshot()
         else:
             consensus.receive(sender, message)
 
@@ -211,9 +211,9 @@ class RaftResponder(TimeoutMixin, Protocol):
         if receiver is not None:
             receiver.write(data)
         if not self._requests.snapshot_left:
-            self._snapshot_ends()
+            self._finish_snapshot()
 
-    def _snapshot_ends(self) -> None:
+    def _finish_snapshot(self) -> None:
         receiver, self._receiver = self._receiver, None
         if receiver is not None:
             receiver.finished()
@@ -221,11 +221,11 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     # ---- responses ----
 
-    def answer(self, number: int, slot: ResponseSlot, message: Message) -> None:
-        """The consensus module responds to the request with this number."""
+    def respond(self, number: int, slot: ResponseSlot, message: Message) -> None:
+        """Send the consensus module's response to the request with this number, after all earlier ones."""
         self._rounds.discard(number)
         for timer in slot.timers:
-            timer.add((self._raft.clock.seconds() - slot.began) * 1000)
+            timer.add((self._raft.clock.seconds() - slot.started_at) * 1000)
         header = NOBODY if isinstance(message, InstallSnapshotReply) else self._raft.header
         self._fill(slot, encode_reply(message, header))
 
@@ -249,4 +249,4 @@ class RaftResponder(TimeoutMixin, Protocol):
             slots.popleft()
         if ready and not self._broken:
             self.transport.write(b"".join(ready))
-            self._consider_reading()
+            self._update_reading()

@@ -17,7 +17,7 @@ from txconsul.errors import Corrupt, PeerMisbehaved, Unavailable
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message
 from txconsul.rpc.raft.append_pipeline import Dial
-from txconsul.rpc.raft.decoding import Answer, BadRaft, Responses
+from txconsul.rpc.raft.decoding import BadRaft, Response, Responses
 
 #: The amount that is read from the file at once.
 PIECE_BYTES = 1 << 16
@@ -45,13 +45,13 @@ class SnapshotSender(Protocol):
         *,
         clock: IReactorTime,
         timeout: float,
-        answered: Callable[[Message], object],
+        on_response: Callable[[Message], object],
         ended: Callable[[SnapshotSender], object],
     ) -> None:
         """
         @param request: the encoded C{message}.
         @param timeout: seconds without progress after which the transfer is aborted.
-        @param answered: called with the response.
+        @param on_response: called with the response.
         @param ended: called at the end, also after a failure.
         """
         self._message = message
@@ -60,16 +60,16 @@ class SnapshotSender(Protocol):
         self._left = message.size
         self._clock = clock
         self._timeout = timeout
-        self._on_response = answered
+        self._on_response = on_response
         self._ended = ended
         self._responses = Responses()
-        self._alarm = Alarm(clock, self._overdue)
+        self._alarm = Alarm(clock, self._on_timeout)
         self._dialling: Deferred[None] | None = None
         self._sending = False
         self._over = False
         self.done: Deferred[None] = Deferred(lambda _: self.end(Failure(CancelledError())))
 
-    def begin(self, dial: Dial, address: str) -> None:
+    def start(self, dial: Dial, address: str) -> None:
         """Open a connection, and start sending."""
         self._alarm.set(self._clock.seconds() + self._timeout)
         self._dialling = dialling = dial(address, self)
@@ -91,20 +91,20 @@ class SnapshotSender(Protocol):
             for response in self._responses.feed(data):
                 if self._over:
                     return
-                self._take(response)
+                self._handle_response(response)
         except BadRaft as error:
             self.end(Failure(error))
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.end(reason)
 
-    def _take(self, answer: Answer) -> None:
+    def _handle_response(self, response: Response) -> None:
         message = self._message
-        if answer.error:
-            self.log.error("the other server refused the snapshot: {error}", error=answer.error)
+        if response.error:
+            self.log.error("the other server refused the snapshot: {error}", error=response.error)
             reply: Message | None = InstallSnapshotReply(message.term, False, message.last_log_index, message.round)
         else:
-            reply = answer.reply(message)
+            reply = response.reply(message)
         assert reply is not None
         self._on_response(reply)
         if self.done.called:
@@ -143,7 +143,7 @@ class SnapshotSender(Protocol):
 
     # ---- the end ----
 
-    def _overdue(self) -> None:
+    def _on_timeout(self) -> None:
         self.end(Failure(Unavailable(f"no progress within {self._timeout:g} s")))
 
     def end(self, reason: Failure) -> None:

@@ -37,8 +37,8 @@ from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, PreV
 from txconsul.rpc.raft.append_pipeline import AppendPipeline, Dial
 from txconsul.rpc.raft.decoding import (
     REQUEST_BYTES_MAX,
-    Answer,
     Header,
+    Response,
 )
 from txconsul.rpc.raft.encoding import RequestEncoder
 from txconsul.rpc.raft.responder import RaftResponder, ResponseSlot
@@ -85,16 +85,16 @@ class _Peer:
     """The persistent connections to one server, and the duration of its responses."""
 
     def __init__(self, transport: RaftTransport, id: str) -> None:
-        lane = partial(transport.lane, id)
-        self.heartbeats: AppendPipeline = lane("heartbeats", transport.heartbeat_timeout, 1, 1)
-        self.appends: AppendPipeline = lane("entries", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
-        self.calls: AppendPipeline = lane("votes", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
+        create = partial(transport.create_pipeline, id)
+        self.heartbeats: AppendPipeline = create("heartbeats", transport.heartbeat_timeout, 1, 1)
+        self.appends: AppendPipeline = create("entries", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
+        self.calls: AppendPipeline = create("votes", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
         self._heartbeats = transport.metrics.sample(_HEARTBEAT, peer_id=id)
         self._appends = transport.metrics.sample(_APPEND, peer_id=id)
         self._entries = transport.metrics.counter(_APPENDED, peer_id=id)
 
-    def answered(self, request: AppendEntries, seconds: float) -> None:
-        """The server has responded after so many seconds."""
+    def record_response(self, request: AppendEntries, seconds: float) -> None:
+        """Add a response of the server, which took so many seconds, to the metrics."""
         if request.is_heartbeat:
             self._heartbeats.add(seconds * 1000)
         else:
@@ -103,8 +103,8 @@ class _Peer:
 
     def close(self) -> None:
         """Close all connections to this peer."""
-        for lane in (self.heartbeats, self.appends, self.calls):
-            lane.close()
+        for pipeline in (self.heartbeats, self.appends, self.calls):
+            pipeline.close()
 
 
 @implementer(IRaftTransport)
@@ -116,7 +116,7 @@ class RaftTransport:
     @ivar header: identifies this server in each message.
     @ivar consensus: gets the received messages. Incoming connections are refused before it is set.
     @ivar factory: of the protocol for incoming Raft connections, after the first byte.
-    @ivar servings: the incoming connections.
+    @ivar responders: the incoming connections.
     @ivar held: the size of their incomplete requests.
     @ivar warnings: the log for their protocol errors.
     @ivar clock: monotonic.
@@ -148,7 +148,7 @@ class RaftTransport:
         self.timeout = timeout
         self.heartbeat_timeout = heartbeat_timeout
         self.consensus: Receiver | None = None
-        self.servings: set[RaftResponder] = set()
+        self.responders: set[RaftResponder] = set()
         self.held = FairQuota(HELD_BYTES_MAX)
         self.warnings = ThrottledLog(clock)
         self.clock = clock
@@ -181,8 +181,8 @@ class RaftTransport:
             peer.close()
         for sending in list(self._sendings):
             sending.end(Failure(ConnectionAborted()))
-        for serving in list(self.servings):
-            serving.abort()
+        for responder in list(self.responders):
+            responder.abort()
 
     # ---- sending ----
 
@@ -196,42 +196,44 @@ class RaftTransport:
         if peer is None:
             peer = self._peers[to] = _Peer(self, to)
         if not isinstance(message, AppendEntries):
-            lane = peer.calls
+            pipeline = peer.calls
         elif message.is_heartbeat:
-            lane = peer.heartbeats
+            pipeline = peer.heartbeats
         else:
-            lane = peer.appends
-        lane.send(self._locate(to) or address, message)
+            pipeline = peer.appends
+        pipeline.send(self._locate(to) or address, message)
 
-    def lane(self, id: str, what: str, timeout: float, in_flight_max: int, waiting_max: int) -> AppendPipeline:
+    def create_pipeline(
+        self, id: str, purpose: str, timeout: float, in_flight_max: int, waiting_max: int
+    ) -> AppendPipeline:
         """Create a connection to a server, for one kind of request."""
         return AppendPipeline(
-            f"Raft {what} to {id}",
+            f"Raft {purpose} to {id}",
             dial=self._dial,
             clock=self.clock,
             encode=self._encoder.encode,
-            answered=partial(self._on_response, id),
-            lost=partial(self._lost, id) if what == "entries" else _ignore,
+            on_response=partial(self._on_response, id),
+            lost=partial(self._on_lost, id) if purpose == "entries" else _ignore,
             timeout=timeout,
             in_flight_max=in_flight_max,
             waiting_max=waiting_max,
         )
 
-    def _on_response(self, id: str, request: Message, answer: Answer, seconds: float) -> None:
+    def _on_response(self, id: str, request: Message, response: Response, seconds: float) -> None:
         peer = self._peers.get(id)
         if peer is not None and isinstance(request, AppendEntries):
-            peer.answered(request, seconds)
+            peer.record_response(request, seconds)
         consensus = self.consensus
         if consensus is None:
             return
-        if answer.error:
-            self._refused(consensus, id, request, answer.error)
+        if response.error:
+            self._on_refusal(consensus, id, request, response.error)
             return
-        reply = answer.reply(request)
+        reply = response.reply(request)
         if reply is not None:
             consensus.receive(id, reply)
 
-    def _refused(self, consensus: Receiver, id: str, request: Message, error: str) -> None:
+    def _on_refusal(self, consensus: Receiver, id: str, request: Message, error: str) -> None:
         if isinstance(request, RequestPreVote) and _UNEXPECTED_COMMAND in error:
             consensus.receive(id, PreVoteReply(request.term, True, request.round))
             return
@@ -239,13 +241,13 @@ class RaftTransport:
         if isinstance(request, AppendEntries):
             consensus.unreachable(id)
 
-    def _lost(self, id: str) -> None:
+    def _on_lost(self, id: str) -> None:
         if self.consensus is not None and not self._closed:
             self.consensus.unreachable(id)
 
     def send_snapshot(self, to: str, address: str, message: InstallSnapshot, stream: BinaryIO) -> Deferred[None]:
 
-        def answered(reply: Message) -> None:
+        def on_response(reply: Message) -> None:
             if self.consensus is not None:
                 self.consensus.receive(to, reply)
 
@@ -255,11 +257,11 @@ class RaftTransport:
             stream,
             clock=self.clock,
             timeout=self.timeout,
-            answered=answered,
+            on_response=on_response,
             ended=self._sendings.discard,
         )
         self._sendings.add(sending)
-        sending.begin(self._dial, self._locate(to) or address)
+        sending.start(self._dial, self._locate(to) or address)
         return sending.done
 
     # ---- responding ----
@@ -270,14 +272,14 @@ class RaftTransport:
             return self._heartbeat_timers
         return self._timers.get(type(request), ())
 
-    def expect(self, serving: RaftResponder, slot: ResponseSlot) -> int:
-        """@return: the number that assigns the response of a request to its C{slot}."""
+    def expect(self, responder: RaftResponder, slot: ResponseSlot) -> int:
+        """Register an incoming request, and return the number by which its response finds its C{slot}."""
         self._last_number += 1
-        self._expected[self._last_number] = (serving, slot)
+        self._expected[self._last_number] = (responder, slot)
         return self._last_number
 
     def forget(self, numbers: Iterable[int]) -> None:
-        """The connection for these responses was lost."""
+        """Stop expecting the responses with these numbers, because their connection was lost."""
         for number in numbers:
             self._expected.pop(number, None)
 
@@ -285,8 +287,8 @@ class RaftTransport:
         number = getattr(message, "round", 0)
         expected = self._expected.pop(number, None)
         if expected is not None:
-            serving, slot = expected
-            serving.answer(number, slot, message)
+            responder, slot = expected
+            responder.respond(number, slot, message)
 
 
 def _ignore() -> None:

@@ -26,10 +26,10 @@ from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pieces import Piece, PieceReader, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc.snapshot.messages import Beginning, Op, SnapshotOptions, SnapshotReply
+from txconsul.rpc.snapshot.messages import HeaderReader, Op, SnapshotOptions, SnapshotReply
 
 #: Seconds for the response, after the whole archive was sent.
-ANSWER_TIMEOUT = 600.0
+RESPONSE_TIMEOUT = 600.0
 #: The amount that is read from the archive at once.
 _READ_BYTES = 1 << 16
 
@@ -64,7 +64,7 @@ class SnapshotClient:
     def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[SavedThere]:
         """Save a server's state."""
         options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.SAVE)
-        return self._ask(peer, options, None)
+        return self._send_request(peer, options, None)
 
     def restore(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[None]:
         """
@@ -73,17 +73,17 @@ class SnapshotClient:
         @return: a Deferred firing when this is done. C{request.archive} is read until then, and not closed.
         """
         options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.RESTORE)
-        return self._ask(peer, options, request.archive).addCallback(lambda _: None)
+        return self._send_request(peer, options, request.archive).addCallback(lambda _: None)
 
-    def _ask(self, peer: Peer, options: SnapshotOptions, archive: BinaryIO | None) -> Deferred[SavedThere]:
+    def _send_request(self, peer: Peer, options: SnapshotOptions, archive: BinaryIO | None) -> Deferred[SavedThere]:
         operation = _Operation(self._clock, options, archive)
         connecting = self._dialer.dial(peer, FirstByte.SNAPSHOT, operation)
         operation.connecting = connecting
         connecting.addErrback(operation.fail)
-        return operation.answer
+        return operation.response
 
 
-def _read(archive: BinaryIO) -> Iterator[bytes]:
+def _read_pieces(archive: BinaryIO) -> Iterator[bytes]:
     while data := archive.read(_READ_BYTES):
         yield data
 
@@ -98,13 +98,13 @@ class _Operation(TimeoutMixin, Protocol):
         self._clock = clock
         self._options = options
         self._archive = archive
-        self._header_reader: Beginning | None = Beginning()
+        self._header_reader: HeaderReader | None = HeaderReader()
         self._incoming: PieceReader | None = None
         self._pump: PieceWriter | None = None
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
         self._ended = False
         self.connecting: Deferred[None] | None = None
-        self.answer: Deferred[SavedThere] = Deferred(self._cancelled)
+        self.response: Deferred[SavedThere] = Deferred(self._on_cancelled)
 
     # ---- the connection ----
 
@@ -113,7 +113,7 @@ class _Operation(TimeoutMixin, Protocol):
         if self._archive is None:
             self._on_request_sent(None)
             return
-        self._pump = PieceWriter(self._clock, self.transport, _read(self._archive), self._on_request_sent)
+        self._pump = PieceWriter(self._clock, self.transport, _read_pieces(self._archive), self._on_request_sent)
         self._pump.start()
 
     def _on_request_sent(self, failure: Failure | None) -> None:
@@ -123,8 +123,8 @@ class _Operation(TimeoutMixin, Protocol):
             return
         # The protocol has no length field: closing this direction marks the end of the archive.
         self.transport.loseWriteConnection()
-        if not self.answer.called:
-            self.setTimeout(ANSWER_TIMEOUT)
+        if not self.response.called:
+            self.setTimeout(RESPONSE_TIMEOUT)
 
     def dataReceived(self, data: bytes) -> None:
         if self._incoming is not None:
@@ -153,8 +153,8 @@ class _Operation(TimeoutMixin, Protocol):
             incoming.received(rest)
         else:
             self._abort()
-        if not self.answer.called:
-            self.answer.callback(SavedThere(reply.index, incoming, reply.last_contact / SECOND, reply.known_leader))
+        if not self.response.called:
+            self.response.callback(SavedThere(reply.index, incoming, reply.last_contact / SECOND, reply.known_leader))
 
     def readConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}: the other side has sent everything."""
@@ -183,10 +183,10 @@ class _Operation(TimeoutMixin, Protocol):
 
     def fail(self, failure: Failure) -> None:
         """The operation failed."""
-        if not self.answer.called:
-            self.answer.errback(failure)
+        if not self.response.called:
+            self.response.errback(failure)
 
-    def _cancelled(self, _: Deferred[SavedThere]) -> None:
+    def _on_cancelled(self, _: Deferred[SavedThere]) -> None:
         if self.transport is not None:
             self._abort()
         elif self.connecting is not None:

@@ -58,11 +58,11 @@ class SnapshotReply(Record, frozen=True):
     results_filtered_by_acls: bool = msgspec.field(name="ResultsFilteredByACLs", default=False)
 
 
-class Beginning:
+class HeaderReader:
     """Reads the message at the start of a stream."""
 
     def __init__(self) -> None:
-        self._edges = MessageScanner(MESSAGE_BYTES_MAX)
+        self._scanner = MessageScanner(MESSAGE_BYTES_MAX)
 
     def feed(self, data: bytes, kind: type[R]) -> tuple[R, bytes] | None:
         """
@@ -71,8 +71,8 @@ class Beginning:
         @return: the message and the data after it; None if it is incomplete.
         @raise BadMessage: it is malformed.
         """
-        self._edges.feed(data)
-        message = self._edges.next()
+        self._scanner.feed(data)
+        message = self._scanner.next()
         if message is None:
             return None
-        return gomsgpack.decode(kind, message), self._edges.rest()
+        return gomsgpack.decode(kind, message), self._scanner.rest()

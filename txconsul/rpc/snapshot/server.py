@@ -28,13 +28,13 @@ from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.remote_address import host_of, written
+from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context
 from txconsul.rpc.pieces import PeerStalled, Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
-from txconsul.rpc.snapshot.messages import Beginning, Op, SnapshotOptions, SnapshotReply
+from txconsul.rpc.snapshot.messages import HeaderReader, Op, SnapshotOptions, SnapshotReply
 
 #: Seconds without expected data after which the connection is closed.
 SILENCE_TIMEOUT = 60.0
@@ -86,7 +86,7 @@ class _Operation(TimeoutMixin, Protocol):
     def __init__(self, server: SnapshotServer, peer: IAddress) -> None:
         self._server = server
         self._peer = peer
-        self._header_reader: Beginning | None = Beginning()
+        self._header_reader: HeaderReader | None = HeaderReader()
         self._options = SnapshotOptions()
         self._archive: IO[bytes] | None = None
         self._archive_bytes = 0
@@ -150,15 +150,15 @@ class _Operation(TimeoutMixin, Protocol):
         self._counted = True
         if not self._server.operations.take(host_of(self._peer), 1):
             self.setTimeout(None)
-            self._refused(Failure(RetryElsewhere()))
+            self._send_error(Failure(RetryElsewhere()))
         elif self._options.op == Op.SAVE:
             self.setTimeout(None)
-            self._ask("Snapshot.Save", SnapshotRequest(self._options.datacenter, self._options.allow_stale))
+            self._call_method("Snapshot.Save", SnapshotRequest(self._options.datacenter, self._options.allow_stale))
         elif self._options.op == Op.RESTORE:
             self._archive = tempfile.SpooledTemporaryFile(SPOOL_MEMORY_BYTES)  # noqa: SIM115
         else:
             self.setTimeout(None)
-            self._refused(Failure(RequestRefused(f"unrecognized snapshot op {self._options.op}")))
+            self._send_error(Failure(RequestRefused(f"unrecognized snapshot op {self._options.op}")))
 
     def _write_archive(self, data: bytes) -> None:
         archive = self._archive
@@ -173,7 +173,7 @@ class _Operation(TimeoutMixin, Protocol):
             archive.close()
             self.setTimeout(None)
             reported = error if isinstance(error, TooLarge) else TxconsulError(f"failed to take the snapshot: {error}")
-            self._refused(Failure(reported))
+            self._send_error(Failure(reported))
 
     def _restore(self, archive: IO[bytes]) -> None:
         self.setTimeout(None)
@@ -183,10 +183,12 @@ class _Operation(TimeoutMixin, Protocol):
             archive.close()
             return result
 
-        self._ask("Snapshot.Restore", request, close_archive)
+        self._call_method("Snapshot.Restore", request, close_archive)
 
-    def _ask(self, method: str, request: SnapshotRequest, finally_: Callable[[object], object] | None = None) -> None:
-        context = Context(self._options.token, written(self._peer))
+    def _call_method(
+        self, method: str, request: SnapshotRequest, finally_: Callable[[object], object] | None = None
+    ) -> None:
+        context = Context(self._options.token, format_address(self._peer))
         response: _Saved | Deferred[_Saved | None] | Failure | None
         try:
             response = self._server.door.call(method, request, context)
@@ -196,12 +198,12 @@ class _Operation(TimeoutMixin, Protocol):
             self._pending_response = response
             if finally_ is not None:
                 response.addBoth(finally_)
-            response.addCallbacks(self._on_response, self._refused)
+            response.addCallbacks(self._on_response, self._send_error)
             return
         if finally_ is not None:
             finally_(None)
         if isinstance(response, Failure):
-            self._refused(response)
+            self._send_error(response)
         else:
             self._on_response(response)
 
@@ -216,21 +218,21 @@ class _Operation(TimeoutMixin, Protocol):
             self.transport.loseConnection()
             return
         self.transport.write(gomsgpack.encode(_reply(saved)))
-        self._pump = PieceWriter(self._server.clock, self.transport, saved.pieces, self._pumped)
+        self._pump = PieceWriter(self._server.clock, self.transport, saved.pieces, self._on_archive_sent)
         self._pump.start()
 
-    def _refused(self, failure: Failure) -> None:
+    def _send_error(self, failure: Failure) -> None:
         self._pending_response = None
         if self._lost:
             return
         error = failure.value
         if not isinstance(error, TxconsulError):
-            _log.failure("a snapshot failed peer={peer}", failure, peer=written(self._peer))
+            _log.failure("a snapshot failed peer={peer}", failure, peer=format_address(self._peer))
             error = TxconsulError()
         self.transport.write(gomsgpack.encode(SnapshotReply(error=str(error) or TxconsulError.text)))
         self.transport.loseConnection()
 
-    def _pumped(self, failure: Failure | None) -> None:
+    def _on_archive_sent(self, failure: Failure | None) -> None:
         if failure is None:
             self.transport.loseConnection()
             return
@@ -238,13 +240,13 @@ class _Operation(TimeoutMixin, Protocol):
             self._on_protocol_error(failure.getErrorMessage())
             return
         # The response was sent already, so the connection can only be aborted.
-        _log.failure("a snapshot could not be completed peer={peer}", failure, peer=written(self._peer))
+        _log.failure("a snapshot could not be completed peer={peer}", failure, peer=format_address(self._peer))
         self.transport.abortConnection()
 
     def _on_protocol_error(self, what: str) -> None:
         peer = self._peer
         subject = (host_of(peer), "snapshot")
-        self._server.warnings.warn(subject, "Snapshot RPC with {peer}: {what}", peer=written(peer), what=what)
+        self._server.warnings.warn(subject, "Snapshot RPC with {peer}: {what}", peer=format_address(peer), what=what)
         self.transport.abortConnection()
 
     def timeoutConnection(self) -> None:
