@@ -132,7 +132,7 @@ def group_runs(process: subprocess.Popen[bytes]) -> bool:
 
 
 def _check_executable(program: str, environment: Mapping[str, str]) -> None:
-    """@raise OSError: the program does not exist. The shell would write this error into the program's output."""
+    """Raise L{OSError} if a program cannot be executed. The shell would write that into the program's output."""
     if os.sep in program:
         os.stat(program)
         if not os.access(program, os.X_OK) or os.path.isdir(program):

@@ -66,7 +66,7 @@ class Alarm:
             return
         if self._call is not None:
             self._call.cancel()
-        self._arm(deadline)
+        self._schedule_call(deadline)
 
     def start(self, seconds: float) -> None:
         """Set the deadline to C{seconds} from now."""
@@ -79,7 +79,7 @@ class Alarm:
             self._call.cancel()
             self._call = None
 
-    def _arm(self, deadline: float) -> None:
+    def _schedule_call(self, deadline: float) -> None:
         self._call_at = deadline
         self._call = self._clock.callLater(max(0.0, deadline - self._clock.seconds()), self._on_timer)
 
@@ -91,7 +91,7 @@ class Alarm:
         now = self._clock.seconds()
         if now < deadline or (now > deadline + LATE_SECONDS and not self._is_late):
             self._is_late = now > deadline
-            self._arm(deadline)
+            self._schedule_call(deadline)
             return
         self._is_late = False
         self._deadline = None
@@ -268,9 +268,9 @@ class TimeSlicer:
 
     def _schedule_slice(self) -> None:
         if self._waiting and self._call is None:
-            self._call = self._clock.callLater(self._gap_seconds, self._slice)
+            self._call = self._clock.callLater(self._gap_seconds, self._run_slice)
 
-    def _slice(self) -> None:
+    def _run_slice(self) -> None:
         self._call = None
         steps, done = self._waiting[0]
         end = self._clock.seconds() + self._slice_seconds

@@ -57,7 +57,7 @@ ASKING = 1000
 _DECODERS: tuple[tuple[str, Any, str], ...] = (
     ("packet", Wrapping, "open"),
     ("key", Keyring, "open"),
-    ("compression", packet, "decompressing"),
+    ("compression", packet, "decompress_in_pieces"),
     ("compound", packet, "parts"),
     ("message", packet, "read_message"),
     ("serf message", serf_node, "read_any"),
@@ -66,11 +66,11 @@ _DECODERS: tuple[tuple[str, Any, str], ...] = (
     ("tags", serf_node, "read_tags"),
     ("coordinate", serf_node, "read_coordinate"),
     ("conflict answer", queries, "read"),
-    ("query filter", query, "_passes"),
+    ("query filter", query, "_matches_filter"),
     ("key message", keyring_queries, "read"),
     ("stream", StreamReader, "feed"),
     ("stream record", stream, "read_record"),
-    ("stream compression", stream, "decompressing"),
+    ("stream compression", stream, "decompress_in_pieces"),
 )
 
 

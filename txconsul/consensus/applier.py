@@ -126,7 +126,7 @@ class Applier:
             if self._archive is not None and index > self._archive[0]:
                 self._take_archive()
             if self._soon is None:
-                self._work()
+                self._apply_committed()
 
     def pause(self) -> None:
         """Stop applying until L{restored}, because the state is being replaced."""
@@ -180,9 +180,9 @@ class Applier:
 
     def _next_slice(self) -> None:
         self._soon = None
-        self._work()
+        self._apply_committed()
 
-    def _work(self) -> None:
+    def _apply_committed(self) -> None:
         if (
             self._paused
             or self._stopped
@@ -195,7 +195,7 @@ class Applier:
         before, started_at = self.applied, self._clock.seconds()
         try:
             try:
-                self._slice()
+                self._apply_slice()
             except UnknownCommand as error:
                 self.obstacle = f"log entry {self.applied + 1} needs a newer release of txconsul: {error}"
                 self.blocked_at = self._clock.seconds()
@@ -236,7 +236,7 @@ class Applier:
         last: int = self._log_store.last
         return min(self.committed, last)
 
-    def _slice(self) -> None:
+    def _apply_slice(self) -> None:
         pending = self._pending
         apply: Callable[[int, bytes | None, object], object] = self._machine.apply
         results = self._results

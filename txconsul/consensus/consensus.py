@@ -233,8 +233,8 @@ class Consensus(Status):
                 raft.Truncate: durability.truncate,
                 raft.ResetLog: durability.reset_log,
                 raft.Commit: self._on_commit,
-                raft.RoleChanged: self._on_role,
-                raft.LeaderChanged: self._on_leader,
+                raft.RoleChanged: self._on_role_changed,
+                raft.LeaderChanged: self._on_leader_changed,
                 raft.ConfigurationChanged: self._on_configuration,
                 raft.Dropped: self._on_dropped,
                 raft.ReadReady: self._reads.ready,
@@ -367,9 +367,9 @@ class Consensus(Status):
         return [took for ended, took in self._measures.syncs if ended >= since]
 
     def barrier(self) -> Deferred[int]:
-        """@return: a Deferred firing when all earlier proposals are applied on this server; fails as L{propose}."""
+        """Append a barrier. The Deferred fires when all earlier proposals are applied here; it fails as L{propose}."""
         self._measures.barriers += 1
-        return self._append(EntryType.BARRIER, lambda now: self.core.barrier(now, appended_at=self._wall()))
+        return self._propose_entry(EntryType.BARRIER, lambda now: self.core.barrier(now, appended_at=self._wall()))
 
     def add_voter(self, id: str, address: str) -> Deferred[int]:
         """
@@ -379,21 +379,21 @@ class Consensus(Status):
             L{LeadershipLost}, L{RequestRefused} (invalid configuration), or L{Unavailable} (another change is not
             committed yet).
         """
-        return self._append(EntryType.CONFIGURATION, lambda now: self.core.add_voter(id, address, now))
+        return self._propose_entry(EntryType.CONFIGURATION, lambda now: self.core.add_voter(id, address, now))
 
     def add_nonvoter(self, id: str, address: str) -> Deferred[int]:
         """Add a server that receives the log but has no vote. As L{add_voter}."""
-        return self._append(EntryType.CONFIGURATION, lambda now: self.core.add_nonvoter(id, address, now))
+        return self._propose_entry(EntryType.CONFIGURATION, lambda now: self.core.add_nonvoter(id, address, now))
 
     def demote(self, id: str) -> Deferred[int]:
         """Make a voter a non-voter. As L{add_voter}."""
-        return self._append(EntryType.CONFIGURATION, lambda now: self.core.demote(id, now))
+        return self._propose_entry(EntryType.CONFIGURATION, lambda now: self.core.demote(id, now))
 
     def remove(self, id: str) -> Deferred[int]:
         """Remove a server; a leader that removes itself steps down. As L{add_voter}."""
-        return self._append(EntryType.CONFIGURATION, lambda now: self.core.remove_server(id, now))
+        return self._propose_entry(EntryType.CONFIGURATION, lambda now: self.core.remove_server(id, now))
 
-    def _append(self, kind: EntryType, append: Callable[[float], int]) -> Deferred[int]:
+    def _propose_entry(self, kind: EntryType, append: Callable[[float], int]) -> Deferred[int]:
         if self._restoring.holds_writes and kind is EntryType.CONFIGURATION:
             return fail(Unavailable("a snapshot is being restored"))
         if not self.is_leader:
@@ -516,7 +516,7 @@ class Consensus(Status):
         outcome = self._durability.persist_state(output)
         if outcome is HOLD and self.is_leader:
             # A leader stores only a newer term. It must stop serving now, however long the disk takes.
-            self._on_role(raft.RoleChanged(Role.FOLLOWER, output.term))
+            self._on_role_changed(raft.RoleChanged(Role.FOLLOWER, output.term))
         return outcome
 
     def _on_persist(self, output: raft.Persist) -> None:
@@ -528,7 +528,7 @@ class Consensus(Status):
         self._measures.record_commit(output.index)
         self._applier.commit(output.index)
 
-    def _on_role(self, output: raft.RoleChanged) -> None:
+    def _on_role_changed(self, output: raft.RoleChanged) -> None:
         led, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applier.obstacle
         self._measures.record_role(output.role)
         if output.role is Role.LEADER and not self.is_leader:
@@ -558,9 +558,9 @@ class Consensus(Status):
         )
         self._applier.give_up(self.applied_index, self._leadership_lost_error)
         if self.is_leader:
-            self._on_role(raft.RoleChanged(Role.LEADER, self.core.term))
+            self._on_role_changed(raft.RoleChanged(Role.LEADER, self.core.term))
 
-    def _on_leader(self, output: raft.LeaderChanged) -> None:
+    def _on_leader_changed(self, output: raft.LeaderChanged) -> None:
         self._observers.notify(lambda observer: observer.leader_changed(output.leader, output.address))
 
     def _on_configuration(self, output: raft.ConfigurationChanged) -> None:

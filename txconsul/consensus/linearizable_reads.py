@@ -39,7 +39,7 @@ class ReadBarriers:
         if self._applier.keeps_state:
             self._release(waiting)
         else:
-            self._serve(output.index, waiting)
+            self._release_when_applied(output.index, waiting)
 
     def wait_until_applied(self, index: int) -> Deferred[None]:
         """
@@ -47,10 +47,10 @@ class ReadBarriers:
             server stops.
         """
         waiting: Deferred[None] = Deferred()
-        self._serve(index, waiting)
+        self._release_when_applied(index, waiting)
         return waiting
 
-    def _serve(self, index: int, waiting: Deferred[None]) -> None:
+    def _release_when_applied(self, index: int, waiting: Deferred[None]) -> None:
         if self._applier.applied >= index:
             self._release(waiting)
         else:

@@ -88,9 +88,9 @@ class SnapshotTransfer:
 
     def _schedule_check(self) -> None:
         interval = self.policy.interval
-        self._next_check = self._clock.callLater(self._rng.uniform(interval, 2 * interval), self._check)
+        self._next_check = self._clock.callLater(self._rng.uniform(interval, 2 * interval), self._take_if_due)
 
-    def _check(self) -> None:
+    def _take_if_due(self) -> None:
         self._schedule_check()
         if self._applier.applied - self.meta.index >= self.policy.threshold and self._replacing is None:
             self.take().addErrback(lambda failure: self.log.warn("Cannot write a snapshot: {why}", why=failure.value))
@@ -258,9 +258,9 @@ class SnapshotTransfer:
             self._applier.restored(meta.index)
             self._report(self._core.snapshot_installed)
 
-        self._replace(Deferred.fromCoroutine(work()), "installing a snapshot")
+        self._track_replacement(Deferred.fromCoroutine(work()), "installing a snapshot")
 
-    def _replace(self, work: Deferred[None], doing: str) -> None:
+    def _track_replacement(self, work: Deferred[None], doing: str) -> None:
         def on_done(failure: Failure | None) -> None:
             self._replacing = None
             if failure is not None and not self._stopped:

@@ -88,7 +88,7 @@ class Snapshots:
             frozen = seconds()
             sink = self.store.create(index, term, configuration, configuration_index)
             created = seconds()
-            await self._fill(sink, pieces)
+            await self._write_to_sink(sink, pieces)
             meta: SnapshotMeta = await sink.finish()
             written = seconds()
             measures.freezing.add((frozen - started_at) * 1000)
@@ -141,7 +141,7 @@ class Snapshots:
 
         async def work() -> tuple[SnapshotMeta, Swap]:
             sink = self.store.create(index, term, configuration, configuration_index)
-            await self._fill(sink, iter(lambda: stream.read(_PIECE_BYTES), b""))
+            await self._write_to_sink(sink, iter(lambda: stream.read(_PIECE_BYTES), b""))
             stream.seek(0)
             try:
                 swap = await self._restore(stream, size, "archive")
@@ -153,7 +153,7 @@ class Snapshots:
 
         return Deferred.fromCoroutine(work())
 
-    async def _fill(self, sink: ISnapshotSink, pieces: Iterator[bytes]) -> None:
+    async def _write_to_sink(self, sink: ISnapshotSink, pieces: Iterator[bytes]) -> None:
         try:
             await self._slices.run(sink.write(piece) for piece in pieces)
         except BaseException:
@@ -161,7 +161,7 @@ class Snapshots:
             raise
 
     async def _restore(self, stream: BinaryIO, size: int, what: str) -> Swap:
-        """@return: a function that replaces the present state with the loaded one."""
+        """Load a snapshot in slices, and return a function that replaces the present state with it."""
         started_at = logged_at = self._clock.seconds()
         self.log.info("restoring {what} bytes={size}", what=what, size=size)
         restoring = self._machine.restore(stream)

@@ -80,7 +80,7 @@ class SnapshotFile:
         self._journal.flush()
 
     def close(self) -> Deferred[None]:
-        """@return: a Deferred that fires when everything is written, or has failed to be."""
+        """Close the file. The Deferred fires when everything is written, or the write has failed."""
         return self._journal.close()
 
     def _append(self, lines: bytes) -> None:
@@ -134,7 +134,7 @@ class KeyringFile:
         return self._journal.replace()
 
     def close(self) -> Deferred[None]:
-        """@return: a Deferred that fires when everything is written, or has failed to be."""
+        """Close the file. The Deferred fires when everything is written, or the write has failed."""
         return self._journal.close()
 
     def _contents(self) -> bytes:

@@ -181,9 +181,9 @@ class GossipPool(Service):
             serf.QueryEnded: self._on_query_end,
             serf.NameLost: self._deliver,
             serf.RingChanged: self._on_keys_changed,
-            serf.Joined: self._end_join,
-            serf.Left: self._end_leave,
-            serf.BroadcastSent: self._end_broadcast,
+            serf.Joined: self._on_joined,
+            serf.Left: self._on_left,
+            serf.BroadcastSent: self._on_broadcast_sent,
             swim.Send: self._protocol.send,
             swim.Request: self._protocol.request,
             swim.Probed: lambda probe: self.on_measured("memberlist.probeNode", probe.seconds * 1000),
@@ -391,7 +391,7 @@ class GossipPool(Service):
         if not self._key_queries.finish(ended):
             self.on_event(ended)
 
-    def _end_join(self, ended: serf.Joined) -> None:
+    def _on_joined(self, ended: serf.Joined) -> None:
         joined = self._joins.pop(ended.number, None)
         if joined is None:
             return
@@ -400,12 +400,12 @@ class GossipPool(Service):
         else:
             joined.callback(None)
 
-    def _end_leave(self, _: serf.Left) -> None:
+    def _on_left(self, _: serf.Left) -> None:
         waiting, self._left = self._left, []
         for left in waiting:
             left.callback(None)
 
-    def _end_broadcast(self, sent: serf.BroadcastSent) -> None:
+    def _on_broadcast_sent(self, sent: serf.BroadcastSent) -> None:
         broadcast = self._broadcasts.pop(sent.token, None)
         if broadcast is not None:  # it may have timed out
             broadcast.callback(None)

@@ -274,7 +274,8 @@ class Stream(TimeoutMixin, Protocol):
 
     def read(self, data: bytes) -> Steps[StreamMessage | None]:
         """
-        @return: the message, when it is complete.
+        Add received bytes, and return the message when it is complete.
+
         @raise BadGossip: see L{StreamReader.feed}.
         """
         self._received += len(data)
@@ -356,7 +357,7 @@ class OutgoingStream(Stream):
     def _send_request(self) -> Steps[None]:
         self.transport.write((yield from self._owner.encode(self._request.message)))
         if not self._request.wants_answer:
-            self._end(lambda: self._owner.response_received(self._request.number, None))
+            self._report_once(lambda: self._owner.response_received(self._request.number, None))
             self.transport.loseConnection()
 
     def dataReceived(self, data: bytes) -> None:
@@ -371,7 +372,7 @@ class OutgoingStream(Stream):
             self.transport.abortConnection()
             return
         if response is not None:
-            self._end(lambda: self._owner.response_received(self._request.number, response))
+            self._report_once(lambda: self._owner.response_received(self._request.number, response))
             self.transport.loseConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
@@ -394,9 +395,9 @@ class OutgoingStream(Stream):
         self.abandon()
 
     def _fail(self, reason: str) -> None:
-        self._end(lambda: self._owner.failed(self._request.number, reason))
+        self._report_once(lambda: self._owner.failed(self._request.number, reason))
 
-    def _end(self, report: Callable[[], None]) -> None:
+    def _report_once(self, report: Callable[[], None]) -> None:
         if self._ended:
             return
         self._ended = True

@@ -72,7 +72,7 @@ class Options(UsageOptions):
 
     def opt_join(self, text: str) -> None:
         """IP address and port of a member to join by; may be given several times."""
-        self.joins.append(_address(text))
+        self.joins.append(_parse_address(text))
 
     def opt_tag(self, text: str) -> None:
         """A tag of this node, key=value; may be given several times."""
@@ -89,8 +89,8 @@ class Options(UsageOptions):
 
         @raise UsageError: an option is invalid.
         """
-        host, port = _address(self["bind"])
-        advertise = None if self["advertise"] is None else _address(self["advertise"])
+        host, port = _parse_address(self["bind"])
+        advertise = None if self["advertise"] is None else _parse_address(self["advertise"])
         if advertise is None and ip_address(host).is_unspecified:
             raise UsageError(f"others cannot reach {host}: give an address with --advertise")
         if self["timing"] not in _TIMINGS:
@@ -113,7 +113,7 @@ class Options(UsageOptions):
         }
 
 
-def _address(text: str) -> tuple[str, int]:
+def _parse_address(text: str) -> tuple[str, int]:
     """@raise UsageError: the text is not an IP address, with or without a port."""
     try:
         address = parse(text, DEFAULT_PORT)

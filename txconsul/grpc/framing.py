@@ -115,7 +115,7 @@ class Incoming:
             return
         self._is_processing = True
         try:
-            while not self._is_busy and (message := self._next()) is not None:
+            while not self._is_busy and (message := self._next_message()) is not None:
                 waiting = self._conversation.received(message)
                 if waiting is not None:
                     self._is_busy = True
@@ -147,7 +147,7 @@ class Incoming:
             self._taken(owed)
         self._failed(error)
 
-    def _next(self) -> bytes | None:
+    def _next_message(self) -> bytes | None:
         data = self._data
         if len(data) < PREFIX_BYTES:
             return None

@@ -290,7 +290,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self.setTimeout(None)
         self._is_going_away = False
         for number in list(self._streams):
-            self._forget(number)
+            self._remove_stream(number)
 
     def pauseProducing(self) -> None:
         """
@@ -345,9 +345,9 @@ class _Connection(TimeoutMixin, BaseProtocol):
             case DataReceived():
                 self._on_data(event)
             case StreamEnded():
-                self._serve(event.stream_id)
+                self._on_request_end(event.stream_id)
             case StreamReset():
-                self._forget(event.stream_id)
+                self._remove_stream(event.stream_id)
             case WindowUpdated() if event.stream_id:
                 if event.stream_id in self._streams:
                     self.send(self._streams[event.stream_id])
@@ -386,7 +386,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
         stream.incoming = Incoming(conversation, acknowledge, stream.fail, conversation.finished)
         self.send(stream)
 
-    def _serve(self, number: int) -> None:
+    def _on_request_end(self, number: int) -> None:
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -414,7 +414,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
             self._server.held.give(self._host, len(request))
         return request
 
-    def _forget(self, number: int) -> None:
+    def _remove_stream(self, number: int) -> None:
         stream = self._streams.pop(number, None)
         if stream is None:
             return
@@ -448,9 +448,9 @@ class _Connection(TimeoutMixin, BaseProtocol):
         try:
             self._send_messages(stream)
             if stream.ending is not None and not stream.unsent:
-                self._end(stream, *stream.ending)
+                self._send_trailers(stream, *stream.ending)
         except ProtocolError:  # the client has closed the stream; its event follows
-            self._forget(stream.number)
+            self._remove_stream(stream.number)
         self._flush()
 
     def _send_messages(self, stream: Stream) -> None:
@@ -477,7 +477,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
             stream.unsent = stream.unsent[room:]
             self._flush()
 
-    def _end(self, stream: Stream, status: Status, text: str) -> None:
+    def _send_trailers(self, stream: Stream, status: Status, text: str) -> None:
         headers = [] if stream.has_sent_headers else list(_HEADERS)
         headers.append(("grpc-status", str(int(status))))
         if text:
@@ -485,4 +485,4 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._http.send_headers(stream.number, headers, end_stream=True)
         if not stream.is_whole:
             self._http.reset_stream(stream.number, ErrorCodes.NO_ERROR)
-        self._forget(stream.number)
+        self._remove_stream(stream.number)

@@ -204,7 +204,7 @@ class HTTPConnection:
                 if response.__class__ is Response and not self._queue and self._stream is None:
                     self._add_response(request, response, out)
                 else:
-                    self._wait(request, response)
+                    self._queue_response(request, response)
                     self._add_ready_responses(out)
                 if reader.empty or self._closing:
                     break
@@ -358,7 +358,7 @@ class HTTPConnection:
 
     # ---- responses ----
 
-    def _wait(self, request: Request, response: Response | Deferred[Response]) -> None:
+    def _queue_response(self, request: Request, response: Response | Deferred[Response]) -> None:
         slot = _Slot(request)
         self._queue.append(slot)
         if isinstance(response, Deferred):

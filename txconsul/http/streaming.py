@@ -78,7 +78,7 @@ class Streaming:
             try:
                 piece = next(self._pieces)
             except StopIteration:
-                return self._end()
+                return self._end_body()
             except TakesTooLong as reason:
                 _log.warn(
                     "Response aborted: client={client} error={reason}",
@@ -126,7 +126,7 @@ class Streaming:
         self._connection.transport.write(b"%x\r\n%b\r\n" % (len(piece), piece) if self._chunked else piece)
         return not self._closed
 
-    def _end(self) -> bool:
+    def _end_body(self) -> bool:
         if self._left:
             _log.error(
                 "Response aborted: the body is shorter than its Content-Length: missing_bytes={left}", left=self._left

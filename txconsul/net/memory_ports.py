@@ -272,7 +272,7 @@ class ConnectionAttempt:
         if protocol is None:
             self._fail(NoProtocol())
             return
-        self._end()
+        self._cancel_timers()
         stream.ended = self._factory.doStop
         stream.start(protocol)
         self.done.callback(protocol)
@@ -287,13 +287,13 @@ class ConnectionAttempt:
     def _fail(self, reason: Exception | Failure) -> None:
         if self.done.called:
             return
-        self._end()
+        self._cancel_timers()
         if self._streams is not None:
             self._streams[0].die(silent=False)
         self._factory.doStop()
         self.done.errback(reason)
 
-    def _end(self) -> None:
+    def _cancel_timers(self) -> None:
         for call in (self._retry_call, self._timeout):
             if call.active():
                 call.cancel()

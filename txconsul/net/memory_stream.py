@@ -148,9 +148,9 @@ class MemoryStream:
             self._segment.append(data)
             return
         self._segment, self._segment_created_at = [data], now
-        self._transmit(self._segment)
+        self._send_segment(self._segment)
 
-    def _transmit(self, segment: list[bytes] | _End) -> None:
+    def _send_segment(self, segment: list[bytes] | _End) -> None:
         if segment is not self._segment:
             self._segment = None
         self._transit.append(segment)
@@ -172,7 +172,7 @@ class MemoryStream:
             return
         if (self._write_ended or self.disconnecting) and not self._fin_sent:
             self._fin_sent = True
-            self._transmit(_FIN)
+            self._send_segment(_FIN)
         if self.disconnecting or (self._write_ended and self._read_over):
             self._close(ConnectionDone())
 
@@ -204,7 +204,7 @@ class MemoryStream:
                 self._segment = None
             if other._lost:
                 if item is not _RST and not self._lost:
-                    other._transmit(_RST)
+                    other._send_segment(_RST)
             elif isinstance(item, _End):
                 other._receive(item)
             else:
@@ -339,7 +339,7 @@ class MemoryStream:
         self.disconnecting = True
         self._unsent.clear()
         self._unsent_bytes = 0
-        self._transmit(_RST)
+        self._send_segment(_RST)
         self._closing = None
         self._close(ConnectionAborted())
 
@@ -358,7 +358,7 @@ class MemoryStream:
         if self._lost:
             return
         if last is not None:
-            self._transmit(last)
+            self._send_segment(last)
         self._release()
         producer, self._producer = self._producer, None
         protocol, self._protocol = self._protocol, None
@@ -383,7 +383,7 @@ class MemoryStream:
         if silent:
             self._transit.clear()
         else:
-            self._transmit(_RST)
+            self._send_segment(_RST)
 
     # ---- producers ----
 

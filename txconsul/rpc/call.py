@@ -109,7 +109,7 @@ class _Reader:
         """
         self._scanner.feed(data)
 
-    def _next(self) -> tuple[dict[bytes, object], bytes] | None:
+    def _next_header_and_body(self) -> tuple[dict[bytes, object], bytes] | None:
         header = self._header
         if header is None:
             raw = self._scanner.next()
@@ -140,7 +140,7 @@ class RequestReader(_Reader):
 
         @raise BadMessage: it is malformed. The rest of the stream cannot be read.
         """
-        message = self._next()
+        message = self._next_header_and_body()
         if message is None:
             return None
         header, body = message
@@ -164,7 +164,7 @@ class ReplyReader(_Reader):
 
         @raise BadMessage: it is malformed. The rest of the stream cannot be read.
         """
-        message = self._next()
+        message = self._next_header_and_body()
         if message is None:
             return None
         header, body = message

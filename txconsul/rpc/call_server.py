@@ -461,7 +461,7 @@ class _Connection:
         self._peer = peer
         self._origin = _Origin(peer)
         self._streams = 0
-        self.multiplex = Multiplex(server.clock, False, accept=self._accept, closed=self._closed)
+        self.multiplex = Multiplex(server.clock, False, accept=self._accept, closed=self._on_closed)
         server.active.add(self)
 
     def _accept(self, stream: Stream) -> _StreamHandler | None:
@@ -477,7 +477,7 @@ class _Connection:
             self._server.streams.give(self._origin.host, -more)
         return not streams or self._server.streams.take(self._origin.host, max(more, 0))
 
-    def _closed(self, why: str) -> None:
+    def _on_closed(self, why: str) -> None:
         self._server.active.discard(self)
         self._count(0)
         if why and why != "connection lost":

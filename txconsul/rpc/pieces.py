@@ -66,7 +66,7 @@ class PieceWriter:
     def start(self) -> None:
         """Start writing."""
         self._transport.registerProducer(self, True)
-        self._pump()
+        self._write_pieces()
 
     def stop(self) -> None:
         """Stop writing, without a call to C{ended}."""
@@ -92,7 +92,7 @@ class PieceWriter:
     def resumeProducing(self) -> None:
         self._paused = False
         self._stuck.cancel()
-        self._pump()
+        self._write_pieces()
 
     def _give_up(self) -> None:
         self._end(Failure(PeerStalled()))
@@ -100,7 +100,7 @@ class PieceWriter:
     def stopProducing(self) -> None:
         self.stop()
 
-    def _pump(self) -> None:
+    def _write_pieces(self) -> None:
         if self._pumping or self._awaited is not None or self._over or self._soon is not None:
             return
         self._pumping = True
@@ -130,13 +130,13 @@ class PieceWriter:
 
     def _resume(self) -> None:
         self._soon = None
-        self._pump()
+        self._write_pieces()
 
     def _on_piece(self, piece: bytes) -> None:
         self._awaited = None
         if not self._over:
             self._transport.write(piece)
-            self._pump()
+            self._write_pieces()
 
     def _on_failure(self, failure: Failure) -> None:
         self._awaited = None

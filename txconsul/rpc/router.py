@@ -123,7 +123,7 @@ class Router:
         if known is not None and self._by_address.get(known.address) is known:
             del self._by_address[known.address]
         if is_present:
-            self._start(self._local, now)
+            self._schedule_first_rebalance(self._local, now)
             self._local.add(server, self._random)
             self._by_address[server.address] = server
         else:
@@ -135,7 +135,7 @@ class Router:
         if is_present:
             if area is None:
                 area = self._wide[server.datacenter] = Area(server.datacenter)
-            self._start(area, now)
+            self._schedule_first_rebalance(area, now)
             area.add(server, self._random)
         elif area is not None:
             area.remove(server.name)
@@ -226,7 +226,7 @@ class Router:
     def _areas(self) -> list[Area]:
         return [self._local, *self._wide.values()]
 
-    def _start(self, area: Area, now: float) -> None:
+    def _schedule_first_rebalance(self, area: Area, now: float) -> None:
         if not area.servers:
             area.deadline = now + REBALANCE_SECONDS
 

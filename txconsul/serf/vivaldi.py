@@ -133,7 +133,7 @@ class Vivaldi:
         return replace(position, vec=vec, height=height)
 
     def _direction(self, here: Position, there: Position) -> tuple[list[float], float]:
-        """@return: the unit vector from there to here, and the distance; 0 if the direction is random."""
+        """Return the unit vector from there to here, and the distance; 0 if the direction is random."""
         away = [value - other for value, other in zip(here.vec or (), there.vec or (), strict=True)]
         length = _length(away)
         if length > ZERO_THRESHOLD:

@@ -108,7 +108,7 @@ class CheckedReader(io.BufferedIOBase):
         self._checksum = crc64()
 
     def read(self, size: int | None = -1, /) -> bytes:
-        """@raise Corrupt: the file has another length, or its content has changed."""
+        """Read the next bytes. Raises L{Corrupt} if the file has the wrong length or checksum."""
         data = self._file.read(-1 if size is None else size)
         if not data and size != 0 and self._left:
             raise Corrupt(f"{self._path}: {self._left} bytes are missing at the end")

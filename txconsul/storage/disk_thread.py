@@ -24,7 +24,7 @@ class Worker(Protocol):
         """
 
     def close(self) -> Deferred[None]:
-        """@return: a Deferred firing when all tasks are done. No task may be added afterwards."""
+        """Accept no more tasks. The Deferred fires when all earlier ones are done."""
 
 
 class DiskThread:

@@ -41,7 +41,7 @@ class Files:
         return os.pread(descriptor, count, offset)
 
     def write(self, descriptor: int, data: bytes | memoryview, offset: int) -> int:
-        """@return: how many bytes were written, which may be fewer."""
+        """Write at an offset, and return the number of written bytes, which may be fewer."""
         return os.pwrite(descriptor, data, offset)
 
     def allocate(self, descriptor: int, count: int) -> None:

@@ -73,7 +73,7 @@ class FileWriter:
         self._start()
 
     def flush(self) -> Deferred[None]:
-        """@return: a Deferred that fires when all changes up to now are made, or have failed."""
+        """Return a Deferred that fires when all changes up to now are made, or have failed."""
         return self.write({})
 
     def _start(self) -> None:

@@ -149,7 +149,7 @@ class Tail:
         return len(self._entries) - self._gone
 
     def append(self, entries: Sequence[Entry], frames: int) -> None:
-        """@param frames: total length of their frames, as an estimate for their data."""
+        """Cache new entries. C{frames} is their total length on disk, an estimate of their data."""
         if len(self._entries) == self._gone:
             self.first = entries[0].index
         self._entries.extend(entries)
@@ -168,7 +168,7 @@ class Tail:
         """Remove all entries after C{index}."""
         keep = max(index - self.first + 1, 0) + self._gone
         for entry in self._entries[keep:]:
-            self.bytes -= _cost(entry)
+            self.bytes -= _memory_bytes(entry)
         del self._entries[keep:]
         if len(self._entries) == self._gone:
             self._entries.clear()
@@ -178,7 +178,7 @@ class Tail:
     def trim(self, durable: int) -> None:
         """Drop entries until the cache is within its limit. Entries after C{durable} always stay."""
         while self.bytes > self._bytes_max and self.first <= durable and self._gone < len(self._entries):
-            self.bytes -= _cost(self._entries[self._gone])
+            self.bytes -= _memory_bytes(self._entries[self._gone])
             self._gone += 1
             self.first += 1
         if self._gone > 256 and self._gone * 2 > len(self._entries):
@@ -186,5 +186,5 @@ class Tail:
             self._gone = 0
 
 
-def _cost(entry: Entry) -> int:
+def _memory_bytes(entry: Entry) -> int:
     return frame_bytes(entry) + ENTRY_OVERHEAD_BYTES

@@ -99,7 +99,7 @@ class MemoryDisk:
             if name != "append" or argument:
                 getattr(self.log, name)(argument)
 
-    def make_durable(self, count: int) -> None:
+    def synced(self, count: int) -> None:
         """Write the oldest C{count} unsynced changes, so that they survive a crash."""
         self._write(self.unsynced[:count])
         del self.unsynced[:count]
@@ -143,7 +143,7 @@ class MemoryLogStore:
     def append(self, entries: Sequence[Entry]) -> None:
         if not entries:
             return
-        self._check()
+        self._check_not_failed()
         if self._log.entries and entries[0].index != self.last + 1:
             raise GapInLog(f"entry {entries[0].index} after {self.last}")
         if self._disk.full:
@@ -156,7 +156,7 @@ class MemoryLogStore:
         done: Deferred[int] = Deferred()
         self._waiting.append(done)
         if not self._running:
-            self._start()
+            self._start_sync()
         return done
 
     def entry(self, index: int) -> Entry:
@@ -180,14 +180,14 @@ class MemoryLogStore:
         return self.entry(index).term
 
     def truncate_after(self, index: int) -> None:
-        self._check()
+        self._check_not_failed()
         self._change("truncate", index)
 
     def compact(self, index: int) -> None:
         self._change("compact", index)
 
     def reset(self, index: int) -> None:
-        self._check()
+        self._check_not_failed()
         self._change("reset", index)
 
     def close(self) -> Deferred[None]:
@@ -197,7 +197,7 @@ class MemoryLogStore:
         self._closing.append(done)
         return done
 
-    def _check(self) -> None:
+    def _check_not_failed(self) -> None:
         if self._failed:
             raise DiskFailed()
 
@@ -206,14 +206,14 @@ class MemoryLogStore:
         if self._generation == self._disk.generation:
             self._disk.unsynced.append((name, argument))
 
-    def _start(self) -> None:
+    def _start_sync(self) -> None:
         self._running, self._waiting = self._waiting, []
         if self._generation != self._disk.generation:
             return  # the process has crashed; the unsynced data belongs to its successor
         count, newest = len(self._disk.unsynced), self.last
-        self._disk.later(lambda: self._done(count, newest))
+        self._disk.later(lambda: self._on_synced(count, newest))
 
-    def _done(self, count: int, newest: int) -> None:
+    def _on_synced(self, count: int, newest: int) -> None:
         disk, done = self._disk, self._running
         self._running = []
         if disk.failing:
@@ -230,11 +230,11 @@ class MemoryLogStore:
             for waiting in done:
                 waiting.errback(DiskFull())
         else:
-            disk.make_durable(count)
+            disk.synced(count)
             for waiting in done:
                 waiting.callback(newest)
         if self._waiting and not self._running:
-            self._start()
+            self._start_sync()
         elif not self._running:
             closing, self._closing = self._closing, []
             for closed in closing:

@@ -193,7 +193,7 @@ class _Recovery:
         return data, header
 
     def _read_segment(self, sequence: int, data: bytes, header: SegmentHeader, end: int | None) -> None:
-        """@param end: where the last batch ends according to the next segment; None in the last segment."""
+        """Add a segment's batches to the index, up to the C{end} that the next segment names; None in the last one."""
         path = self._path(sequence)
         segment = Segment(path, sequence, header.salt, len(data))
         if not self._index.segments:

@@ -149,7 +149,7 @@ class SegmentLog:
 
         @raise ValueError: an entry cannot be stored; none was appended.
         """
-        self._check()
+        self._check_writable()
         if not entries:
             return
         first, newest = entries[0].index, entries[-1]
@@ -200,7 +200,7 @@ class SegmentLog:
         return self._terms.term(index)
 
     def truncate_after(self, index: int) -> None:
-        self._check()
+        self._check_writable()
         if not self.last or index >= self.last:
             return
         self._counts.tail_truncations += self.last - max(index, self.first - 1)
@@ -212,7 +212,7 @@ class SegmentLog:
         self._forget_after(index)
 
     def reset(self, index: int) -> None:
-        self._check()
+        self._check_writable()
         if self.last:
             self._counts.head_truncations += self.last - self.first + 1
         self._drop_pending(0)
@@ -222,9 +222,9 @@ class SegmentLog:
     def compact(self, index: int) -> None:
         """See L{ILogStore.compact}. Only full segments whose entries are all durable are deleted."""
         if self._broken is None and self._closing is None:
-            self._delete(self._index.take_old(min(index, self._durable)))
+            self._delete_segments(self._index.take_old(min(index, self._durable)))
 
-    def _check(self) -> None:
+    def _check_writable(self) -> None:
         if self._broken is not None:
             raise DiskFailed(self._broken)
         if self._closing is not None:
@@ -254,7 +254,7 @@ class SegmentLog:
                 durable = 0 if cut.reset else min(durable, cut.after)
         return durable if self.last and durable >= self.first else 0
 
-    def _delete(self, old: list[Segment]) -> None:
+    def _delete_segments(self, old: list[Segment]) -> None:
         if not old:
             return
         if self._reading is not None and self._reading[0] in old:
@@ -276,7 +276,7 @@ class SegmentLog:
     def sync(self) -> Deferred[int]:
         """See L{ILogStore.sync}. If there is nothing to write, it fires at once with the newest durable index."""
         try:
-            self._check()
+            self._check_writable()
         except DiskFailed:
             return fail()
         pending = bool(self._lengths) or self._cut is not None
@@ -332,7 +332,7 @@ class SegmentLog:
             self._index.cut(flight.cut)
         self._index.add(flight.first, flight.offsets, flight.end)
         if flight.cut is not None:
-            self._delete(self._index.take_old(0))
+            self._delete_segments(self._index.take_old(0))
         self._durable = self._durable_index()
         self._tail.trim(self._durable)
         durable = self._durable
@@ -386,7 +386,7 @@ class SegmentLog:
         if not self._released:
             self._released = True
             self._stop_reading()
-            self._worker.run(self._release)
+            self._worker.run(self._close_write_descriptor)
             self._worker.close().addBoth(self._on_worker_closed)
         elif self._ended_already:
             self._on_worker_closed(None)
@@ -418,7 +418,7 @@ class SegmentLog:
             with suppress(OSError):  # recovery deletes it
                 files.unlink(new)
             raise
-        self._release()
+        self._close_write_descriptor()
         self._write_descriptor = descriptor
         with suppress(OSError):  # the segment is durable without it, and the next start writes the note
             write_newest(files, self._directory, Newest(segment.sequence, files.size(descriptor)))
@@ -433,7 +433,7 @@ class SegmentLog:
         with DiskErrors(segment.path, is_lost=True):  # after a failed sync, the disk may have anything (fsync-gate)
             files.sync_data(self._write_descriptor)
 
-    def _release(self) -> None:
+    def _close_write_descriptor(self) -> None:
         if self._write_descriptor is not None:
             self._files.close(self._write_descriptor)
             self._write_descriptor = None

@@ -57,7 +57,7 @@ def encode_meta(meta: SnapshotMeta) -> bytes:
 
 
 def decode_meta(data: bytes) -> SnapshotMeta:
-    """@raise Corrupt: not a valid meta.json, or an unknown version."""
+    """Decode C{meta.json}. Raises L{Corrupt} if it is invalid or has an unknown version."""
     if len(data) > META_BYTES_MAX:
         raise Corrupt(f"{META_NAME} has more than {META_BYTES_MAX} bytes")
     try:
@@ -138,7 +138,7 @@ class SnapshotSink:
         try:
             assert self._descriptor is not None
             files.sync(self._descriptor)
-            self._close()
+            self._close_state_file()
             for name, data in ((META_NAME, line), (SUMS_NAME, sums)):
                 write_file(files, os.path.join(self._directory, name), data)
             files.sync_directory(self._directory)
@@ -150,14 +150,14 @@ class SnapshotSink:
         store.add_complete(meta.id)
         return meta
 
-    def _close(self) -> None:
+    def _close_state_file(self) -> None:
         if self._descriptor is not None:
             descriptor, self._descriptor = self._descriptor, None
             self._files.close(descriptor)
 
     def _remove(self) -> None:
         with suppress(OSError):  # the next start removes it
-            self._close()
+            self._close_state_file()
             self._store.remove_tree(self._directory)
 
 

@@ -198,7 +198,7 @@ class Wrapping:
         return packet
 
     def check_label(self, label: bytes) -> None:
-        """@raise BadGossip: the label of a packet or stream, empty for none, is not the one that this pool expects."""
+        """Raise L{BadGossip} if the label of a packet or stream, empty for none, is not that of this pool."""
         if self.skip_inbound_label_check:
             if label:
                 raise BadGossip("unexpected label: skip_inbound_label_check is set")

@@ -158,7 +158,7 @@ class StreamReader:
         return True
 
     def _decrypt(self) -> bytes | None:
-        """@return: the content of the encrypted frame, when it is complete."""
+        """Return the content of the encrypted frame; None if it is incomplete."""
         data, wrapping = self._data, self._wrapping
         if wrapping.keyring is None:
             raise BadGossip("remote state is encrypted and encryption is not configured")
@@ -213,7 +213,7 @@ class _PlainReader:
         self._rest = bytearray()
 
     def feed(self, data: bytes) -> Steps[StreamMessage | None]:
-        """@raise BadGossip: malformed, or a limit is exceeded."""
+        """Add bytes, and return the message when it is complete. Raises L{BadGossip} if it is invalid or too large."""
         if self._kind is None:
             if not data:
                 return None

@@ -26,6 +26,6 @@ class Alarms:
         heapq.heappush(self._heap, (when, self._set, event))
 
     def ring(self, now: float) -> None:
-        """Call what is due, including timers that the callbacks set for now."""
+        """Call the timers that are due, including timers that the callbacks set for now."""
         while self._heap and self._heap[0][0] <= now:
             heapq.heappop(self._heap)[2](now)

@@ -117,7 +117,7 @@ def identity(cert_file: str, key_file: str, ca_file: str, ca_path: str) -> Ident
     @param ca_path: a directory of files like C{ca_file}.
     @raise TLSUnusable: a file is missing, unreadable or invalid.
     """
-    trusted = _authorities(ca_file, ca_path)
+    trusted = _load_authorities(ca_file, ca_path)
     if not cert_file or not key_file:
         return Identity(trusted=trusted)
     identity = Identity(
@@ -129,7 +129,7 @@ def identity(cert_file: str, key_file: str, ca_file: str, ca_path: str) -> Ident
         raise TLSUnusable(f"cert_file {cert_file}, key_file {key_file}: {error}") from error
 
 
-def _authorities(ca_file: str, ca_path: str) -> tuple[crypto.X509, ...]:
+def _load_authorities(ca_file: str, ca_path: str) -> tuple[crypto.X509, ...]:
     authorities = _load_file("ca_file", ca_file, certificates) if ca_file else ()
     if not ca_path:
         return authorities
@@ -146,7 +146,7 @@ def _authorities(ca_file: str, ca_path: str) -> tuple[crypto.X509, ...]:
 
 
 def _load_file(setting: str, path: str, load: Callable[[bytes], T]) -> T:
-    """@param setting: the key of the configuration that names the file."""
+    """Read a PEM file and parse it with C{load}. Errors name the path and its C{setting}."""
     try:
         with open(path, "rb") as file:
             return load(file.read())

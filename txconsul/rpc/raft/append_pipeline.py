@@ -92,7 +92,7 @@ class AppendPipeline:
             self._not_before = float("-inf")
         self._waiting.append(message)
         if self._connection is not None:
-            self._pump(False)
+            self._send_queued(False)
         elif not self._connecting:
             if self._clock.seconds() < self._not_before:
                 self._waiting.clear()
@@ -139,7 +139,7 @@ class AppendPipeline:
         self._connecting = False
         self._dialling = None
         self._connection = connection
-        self._pump(True)
+        self._send_queued(True)
 
     def received(self, connection: _Connection, response: Response) -> None:
         """A response to the oldest request was received."""
@@ -154,14 +154,14 @@ class AppendPipeline:
             self.log.info("{name}: connected again address={address}", name=self._name, address=self.address)
         self._on_response(request, response, self._clock.seconds() - sent)
         if connection is self._connection:
-            self._pump(True)
+            self._send_queued(True)
 
     def broken(self, connection: _Connection, reason: str) -> None:
         """The connection was lost, or must be closed."""
         if connection is self._connection:
             self._fail(reason)
 
-    def _pump(self, progress: bool) -> None:
+    def _send_queued(self, progress: bool) -> None:
         """Send queued requests. With C{progress}, the timeout for the next response starts again."""
         waiting, in_flight, connection = self._waiting, self._in_flight, self._connection
         assert connection is not None
@@ -215,7 +215,7 @@ class _Connection(Protocol):
         self.transport.write(data)
 
     def close(self, idle: bool) -> None:
-        """@param idle: no request is pending, so close the connection gracefully. Otherwise abort it."""
+        """Close the connection gracefully if it is idle; otherwise abort it."""
         if idle:
             self.transport.loseConnection()
         else:

@@ -202,7 +202,7 @@ def _read_header(body: dict[bytes, object]) -> Header:
 _read_entry: Callable[[object], Entry] = gomsgpack.from_wire(Entry)
 
 
-def _entry(value: object) -> Entry:
+def _decode_entry(value: object) -> Entry:
     if type(value) is dict:
         stamp = value.get(b"AppendedAt")
         if type(stamp) is msgpack.Timestamp:
@@ -236,7 +236,7 @@ def _read_append(body: dict[bytes, object]) -> AppendEntries:
         _uint(body, b"PrevLogEntry"),
         _uint(body, b"PrevLogTerm"),
         _uint(body, b"LeaderCommitIndex"),
-        tuple([_entry(entry) for entry in entries or ()]),
+        tuple([_decode_entry(entry) for entry in entries or ()]),
         committed=_uint(body, b"Committed"),
     )
 
@@ -319,7 +319,7 @@ class _Values:
         return position
 
     def add(self, data: bytes) -> None:
-        """@raise BadRaft: the message is too large."""
+        """Add received bytes. Raises L{BadRaft} if the message is too large."""
         try:
             self._unpacker.feed(data)
         except msgpack.BufferFull:
@@ -391,13 +391,13 @@ class Requests:
                 item = self._values.raw(self.snapshot_left)
                 self.snapshot_left -= len(item)
             else:
-                item = self._request()
+                item = self._next_request()
             if not item:
                 return
             self._returned = self._values.position
             yield item
 
-    def _request(self) -> Request | None:
+    def _next_request(self) -> Request | None:
         if self._type is None:
             byte = self._values.raw(1)
             if not byte:

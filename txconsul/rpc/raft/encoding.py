@@ -66,7 +66,7 @@ class RequestEncoder:
         pack = gomsgpack.pack
         match message:
             case AppendEntries():
-                return self._append(message)
+                return self._encode_append(message)
             case RequestVote():
                 number, fields = (
                     Kind.REQUEST_VOTE,
@@ -110,7 +110,7 @@ class RequestEncoder:
                 raise TypeError(f"{type(message).__name__} is not a request")
         return bytes([number]) + _map({**self._header, **fields})
 
-    def _append(self, message: AppendEntries) -> bytes:
+    def _encode_append(self, message: AppendEntries) -> bytes:
         pack = gomsgpack.pack
         return b"".join(
             (
@@ -118,7 +118,7 @@ class RequestEncoder:
                 self._before,
                 _COMMITTED + pack(message.committed) if message.committed else b"",
                 _ENTRIES,
-                b"\xc0" if message.is_heartbeat else self._entries(message.entries),
+                b"\xc0" if message.is_heartbeat else self._encode_entries(message.entries),
                 self._after,
                 pack(message.leader.encode()),
                 _LEADER_COMMIT_INDEX,
@@ -132,7 +132,7 @@ class RequestEncoder:
             )
         )
 
-    def _entries(self, entries: tuple[Entry, ...]) -> bytes:
+    def _encode_entries(self, entries: tuple[Entry, ...]) -> bytes:
         if not entries:
             return b"\x90"
         first, last = entries[0], entries[-1]

@@ -176,7 +176,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         message, header, legacy = request
         sender = header.id or header.address
         if not PROTOCOL_VERSION_MIN <= header.version <= PROTOCOL_VERSION:
-            self._fill(slot, encode_error(UNSUPPORTED_PROTOCOL))
+            self._set_response(slot, encode_error(UNSUPPORTED_PROTOCOL))
         elif not sender:
             raise BadRaft(
                 "requests do not name their sender. This is an older release of Consul; one group needs servers of 1.21"
@@ -184,11 +184,11 @@ class RaftResponder(TimeoutMixin, Protocol):
         elif sender == self._raft.id:
             raise BadRaft("a request from this server itself")
         elif isinstance(message, TimeoutNow):
-            self._fill(slot, encode_reply(message, NOBODY))
+            self._set_response(slot, encode_reply(message, NOBODY))
             consensus.receive(sender, message)
         elif legacy is not None:
             refusal = InstallSnapshotReply(consensus.term, False)
-            self._fill(slot, encode_reply(refusal, NOBODY, f"unsupported snapshot version {legacy}"))
+            self._set_response(slot, encode_reply(refusal, NOBODY, f"unsupported snapshot version {legacy}"))
         else:
             self._pass_to_consensus(slot, sender, message)
 
@@ -227,9 +227,9 @@ class RaftResponder(TimeoutMixin, Protocol):
         for timer in slot.timers:
             timer.add((self._raft.clock.seconds() - slot.started_at) * 1000)
         header = NOBODY if isinstance(message, InstallSnapshotReply) else self._raft.header
-        self._fill(slot, encode_reply(message, header))
+        self._set_response(slot, encode_reply(message, header))
 
-    def _fill(self, slot: ResponseSlot, data: bytes) -> None:
+    def _set_response(self, slot: ResponseSlot, data: bytes) -> None:
         slot.data = data
         if slot is self._slots[0]:
             self._flush()
