@@ -146,7 +146,5 @@ def _env_arguments(environment: Mapping[str, str]) -> list[str]:
     Return arguments for env(1) that set the variables whose names are not valid in a shell, such as C{spring.profile}.
     The shell drops them.
     """
-    assignments = [
-        f"{name}={value}" for name, value in environment.items() if not (name.isascii() and name.isidentifier())
-    ]
-    return ["env", *assignments] if assignments else []
+    pairs = [f"{name}={value}" for name, value in environment.items() if not (name.isascii() and name.isidentifier())]
+    return ["env", *pairs] if pairs else []

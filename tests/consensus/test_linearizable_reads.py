@@ -25,7 +25,7 @@ class ReadBarriersTests(SynchronousTestCase):
             clock.rightNow += 0.003
 
         for number in range(10):
-            barriers.wait_until_applied(1).addCallback(read, number)
+            barriers.when_applied(1).addCallback(read, number)
         applier.applied = 1
         barriers.applied()
         self.assertEqual(served, [0, 1])

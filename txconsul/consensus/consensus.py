@@ -162,7 +162,7 @@ class Consensus(Status):
                 self._stable_store,
                 self._snapshots,
                 self._applier,
-                self._reads.wait_until_applied,
+                self._reads.when_applied,
                 self._wall,
             )
             self._start(await startup.run(bootstrap, recovery))
@@ -507,7 +507,7 @@ class Consensus(Status):
         if not self._caught_up and self.core.has_caught_up():
             self._caught_up = True
             # This fails only when the server stops.
-            self._reads.wait_until_applied(self.core.commit_index).addCallbacks(self._on_caught_up, lambda _: None)
+            self._reads.when_applied(self.core.commit_index).addCallbacks(self._on_caught_up, lambda _: None)
 
     def _on_caught_up(self, _: None) -> None:
         self._observers.notify(lambda observer: observer.caught_up())

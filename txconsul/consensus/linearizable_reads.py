@@ -41,7 +41,7 @@ class ReadBarriers:
         else:
             self._release_when_applied(output.index, waiting)
 
-    def wait_until_applied(self, index: int) -> Deferred[None]:
+    def when_applied(self, index: int) -> Deferred[None]:
         """
         @return: a Deferred firing when this entry is applied, on any server; or failing with L{NoLeader} when the
             server stops.

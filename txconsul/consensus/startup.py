@@ -72,15 +72,15 @@ class Startup:
         stable_store: IStableStore,
         snapshots: Snapshots,
         applier: Applier,
-        wait_until_applied: Callable[[int], Deferred[None]],
+        when_applied: Callable[[int], Deferred[None]],
         wall: Callable[[], bytes],
     ) -> None:
-        """@param wait_until_applied: returns a Deferred that fires when an entry is applied."""
+        """@param when_applied: returns a Deferred that fires when an entry is applied."""
         self._log_store = log_store
         self._stable_store = stable_store
         self._snapshots = snapshots
         self._applier = applier
-        self._wait_until_applied = wait_until_applied
+        self._when_applied = when_applied
         self._wall = wall
 
     async def run(self, bootstrap: Configuration | None, recovery: Recovery | None) -> Stored:
@@ -128,7 +128,7 @@ class Startup:
             return meta
         configuration = recovery.configuration(latest)
         self._applier.commit(log.last)
-        await self._wait_until_applied(log.last)
+        await self._when_applied(log.last)
         saved_meta: SnapshotMeta = await self._snapshots.save(log.last, log.last_term, configuration, 1)
         self._log_store.reset(log.last)
         await self._log_store.sync()

@@ -22,7 +22,7 @@ from twisted.python.failure import Failure
 from txconsul.driver import TimeSlicer
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
-from txconsul.net.dialing import factory_for
+from txconsul.net.dialing import Target, factory_for
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.swim import outputs as swim
@@ -228,11 +228,9 @@ class GossipProtocol(DatagramProtocol):
         addr, port = request.to
         if type(request.message) is PushPull:
             self._push_pulls[request.number] = self.clock.seconds()
-        quoted = host_of(addr).replace(":", r"\:")
+        description = Target(host_of(addr), port).description()
         outgoing = OutgoingStream(self, request, max(0.0, request.deadline - self.clock.seconds()))
-        self._network.connect(f"tcp:{quoted}:{port}", factory_for(lambda: outgoing)).addErrback(
-            outgoing.connection_failed
-        )
+        self._network.connect(description, factory_for(lambda: outgoing)).addErrback(outgoing.connection_failed)
 
     def response_received(self, number: int, response: StreamMessage | None) -> None:
         """Pass the response to a request to the node. It is None if the request needs none."""
@@ -386,8 +384,7 @@ class OutgoingStream(Stream):
 
     def _target(self) -> str:
         addr, port = self._request.to
-        host = ip_address(addr)
-        return f"tcp [{host}]:{port}" if host.version == 6 else f"tcp {host}:{port}"
+        return str(Target(host_of(addr), port))
 
     def timeoutConnection(self) -> None:
         operation = "dial" if self.transport is None else "read"

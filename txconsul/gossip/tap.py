@@ -186,9 +186,7 @@ class PoolService(Service):
             try:
                 yield self.pool.join(host, port)
             except JoinFailed as error:
-                _log.warn(
-                    "{address} cannot be joined: {error}", address=format_address(host, port), error=printable(error)
-                )
+                _log.warn("{peer} cannot be joined: {error}", peer=format_address(host, port), error=printable(error))
             else:
                 _log.info("joined by {address}", address=format_address(host, port))
                 return

@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
-from typing import NamedTuple, TypedDict, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from zope.interface import implementer
@@ -91,21 +91,6 @@ class Reported(NamedTuple):
     share: float = 1.0
 
 
-class _Row(TypedDict, total=False):
-    """One metric in C{/v1/agent/metrics}. A gauge has only C{Name}, C{Labels} and C{Value}."""
-
-    Name: str
-    Labels: dict[str, str]
-    Value: float
-    Count: int
-    Rate: float
-    Sum: float
-    Min: float
-    Max: float
-    Mean: float
-    Stddev: float
-
-
 class _Registered(NamedTuple):
     """
     A registered instrument.
@@ -158,13 +143,11 @@ class Metrics:
 
     def counter(self, name: str, **labels: str) -> Counter:
         """See L{IMetricSink}."""
-        return self._get_or_create(Identity(name, tuple(labels.items())), Counter)
+        return self._instrument(Identity(name, tuple(labels.items())), Counter)
 
     def sample(self, name: str, **labels: str) -> Sample:
         """See L{IMetricSink}."""
-        return self._get_or_create(
-            Identity(name, tuple(labels.items())), RecentSample if self._distributions else Sample
-        )
+        return self._instrument(Identity(name, tuple(labels.items())), RecentSample if self._distributions else Sample)
 
     def counters(self, name: str, *labels: str) -> CounterFamily:
         """See L{IMetricSink}."""
@@ -201,7 +184,7 @@ class Metrics:
         """Whether the present rules report a counter or sample with this name."""
         return self.rules(self._prefix + name)
 
-    def _get_or_create(self, identity: Identity, make: Callable[[Identity], I]) -> I:
+    def _instrument(self, identity: Identity, make: Callable[[Identity], I]) -> I:
         registered = self._instruments.get(identity)
         if registered is None:
             registered = self._instruments[identity] = _Registered(make(identity), None)
@@ -236,14 +219,14 @@ class Metrics:
         return self._finished or self._summary()
 
     def _summary(self) -> dict[str, object]:
-        counters: list[_Row] = []
-        samples: list[_Row] = []
+        counters: list[dict[str, object]] = []
+        samples: list[dict[str, object]] = []
         for identity, (instrument, _) in self._instruments.items():
             aggregate = instrument.aggregate()
             if aggregate is not None and self.rules(self._prefix + identity.name):
                 rows = counters if isinstance(instrument, Counter) else samples
                 rows.append(_row(self._prefix + identity.name, identity.labels, aggregate))
-        gauges: list[_Row] = [
+        gauges: list[dict[str, object]] = [
             {"Name": self._gauge_prefix + gauge.name, "Value": gauge.value, "Labels": dict(gauge.labels)}
             for gauge in self._read_gauges()
             if not math.isnan(gauge.value)
@@ -306,7 +289,7 @@ class Metrics:
         return rows
 
 
-def _row(name: str, labels: Labels, aggregate: Aggregate) -> _Row:
+def _row(name: str, labels: Labels, aggregate: Aggregate) -> dict[str, object]:
     return {
         "Name": name,
         "Count": aggregate.count,
@@ -320,5 +303,5 @@ def _row(name: str, labels: Labels, aggregate: Aggregate) -> _Row:
     }
 
 
-def _sort_key(row: _Row) -> tuple[str, str]:
+def _sort_key(row: dict[str, Any]) -> tuple[str, str]:
     return row["Name"], ";".join(f"{name}={value}" for name, value in row["Labels"].items())

@@ -105,8 +105,8 @@ class Target(NamedTuple):
     def description(self) -> str:
         """Twisted's endpoint string."""
         if self.path:
-            return f"unix:path={_escape(self.path)}"
-        return f"tcp:host={_escape(self.host)}:port={self.port}"
+            return f"unix:path={escape_argument(self.path)}"
+        return f"tcp:host={escape_argument(self.host)}:port={self.port}"
 
 
 P = TypeVar("P", bound=Protocol)
@@ -122,7 +122,7 @@ def factory_for(create: Callable[[], P]) -> Factory[P]:
     return factory
 
 
-def _escape(text: str) -> str:
+def escape_argument(text: str) -> str:
     return text.replace("\\", "\\\\").replace(":", "\\:").replace("=", "\\=")
 
 

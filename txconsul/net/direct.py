@@ -30,7 +30,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
-from txconsul.net.datagrams import UDPPort, open_datagrams
+from txconsul.net.datagrams import open_datagrams
 from txconsul.net.interfaces import IReactor
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.poller import Poller, poller_for
@@ -193,11 +193,7 @@ class DirectNetwork:
         return self._others.resolve_all(name)
 
     def datagrams(self, description: str, receiver: DatagramProtocol) -> Deferred[IListeningPort]:
-        return maybeDeferred(self._datagrams, description, receiver)
-
-    def _datagrams(self, description: str, receiver: DatagramProtocol) -> UDPPort:
-        port, interface = parse_datagrams(description)
-        return open_datagrams(port, interface, receiver, self.clock)
+        return maybeDeferred(lambda: open_datagrams(*parse_datagrams(description), receiver, self.clock))
 
     def _listen_tcp(
         self, kind: str, positional: list[str], named: dict[str, str], factory: IProtocolFactory

@@ -44,10 +44,6 @@ GIVE_UP_SECONDS = 924.6
 _log = Logger()
 
 
-def _ignore() -> None:
-    """The default callback."""
-
-
 class _End:
     """The last segment of a direction: C{FIN} or C{RST}."""
 
@@ -71,7 +67,7 @@ class MemoryStream:
         self.other: MemoryStream
         self.network = network
         self.disconnecting = False
-        self.ended: Callable[[], object] = _ignore
+        self.ended: Callable[[], object] = lambda: None
         self._wire = wire
         self._host = host
         self._peer = peer

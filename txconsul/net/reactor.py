@@ -11,13 +11,7 @@ from twisted.internet.abstract import isIPAddress, isIPv6Address
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.endpoints import clientFromString, serverFromString
 from twisted.internet.error import DNSLookupError
-from twisted.internet.interfaces import (
-    IHostResolution,
-    IListeningPort,
-    IProtocol,
-    IProtocolFactory,
-    IResolutionReceiver,
-)
+from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IResolutionReceiver
 from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
 
@@ -68,7 +62,7 @@ class _Addresses:
         self._hosts: dict[str, None] = {}
         self.addresses: Deferred[list[str]] = Deferred()
 
-    def resolutionBegan(self, resolutionInProgress: IHostResolution) -> None:
+    def resolutionBegan(self, resolutionInProgress: object) -> None:
         """See L{IResolutionReceiver}."""
 
     def addressResolved(self, address: Any) -> None:

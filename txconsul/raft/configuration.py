@@ -161,9 +161,7 @@ class Membership:
 
     def at(self, index: int) -> tuple[int, Configuration]:
         """The configuration in effect at C{index} and the index of its entry, for a snapshot up to C{index}."""
-        return max(
-            (change for change in self._history if change[0] <= index), default=self._history[0], key=lambda e: e[0]
-        )
+        return max((item for item in self._history if item[0] <= index), default=self._history[0], key=lambda e: e[0])
 
     # ---- changes of the log ----
 

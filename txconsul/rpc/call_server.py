@@ -151,11 +151,9 @@ class CallServer:
         for connection in list(self.active):
             connection.go_away()
 
-    def log_protocol_error(self, peer: IAddress, subject: str, message: str) -> None:
+    def log_protocol_error(self, peer: IAddress, subject: str, text: str) -> None:
         """Log a protocol error of a client, with a rate limit."""
-        self.warnings.warn(
-            (host_of(peer), subject), "RPC with {peer}: {message}", peer=format_address(peer), message=message
-        )
+        self.warnings.warn((host_of(peer), subject), "RPC with {peer}: {why}", peer=format_address(peer), why=text)
 
 
 class _Origin:
@@ -281,9 +279,7 @@ class _StreamHandler:
             self._release_quota()
         self._looping = True
         try:
-            while (
-                self._pending_response is None and self._pieces is None and not self._over and not channel.is_congested
-            ):
+            while self._pending_response is None and self._pieces is None and not (self._over or channel.is_congested):
                 if self._is_call_queued:
                     return
                 request = self._reader.next()
@@ -321,10 +317,10 @@ class _StreamHandler:
         unread, self._unread_bytes = self._unread_bytes, 0
         self._server.unread.give(self._origin.host, unread)
 
-    def _refuse_over_limit(self, subject: str, message: str) -> None:
-        self._server.log_protocol_error(self._origin.peer, subject, message)
-        self.broken(message)
-        self._channel.abandon(message)
+    def _refuse_over_limit(self, subject: str, text: str) -> None:
+        self._server.log_protocol_error(self._origin.peer, subject, text)
+        self.broken(text)
+        self._channel.abandon(text)
 
     def _wait_for_more(self) -> None:
         if self._remote_ended:

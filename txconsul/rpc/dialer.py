@@ -25,7 +25,7 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved, Unreachable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
-from txconsul.net.dialing import factory_for
+from txconsul.net.dialing import escape_argument, factory_for
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.half_close import HalfClosableTLSFactory
@@ -95,9 +95,9 @@ class Dialer:
             inside = secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer)
             tls = HalfClosableTLSFactory(creator, True, factory_for(lambda: inside), self._network.clock)
             first = _Announcing(bytes([outer]), tls.buildProtocol(None))
-        description = f"tcp:host={_escape(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
+        description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
-            description += f":bindAddress={_escape(self._bind_address)}"
+            description += f":bindAddress={escape_argument(self._bind_address)}"
         connecting: Deferred[object] = self._network.connect(description, factory_for(lambda: first))
         if secured is not None:
             ready = secured.ready
@@ -107,10 +107,6 @@ class Dialer:
 
 def _raise_unreachable(failure: Failure, target: str, host: str) -> NoReturn:
     raise Unreachable(f"failed to get conn: {dial_error(failure, target, host) or failure.getErrorMessage()}")
-
-
-def _escape(text: str) -> str:
-    return text.replace("\\", "\\\\").replace(":", "\\:").replace("=", "\\=")
 
 
 class _Announcing(ProtocolSwitch):

@@ -149,9 +149,7 @@ class Journal:
                 done.callback("")
             return
         self._writing = True
-        work.addCallbacks(lambda _: self._succeed(is_whole, started_at), self._fail).addCallback(
-            self._on_written, waiting
-        )
+        work.addCallbacks(lambda _: self._succeed(is_whole, started_at), self._fail).addCallback(self._on_done, waiting)
 
     def _succeed(self, is_whole: bool, started_at: float) -> str:
         self._measured(is_whole, self._clock.seconds() - started_at)
@@ -168,7 +166,7 @@ class Journal:
         )
         return str(failure.value)
 
-    def _on_written(self, problem: str, waiting: list[Deferred[str]]) -> None:
+    def _on_done(self, problem: str, waiting: list[Deferred[str]]) -> None:
         self._writing = False
         if problem:
             waiting, self._waiting = waiting + self._waiting, []

@@ -30,14 +30,14 @@ class Awareness:
         return timeout * (self.score + 1)
 
 
-def suspicion_timeout(confirmations: int, expected: int, minimum: float, maximum: float) -> float:
+def suspicion_timeout(confirmations: int, needed: int, minimum: float, maximum: float) -> float:
     """
     The timeout from the start of the suspicion, in seconds.
 
     @param confirmations: how many other members have confirmed it, without the first one.
-    @param expected: how many confirmations lead to the shortest timeout; not 0.
+    @param needed: how many confirmations lead to the shortest timeout; not 0.
     """
-    share = log(confirmations + 1.0) / log(expected + 1.0)
+    share = log(confirmations + 1.0) / log(needed + 1.0)
     return max(minimum, floor(1000.0 * (maximum - share * (maximum - minimum))) / 1000.0)
 
 
@@ -49,25 +49,25 @@ class Suspicion:
     @ivar confirmations: how many other members have confirmed it.
     """
 
-    __slots__ = ("_accusers", "_expected", "_maximum", "_minimum", "_start", "confirmations", "deadline")
+    __slots__ = ("_accusers", "_maximum", "_minimum", "_needed", "_start", "confirmations", "deadline")
 
-    def __init__(self, accuser: str, expected: int, minimum: float, maximum: float, now: float) -> None:
+    def __init__(self, accuser: str, needed: int, minimum: float, maximum: float, now: float) -> None:
         """
         @param accuser: the member that reported it first. Its repetitions do not count as confirmations.
-        @param expected: how many confirmations are possible; 0 in a pool that is too small for any.
+        @param needed: how many confirmations are possible; 0 in a pool that is too small for any.
         """
         self._accusers = {accuser}
-        self._expected = expected
+        self._needed = needed
         self._minimum = minimum
         self._maximum = maximum
         self._start = now
         self.confirmations = 0
-        self.deadline = now + (maximum if expected > 0 else minimum)
+        self.deadline = now + (maximum if needed > 0 else minimum)
 
     @property
     def lacks_confirmations(self) -> bool:
         """Whether there are fewer confirmations than possible."""
-        return self.confirmations < self._expected
+        return self.confirmations < self._needed
 
     def confirm(self, accuser: str) -> bool:
         """
@@ -75,11 +75,9 @@ class Suspicion:
 
         @return: whether it was new, and should be sent to others.
         """
-        if self.confirmations >= self._expected or accuser in self._accusers:
+        if self.confirmations >= self._needed or accuser in self._accusers:
             return False
         self._accusers.add(accuser)
         self.confirmations += 1
-        self.deadline = self._start + suspicion_timeout(
-            self.confirmations, self._expected, self._minimum, self._maximum
-        )
+        self.deadline = self._start + suspicion_timeout(self.confirmations, self._needed, self._minimum, self._maximum)
         return True

@@ -278,11 +278,7 @@ class SwimNode:
             if type(response) is PushPull:
                 self._start_merge(response._replace(join=join), Exchanged(number, to, ""), now)
             else:
-                problem = (
-                    response.error
-                    if type(response) is ErrorMessage
-                    else f"unexpected response to a push/pull: {response}"
-                )
+                problem = response.error if type(response) is ErrorMessage else f"unexpected response: {response}"
                 self.emit(Exchanged(number, to, problem))
         self._prober.on_stream_response(number, response)
         self.schedule_gossip(now)

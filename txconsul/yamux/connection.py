@@ -34,14 +34,6 @@ UNSENT_BYTES_MAX = 16 << 20
 _log = Logger("txconsul.rpc")
 
 
-def _refuse(stream: Stream) -> Receiver | None:
-    return None
-
-
-def _ignore(*_: object) -> None:
-    """The default for unused callbacks."""
-
-
 @implementer(IPushProducer)
 class Multiplex(TimeoutMixin, BaseProtocol):
     """
@@ -59,9 +51,9 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         clock: IReactorTime,
         client: bool,
         *,
-        accept: Callable[[Stream], Receiver | None] = _refuse,
-        gone_away: Callable[[], object] = _ignore,
-        closed: Callable[[str], object] = _ignore,
+        accept: Callable[[Stream], Receiver | None] = lambda stream: None,
+        gone_away: Callable[[], object] = lambda: None,
+        closed: Callable[[str], object] = lambda why: None,
     ) -> None:
         """
         @param client: this side opened the connection.

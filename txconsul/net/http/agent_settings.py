@@ -83,7 +83,7 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
         value = flags.get(flag)
         return str(value) if value else environment.get(variable, "")
 
-    scheme = "https" if _boolean_variable("CONSUL_HTTP_SSL", environment, False, warn) else "http"
+    scheme = "https" if _env_bool("CONSUL_HTTP_SSL", environment, False, warn) else "http"
     address = flag_or_variable("http-addr", "CONSUL_HTTP_ADDR") or _DEFAULT_ADDRESS
     scheme, address, prefix, unix = _split_address(address, scheme)
     server_name = flag_or_variable("tls-server-name", "CONSUL_TLS_SERVER_NAME")
@@ -108,14 +108,12 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
         client_key=flag_or_variable("client-key", "CONSUL_CLIENT_KEY"),
         server_name=server_name.strip("[]"),
         # Consul stops verifying if it does not know the word; here a typing error keeps it on
-        verify=_boolean_variable("CONSUL_HTTP_SSL_VERIFY", environment, True, warn),
+        verify=_env_bool("CONSUL_HTTP_SSL_VERIFY", environment, True, warn),
         params=tuple((key, value) for key, value in params.items() if value),
     )
 
 
-def _boolean_variable(
-    variable: str, environment: Mapping[str, str], default: bool, warn: Callable[[str], None]
-) -> bool:
+def _env_bool(variable: str, environment: Mapping[str, str], default: bool, warn: Callable[[str], None]) -> bool:
     text = environment.get(variable, "")
     if not text:
         return default

@@ -89,18 +89,16 @@ class HTTPClient:
             self._connection.close()
             self._connection = None
 
-    async def request(
-        self, url_string: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b""
-    ) -> Response:
+    async def request(self, raw_url: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b"") -> Response:
         """
         Send a request, and follow redirects.
 
-        @param url_string: a URL.
+        @param raw_url: a URL.
         @raise ValueError: the URL, the method or a header is invalid.
         @raise CannotDial: there is no connection.
         @raise PeerMisbehaved: there is no valid response.
         """
-        url = _parse_url(url_string)
+        url = _parse_url(raw_url)
         response = await self._request(url, method, headers, body)
         for _ in range(REDIRECTS_MAX):
             location = response.headers.get("location")
@@ -184,8 +182,8 @@ class HTTPClient:
         return text.encode("utf-8", "surrogateescape") + b"\r\n\r\n" + body
 
 
-def _parse_url(url_string: str) -> SplitResult:
-    url = urlsplit(url_string)
+def _parse_url(raw_url: str) -> SplitResult:
+    url = urlsplit(raw_url)
     if url.scheme not in PORTS:
         raise ValueError(f'unsupported protocol scheme "{url.scheme}"')
     if not url.netloc.rpartition("@")[2]:

@@ -120,9 +120,7 @@ def identity(cert_file: str, key_file: str, ca_file: str, ca_path: str) -> Ident
     trusted = _load_authorities(ca_file, ca_path)
     if not cert_file or not key_file:
         return Identity(trusted=trusted)
-    identity = Identity(
-        _load_file("cert_file", cert_file, certificates), _load_file("key_file", key_file, _private_key), trusted
-    )
+    identity = Identity(_load("cert_file", cert_file, certificates), _load("key_file", key_file, _private_key), trusted)
     try:
         return _check_key_matches(identity)
     except TLSUnusable as error:
@@ -130,7 +128,7 @@ def identity(cert_file: str, key_file: str, ca_file: str, ca_path: str) -> Ident
 
 
 def _load_authorities(ca_file: str, ca_path: str) -> tuple[crypto.X509, ...]:
-    authorities = _load_file("ca_file", ca_file, certificates) if ca_file else ()
+    authorities = _load("ca_file", ca_file, certificates) if ca_file else ()
     if not ca_path:
         return authorities
     try:
@@ -139,13 +137,13 @@ def _load_authorities(ca_file: str, ca_path: str) -> tuple[crypto.X509, ...]:
         raise TLSUnusable(f"ca_path {ca_path}: {error.strerror}") from error
     for path in paths:
         if os.path.isfile(path):
-            authorities += _load_file("ca_path", path, certificates)
+            authorities += _load("ca_path", path, certificates)
     if not authorities:
         raise TLSUnusable(f"ca_path {ca_path}: no certificate in it")
     return authorities
 
 
-def _load_file(setting: str, path: str, load: Callable[[bytes], T]) -> T:
+def _load(setting: str, path: str, load: Callable[[bytes], T]) -> T:
     """Read a PEM file and parse it with C{load}. Errors name the path and its C{setting}."""
     try:
         with open(path, "rb") as file:

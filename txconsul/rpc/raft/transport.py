@@ -35,11 +35,7 @@ from txconsul.net.fair_quota import FairQuota
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, PreVoteReply, RequestPreVote, RequestVote
 from txconsul.rpc.raft.append_pipeline import AppendPipeline, Dial
-from txconsul.rpc.raft.decoding import (
-    REQUEST_BYTES_MAX,
-    Header,
-    Response,
-)
+from txconsul.rpc.raft.decoding import REQUEST_BYTES_MAX, Header, Response
 from txconsul.rpc.raft.encoding import RequestEncoder
 from txconsul.rpc.raft.responder import RaftResponder, ResponseSlot
 from txconsul.rpc.raft.snapshot_sender import SnapshotSender
@@ -85,7 +81,7 @@ class _Peer:
     """The persistent connections to one server, and the duration of its responses."""
 
     def __init__(self, transport: RaftTransport, id: str) -> None:
-        create = partial(transport.create_pipeline, id)
+        create = partial(transport.new_pipeline, id)
         self.heartbeats: AppendPipeline = create("heartbeats", transport.heartbeat_timeout, 1, 1)
         self.appends: AppendPipeline = create("entries", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
         self.calls: AppendPipeline = create("votes", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
@@ -203,17 +199,15 @@ class RaftTransport:
             pipeline = peer.appends
         pipeline.send(self._locate(to) or address, message)
 
-    def create_pipeline(
-        self, id: str, purpose: str, timeout: float, in_flight_max: int, waiting_max: int
-    ) -> AppendPipeline:
+    def new_pipeline(self, id: str, kind: str, timeout: float, in_flight_max: int, waiting_max: int) -> AppendPipeline:
         """Create a connection to a server, for one kind of request."""
         return AppendPipeline(
-            f"Raft {purpose} to {id}",
+            f"Raft {kind} to {id}",
             dial=self._dial,
             clock=self.clock,
             encode=self._encoder.encode,
             on_response=partial(self._on_response, id),
-            lost=partial(self._on_lost, id) if purpose == "entries" else _ignore,
+            lost=partial(self._on_lost, id) if kind == "entries" else lambda: None,
             timeout=timeout,
             in_flight_max=in_flight_max,
             waiting_max=waiting_max,
@@ -289,7 +283,3 @@ class RaftTransport:
         if expected is not None:
             responder, slot = expected
             responder.respond(number, slot, message)
-
-
-def _ignore() -> None:
-    """The default for an unused callback."""

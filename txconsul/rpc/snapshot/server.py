@@ -10,11 +10,11 @@ Source: docs/internals/wire/rpc.md, section 7.
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import IO
 from typing import Protocol as Interface
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
@@ -179,33 +179,19 @@ class _Operation(TimeoutMixin, Protocol):
         self.setTimeout(None)
         request = SnapshotRequest(self._options.datacenter, self._options.allow_stale, archive)
 
-        def close_archive(result: object) -> object:
-            archive.close()
+        self._call_method("Snapshot.Restore", request)
+
+    def _call_method(self, method: str, request: SnapshotRequest) -> None:
+        """Call the method, close the request's archive when it has ended, and send the response."""
+
+        def close_archive(result: _Saved | Failure | None) -> _Saved | Failure | None:
+            if request.archive is not None:
+                request.archive.close()
             return result
 
-        self._call_method("Snapshot.Restore", request, close_archive)
-
-    def _call_method(
-        self, method: str, request: SnapshotRequest, finally_: Callable[[object], object] | None = None
-    ) -> None:
         context = Context(self._options.token, format_address(self._peer))
-        response: _Saved | Deferred[_Saved | None] | Failure | None
-        try:
-            response = self._server.door.call(method, request, context)
-        except Exception:
-            response = Failure()
-        if isinstance(response, Deferred):
-            self._pending_response = response
-            if finally_ is not None:
-                response.addBoth(finally_)
-            response.addCallbacks(self._on_response, self._send_error)
-            return
-        if finally_ is not None:
-            finally_(None)
-        if isinstance(response, Failure):
-            self._send_error(response)
-        else:
-            self._on_response(response)
+        response = self._pending_response = maybeDeferred(self._server.door.call, method, request, context)
+        response.addBoth(close_archive).addCallbacks(self._on_response, self._send_error)
 
     def _on_response(self, saved: _Saved | None) -> None:
         self._pending_response = None
