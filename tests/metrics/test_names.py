@@ -30,5 +30,5 @@ class NameTests(SynchronousTestCase):
         """One row may describe several names."""
         self.assertEqual(help_of("client.api.success.catalog_nodes"), help_of("client.api.success.x"))
         self.assertIsNotNone(help_of("cache.health-services.hit"))
-        self.assertEqual(help_of("version"), "1")
+        self.assertEqual(help_of("version"), "Always 1; the labels have the version")
         self.assertIsNone(help_of("no.such"))

@@ -9,8 +9,8 @@ from txconsul.errors import Corrupt, RequestRefused
 from txconsul.raft.configuration import (
     Membership,
     check,
-    demoted,
     read_configuration,
+    with_demotion,
     with_nonvoter,
     with_voter,
     without,
@@ -42,9 +42,9 @@ class ChangesTests(SynchronousTestCase):
 
     def test_demote(self) -> None:
         """A demoted voter keeps its place; the last voter cannot be demoted."""
-        self.assertEqual(demoted(ABC, "b"), configuration("a", "b?", "c"))
-        self.assertRaises(RequestRefused, demoted, configuration("a", "b?"), "a")
-        self.assertRaises(RequestRefused, demoted, ABC, "x")
+        self.assertEqual(with_demotion(ABC, "b"), configuration("a", "b?", "c"))
+        self.assertRaises(RequestRefused, with_demotion, configuration("a", "b?"), "a")
+        self.assertRaises(RequestRefused, with_demotion, ABC, "x")
 
     def test_remove(self) -> None:
         """Removing an absent server changes nothing; the last voter cannot be removed."""

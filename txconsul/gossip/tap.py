@@ -200,12 +200,8 @@ class PoolService(Service):
             case UserEventReceived():
                 _log.info("event: {name} {payload!r}", name=printable(event.name), payload=event.payload)
             case QueryReceived():
-                query_fields = {
-                    "name": printable(event.name),
-                    "payload": event.payload,
-                    "source": printable(event.source),
-                }
-                _log.info("query: {name} {payload!r} from {source}", **query_fields)
+                name, source = printable(event.name), printable(event.source)
+                _log.info("query: {name} {payload!r} from {source}", name=name, payload=event.payload, source=source)
             case NameLost():
                 _log.critical("another node has this node's name, and the pool has decided for the other one")
 
@@ -220,5 +216,4 @@ def makeService(options: Options) -> IService:
     monotonic(reactor)
     worker = DiskThread(reactor, "gossip")
     network = DirectNetwork(reactor)
-    service: IService = PoolService(network, options.joins, worker, lambda: stop_failed(reactor), **options.pool)
-    return service
+    return PoolService(network, options.joins, worker, lambda: stop_failed(reactor), **options.pool)

@@ -105,7 +105,6 @@ class EpollPoller(_WriteQueue):
         self._left: Sequence[tuple[int, int]] = ()
 
     def add(self, descriptor: IBufferedDescriptor) -> None:
-        """Watch a descriptor for input."""
         if not self._descriptors:
             self._reactor.addReader(self)
         number = descriptor.fileno()
@@ -117,7 +116,6 @@ class EpollPoller(_WriteQueue):
         self._epoll.modify(descriptor.fileno(), (_IN if reading else 0) | (_OUT if writing else 0))
 
     def remove(self, descriptor: IBufferedDescriptor) -> None:
-        """Stop watching; call this before the descriptor is closed."""
         number = descriptor.fileno()
         self._epoll.unregister(number)
         del self._descriptors[number]
@@ -183,11 +181,9 @@ class ReactorPoller(_WriteQueue):
     """A L{Poller} that adds every descriptor to the reactor."""
 
     def add(self, descriptor: IBufferedDescriptor) -> None:
-        """Watch a descriptor for input."""
         self._reactor.addReader(descriptor)
 
     def change(self, descriptor: IBufferedDescriptor, reading: bool, writing: bool) -> None:
-        """Watch for input, output, both or neither."""
         if reading:
             self._reactor.addReader(descriptor)
         else:
@@ -198,7 +194,6 @@ class ReactorPoller(_WriteQueue):
             self._reactor.removeWriter(descriptor)
 
     def remove(self, descriptor: IBufferedDescriptor) -> None:
-        """Stop watching; call this before the descriptor is closed."""
         self._reactor.removeReader(descriptor)
         self._reactor.removeWriter(descriptor)
 

@@ -227,11 +227,9 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         maker = self._port.protocols.get(kind)
         if maker is not None:
             return maker(self.transport.getPeer())
-        try:
-            name = FirstByte(kind).name
-        except ValueError:
+        if kind not in list(FirstByte):
             return self._refuse(-1, "{peer} sent an unknown first byte: closed byte={byte}", byte=kind)
-        return self._refuse(kind, "{peer} asks for {name}, which is not served: closed", name=name)
+        return self._refuse(kind, "{peer} asks for {name}, which is not served: closed", name=FirstByte(kind).name)
 
     def _start_tls(self, kind: FirstByte) -> IProtocol | None:
         """Start TLS, with a connection like this one inside."""

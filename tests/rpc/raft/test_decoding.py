@@ -29,11 +29,11 @@ from txconsul.records.raft.log import Configuration, Entry, Server, Suffrage
 from txconsul.rpc.raft import decoding as raft_decoding
 from txconsul.rpc.raft.decoding import (
     NOBODY,
-    Answer,
     BadRaft,
     Header,
     Request,
     Requests,
+    Response,
     Responses,
 )
 from txconsul.rpc.raft.encoding import RequestEncoder, encode_error, encode_reply
@@ -61,7 +61,7 @@ def read_requests(data: bytes, *cuts: int) -> list[Request | bytes]:
     return found
 
 
-def read_answers(data: bytes, *cuts: int) -> list[Answer]:
+def read_answers(data: bytes, *cuts: int) -> list[Response]:
     """Decode all responses in C{data}."""
     reader = Responses()
     borders = [0, *sorted(cuts), len(data)]
@@ -317,7 +317,7 @@ class ReadingTests(SynchronousTestCase):
     def test_errors(self) -> None:
         """An error may have no body."""
         (answer,) = read_answers(encode_error("unexpected command"))
-        self.assertEqual(answer, Answer("unexpected command", None))
+        self.assertEqual(answer, Response("unexpected command", None))
         self.assertRaises(BadRaft, answer.reply, RequestVote(1))
 
     def test_nonsense(self) -> None:

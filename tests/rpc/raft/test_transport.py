@@ -33,10 +33,10 @@ from txconsul.rpc.raft.decoding import (
     CONFIGURATION_BYTES_MAX,
     NOBODY,
     SNAPSHOT_BYTES_MAX,
-    Answer,
     Header,
     Request,
     Requests,
+    Response,
     Responses,
 )
 from txconsul.rpc.raft.encoding import RequestEncoder, encode_error, encode_reply
@@ -64,7 +64,7 @@ def asked(wire: Wire) -> list[Message]:
     return found
 
 
-def answers(wire: Wire) -> list[Answer]:
+def answers(wire: Wire) -> list[Response]:
     """Return the written responses."""
     return list(Responses().feed(wire.take()))
 
@@ -321,7 +321,7 @@ class ServingTests(TransportTestCase):
         """An unsupported protocol version is refused with hashicorp/raft's text."""
         for version in (0, 1, 4):
             self.wire.give(RequestEncoder(Header("x", "y:1", version)).encode(RequestVote(9)))
-            self.assertEqual(answers(self.wire), [Answer(UNSUPPORTED_PROTOCOL, None)])
+            self.assertEqual(answers(self.wire), [Response(UNSUPPORTED_PROTOCOL, None)])
         self.wire.give(RequestEncoder(Header("", "y:1", 2)).encode(RequestVote(9)))
         self.assertEqual([sender for sender, _ in self.heard.messages], ["y:1"])
 

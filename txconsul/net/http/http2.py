@@ -172,7 +172,4 @@ class HTTP2Client(HTTP2Connection):
 
 
 def _error_name(code: int | None) -> str:
-    try:
-        return ErrorCodes(code).name if code is not None else "None"
-    except ValueError:
-        return str(code)
+    return next((known.name for known in ErrorCodes if known == code), str(code))
