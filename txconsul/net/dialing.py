@@ -5,7 +5,7 @@ Outgoing connections with a target, TLS and a timeout, whose errors have the mes
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, overload
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionClosed
@@ -167,9 +167,17 @@ def as_go_error(reason: Failure, transport: ITransport | None = None) -> Failure
     return Failure(PeerMisbehaved("EOF")) if reason.check(ConnectionClosed) else reason
 
 
+@overload
 def dial(
     network: INetwork, target: Target, factory: Factory[P], timeout: float, connect: Connect | None = None
-) -> Deferred[P]:
+) -> Deferred[P]: ...
+@overload
+def dial(
+    network: INetwork, target: Target, factory: IProtocolFactory, timeout: float, connect: Connect | None = None
+) -> Deferred[IProtocol]: ...
+def dial(
+    network: INetwork, target: Target, factory: IProtocolFactory, timeout: float, connect: Connect | None = None
+) -> Deferred[Any]:
     """
     Connect, and verify the certificate if there is TLS.
 
@@ -183,7 +191,7 @@ def dial(
     return connected.addErrback(_as_cannot_dial, target)
 
 
-async def _connect(network: INetwork, target: Target, factory: Factory[Any], connect: Connect | None) -> Any:
+async def _connect(network: INetwork, target: Target, factory: Any, connect: Connect | None) -> Any:
     factory.noisy = False  # or it would log each connection
     tls = target.tls
     if connect is None:
