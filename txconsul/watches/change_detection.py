@@ -112,8 +112,6 @@ class Progress:
         self._index = index if index > self._index or self._plan.is_events else 0
         return self._new_events(index, data) if self._plan.is_events else self._detect_change(index, data)
 
-    question, answered = next_params, response_received
-
     def failed(self) -> float:
         """
         The request failed. The next one will not block.

@@ -172,8 +172,6 @@ class AntiEntropy(Service):
         (self._next_waiters if self._changed else self._waiters).append(waiting)
         return waiting.addTimeout(SETTLE_SECONDS, self._clock, lambda *_: None)
 
-    settled = when_synced
-
     def _on_change(self) -> None:
         if not self._changed:
             self._changed = True

@@ -135,8 +135,6 @@ class ServiceEntries(Service):
         self._waiting.append(waiting)
         return waiting.addTimeout(FETCH_SECONDS, self._clock, lambda *_: None)
 
-    fetched = when_fetched
-
     def _response_received(self, registration: _Registration) -> None:
         self._pending.discard(registration)
         if not self._pending:
