@@ -102,7 +102,7 @@ def _convert_interval(parsed: object) -> object:
     )
 
 
-def _replace_service_check_aliases(parsed: object) -> object:
+def _convert_check(parsed: object) -> object:
     fields = _replace_check_aliases(parsed, _CHECK_SPELLINGS)
     if isinstance(fields, dict):
         fields = {name: value for name, value in fields.items() if name.lower() not in _IGNORED}
@@ -119,10 +119,10 @@ def service_definition(parsed: object) -> object:
     return _convert_fields(
         _replace_aliases(parsed, _SERVICE_SPELLINGS),
         {
-            "check": _replace_service_check_aliases,
-            "checks": _for_each(_replace_service_check_aliases),
-            "connect": _replace_connect_aliases,
-            "proxy": _replace_proxy_aliases,
+            "check": _convert_check,
+            "checks": _for_each(_convert_check),
+            "connect": _convert_connect,
+            "proxy": _convert_proxy,
         },
     )
 
@@ -131,11 +131,7 @@ def registration(parsed: object) -> object:
     """Replace alternative names in a catalog registration. Only the service mesh's fields have them there."""
     return _convert_fields(
         parsed,
-        {
-            "service": _replace_catalog_service_aliases,
-            "check": _clean_catalog_check,
-            "checks": _for_each(_clean_catalog_check),
-        },
+        {"service": _convert_catalog_service, "check": _clean_catalog_check, "checks": _for_each(_clean_catalog_check)},
     )
 
 
@@ -146,8 +142,8 @@ def deregistration(parsed: object) -> object:
     return {name: value for name, value in parsed.items() if name.lower() != "address"}
 
 
-def _replace_catalog_service_aliases(parsed: object) -> object:
-    return _convert_fields(parsed, {"connect": _replace_connect_aliases, "proxy": _replace_proxy_aliases})
+def _convert_catalog_service(parsed: object) -> object:
+    return _convert_fields(parsed, {"connect": _convert_connect, "proxy": _convert_proxy})
 
 
 def _clean_catalog_check(parsed: object) -> object:
@@ -187,7 +183,7 @@ def _for_each(convert: Callable[[object], object]) -> Callable[[object], object]
     return lambda parsed: [convert(item) for item in parsed] if isinstance(parsed, list) else parsed
 
 
-def _replace_connect_aliases(parsed: object) -> object:
+def _convert_connect(parsed: object) -> object:
     fields = _replace_aliases(parsed, {"sidecar_service": "SidecarService"})
     if isinstance(fields, dict):
         # the only place where Consul ignores unknown names
@@ -195,16 +191,16 @@ def _replace_connect_aliases(parsed: object) -> object:
     return _convert_fields(fields, {"sidecarservice": service_definition})
 
 
-def _replace_proxy_aliases(parsed: object) -> object:
+def _convert_proxy(parsed: object) -> object:
     return _convert_fields(
         _replace_aliases(parsed, _PROXY_SPELLINGS),
-        {"upstreams": _for_each(_replace_upstream_aliases), "expose": _replace_expose_aliases},
+        {"upstreams": _for_each(_convert_upstream), "expose": _convert_expose},
     )
 
 
-def _replace_upstream_aliases(parsed: object) -> object:
+def _convert_upstream(parsed: object) -> object:
     return _replace_aliases(parsed, _UPSTREAM_SPELLINGS)
 
 
-def _replace_expose_aliases(parsed: object) -> object:
+def _convert_expose(parsed: object) -> object:
     return _convert_fields(parsed, {"paths": _for_each(lambda path: _replace_aliases(path, _PATH_SPELLINGS))})

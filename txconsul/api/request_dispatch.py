@@ -18,6 +18,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.api import responses
 from txconsul.api.blocked_endpoints import is_blocked
 from txconsul.api.catalog_request_metrics import COUNTED, count_requests
 from txconsul.api.request_log import without_tokens
@@ -29,15 +30,6 @@ from txconsul.api.request_target import (
     parse_query,
     parse_target,
     without_false,
-)
-from txconsul.api.responses import (
-    JSON,
-    NO_META,
-    accepts_gzip,
-    compress,
-    error_response,
-    no_route_response,
-    options_response,
 )
 from txconsul.api.route_definition import Call, Route
 from txconsul.api.settings import HTTPSettings
@@ -122,7 +114,7 @@ class API:
             (path, method): count_requests(self._metrics, settings.node_name, name, self._timer(method, path))
             for path, (method, name) in COUNTED.items()
         }
-        self.true_response = Response(200, settings.common_head + JSON, b"true")
+        self.true_response = Response(200, settings.common_head + responses.JSON, b"true")
         self._resolve_cached = lru_cache(CACHED_TARGETS_MAX)(self._resolve)
         self._calls: dict[bytes, Call] = {}
         self._anonymous = Context()
@@ -166,9 +158,9 @@ class API:
                 callbackArgs=(call.timer, started),
                 errbackArgs=(call, request, started),
             )
-            return response.addCallback(compress) if call.accepts_gzip else response
+            return response.addCallback(responses.compress) if call.accepts_gzip else response
         call.timer.add((self._seconds() - started) * 1000)
-        return compress(response) if call.accepts_gzip else response
+        return responses.compress(response) if call.accepts_gzip else response
 
     # ---- routing ----
 
@@ -209,7 +201,7 @@ class API:
             raise Forbidden("Endpoint is blocked by agent configuration")
         allowed = ("OPTIONS", *route.methods)
         if method == "OPTIONS" and "*" not in route.methods:
-            return options_response(self.settings, allowed)
+            return responses.options_response(self.settings, allowed)
         action = route.methods.get(method) or route.methods.get("*")
         if action is None:
             raise MethodNotAllowed(method, allowed)
@@ -244,7 +236,7 @@ class API:
                 call,
                 context=self._context(headers) if call.context is self._anonymous else call.context,
                 control=headers.get(b"cache-control", b"").decode("latin-1"),
-                accepts_gzip=accepts_gzip(headers.get(b"accept-encoding", b"")),
+                accepts_gzip=responses.accepts_gzip(headers.get(b"accept-encoding", b"")),
             )
         if request.seen:
             if len(self._calls) >= CACHED_HEADS_MAX:
@@ -310,12 +302,12 @@ class API:
         error.__traceback__ = None  # its frames refer to the error, and only the garbage collector would free both
         if isinstance(error, Misdirected):
             head = self.settings.index_head if error.with_headers else b""
-            return no_route_response(error, head, request.method)
+            return responses.no_route_response(error, head, request.method)
         if call is not None and call.errors is not None:
             call.errors.add()
         has_meta = call is not None and call.action.meta_on_error and not isinstance(error, BadCacheControl)
-        head = NO_META if has_meta else b""
-        return error_response(self.settings, error, head)
+        head = responses.NO_META if has_meta else b""
+        return responses.error_response(self.settings, error, head)
 
     def _on_response(self, response: Response, timer: Sample, started: float) -> Response:
         timer.add((self._seconds() - started) * 1000)
@@ -331,7 +323,7 @@ class API:
 
     def _internal_error(self, reason: Failure, request: Request) -> Response:
         self._log.failure("Request failed: method={method}", failure=reason, method=request.method)
-        return error_response(self.settings, TxconsulError())
+        return responses.error_response(self.settings, TxconsulError())
 
 
 def _changes_existing_object(verb: bytes, raw_path: bytes) -> bool:

@@ -11,18 +11,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from txconsul.api import responses
 from txconsul.api.catalog.nodes_and_services import of_gateway
 from txconsul.api.mesh.intentions import render_intentions
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import (
-    cached_json_response,
-    empty_response,
-    gzip_meta_head,
-    json_value,
-    meta_head,
-    view_response,
-)
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
@@ -87,7 +80,7 @@ def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificReques
 
 
 def _render_rows(api: API, call: Call, result: ReadResponse[Sequence[Row]]) -> Response:
-    return view_response(api, call, result, _rows_json, meta_head(result))
+    return responses.view_response(api, call, result, _rows_json, responses.meta_head(result))
 
 
 def _rows_json(rows: Sequence[Row]) -> Iterable[object]:
@@ -112,8 +105,8 @@ def _render_nodes(api: API, call: Call, result: ReadResponse[Sequence[Row]]) -> 
         return row.shown() if with_version is node else with_version
 
     rows = result.value
-    return cached_json_response(
-        api, call, (rows, versions), lambda: _without_none(each(node_json, rows)), meta_head(result)
+    return responses.cached_json_response(
+        api, call, (rows, versions), lambda: _without_none(each(node_json, rows)), responses.meta_head(result)
     )
 
 
@@ -133,14 +126,14 @@ def _with_version(node: NodeInfo, versions: dict[str, str]) -> NodeInfo:
 
 def _render_node(api: API, call: Call, result: ReadResponse[NodeInfo | None]) -> Response:
     if result.value is None:
-        return empty_response(api.settings, 404, gzip_meta_head(call, result))
+        return responses.empty_response(api.settings, 404, responses.gzip_meta_head(call, result))
     node = _with_version(result.value, _versions(api))
-    return cached_json_response(api, call, node, lambda: node, meta_head(result))
+    return responses.cached_json_response(api, call, node, lambda: node, responses.meta_head(result))
 
 
 def _render_topology(api: API, call: Call, result: ReadResponse[Sequence[ServiceTopology]]) -> Response:
-    return view_response(
-        api, call, result, _filtered_topology_json if result.hidden else _topology_json, meta_head(result)
+    return responses.view_response(
+        api, call, result, _filtered_topology_json if result.hidden else _topology_json, responses.meta_head(result)
     )
 
 
@@ -150,14 +143,14 @@ def _topology_json(values: Sequence[ServiceTopology]) -> ServiceTopology:
 
 def _render_gateway_services(api: API, call: Call, result: ReadResponse[Iterable[ServiceInfo]]) -> Response:
     services = behind_gateway(result.value, datacenter(api, call.target), api.settings.domains)
-    return json_value(api.settings, services, call.pretty, meta_head(result))
+    return responses.json_value(api.settings, services, call.pretty, responses.meta_head(result))
 
 
 def _render_exported_services(api: API, call: Call, result: ReadResponse[Iterable[ServiceName]]) -> Response:
     """Render the services that are exported to a peer. Only their names are known."""
     dc = datacenter(api, call.target)
     listings = [ServiceListing(name=service.name, datacenter=dc) for service in result.value]
-    return json_value(api.settings, listings, call.pretty, meta_head(result))
+    return responses.json_value(api.settings, listings, call.pretty, responses.meta_head(result))
 
 
 def _refuse_metrics_proxy(api: API, call: Call, request: Request) -> Response:

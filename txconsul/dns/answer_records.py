@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 from twisted.logger import Logger
 
+from txconsul.dns import resource_records as rr
 from txconsul.dns.catalog_lookups import Lookups
 from txconsul.dns.message import (
     AAAA,
@@ -33,18 +34,6 @@ from txconsul.dns.message import (
     make_name,
 )
 from txconsul.dns.query_names import ParsedName, Zone, address_of, parse, parse_parent
-from txconsul.dns.resource_records import (
-    address_name,
-    address_record,
-    at_port,
-    metadata_records,
-    node_address,
-    node_name,
-    parse_address,
-    service_address,
-    service_port,
-    srv_record,
-)
 from txconsul.dns.settings import DNSSettings, ServiceTTLs
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
@@ -171,7 +160,7 @@ class AnswerRecords(msgspec.Struct):
             return False
         instances = await lookups.instances(lookup._replace(tag=""), datacenter)
         services = [
-            one.service for one in (at_port(instances, lookup.port) if lookup.port else instances) if one.service
+            one.service for one in (rr.at_port(instances, lookup.port) if lookup.port else instances) if one.service
         ]
         if lookup.tag == "port" and any(service.ports for service in services):
             return True
@@ -188,9 +177,9 @@ class AnswerRecords(msgspec.Struct):
         if kind != TXT:
             self.answer.extend(await self.node_records(node, kind, name))
         if kind in (TXT, ANY):
-            self.answer.extend(metadata_records(name, node, self.settings.node_ttl))
+            self.answer.extend(rr.metadata_records(name, node, self.settings.node_ttl))
         elif self.settings.node_meta_txt:
-            self.additional.extend(metadata_records(name, node, self.settings.node_ttl))
+            self.additional.extend(rr.metadata_records(name, node, self.settings.node_ttl))
 
     async def node_records(self, node: Node, kind: int, name: Name) -> list[Record]:
         """
@@ -200,10 +189,10 @@ class AnswerRecords(msgspec.Struct):
         @param name: the name of the records.
         """
         ttl = self.settings.node_ttl
-        host = node_address(self.settings, node, kind)
-        address = parse_address(host)
+        host = rr.node_address(self.settings, node, kind)
+        address = rr.parse_address(host)
         if address is not None:
-            record = address_record(name, address, ttl, kind)
+            record = rr.address_record(name, address, ttl, kind)
             return [] if record is None else [record]
         try:
             target = make_name(host)
@@ -217,10 +206,10 @@ class AnswerRecords(msgspec.Struct):
         # Each datacenter assigns its own virtual addresses, so the last label names a peer, not a datacenter.
         peer = lookup.peer or lookup.place
         host = await self.lookups.virtual_address(lookup.name, peer, self.settings.datacenter)
-        address = parse_address(host) if host else None
+        address = rr.parse_address(host) if host else None
         if address is not None:
             ttl = self.context.ttl_of(lookup.name, self.settings.node_ttl)
-            record = address_record(self._lowercase_name(), address, ttl, ANY)
+            record = rr.address_record(self._lowercase_name(), address, ttl, ANY)
             assert record is not None
             self.answer.append(record)
 
@@ -228,7 +217,7 @@ class AnswerRecords(msgspec.Struct):
         address = address_of(lookup.name)
         if address is None:
             raise _NoSuchName
-        record = address_record(self._lowercase_name(), address, self.settings.node_ttl, ANY)
+        record = rr.address_record(self._lowercase_name(), address, self.settings.node_ttl, ANY)
         assert record is not None
         (self.answer if self.kind in (record.type, ANY) else self.additional).append(record)
 
@@ -250,7 +239,7 @@ class AnswerRecords(msgspec.Struct):
         datacenter = lookup.datacenter or self.settings.datacenter
         instances = await self.lookups.instances(lookup, datacenter)
         if lookup.port:
-            instances = [*at_port(instances, lookup.port)]
+            instances = [*rr.at_port(instances, lookup.port)]
         if not instances:
             raise _NoSuchName
         self.shuffle(instances)
@@ -301,8 +290,8 @@ class AnswerRecords(msgspec.Struct):
             assert node is not None and service is not None
             place = (
                 node.node,
-                service_address(self.settings, service, datacenter, SRV),
-                service_port(self.settings, service, datacenter),
+                rr.service_address(self.settings, service, datacenter, SRV),
+                rr.service_port(self.settings, service, datacenter),
             )
             if place in seen:
                 continue
@@ -312,10 +301,10 @@ class AnswerRecords(msgspec.Struct):
             self.additional.extend(additional)
             if self.settings.node_meta_txt and node.meta:
                 try:
-                    name = node_name(node, self.domain)
+                    name = rr.node_name(node, self.domain)
                 except BadName:
                     continue
-                self.additional.extend(metadata_records(name, node, ttl))
+                self.additional.extend(rr.metadata_records(name, node, ttl))
             if len(self.answer) >= self.answers_max:
                 return
 
@@ -326,14 +315,14 @@ class AnswerRecords(msgspec.Struct):
         node, service = instance.node, instance.service
         assert node is not None and service is not None
         kind = self.kind
-        service_host = service_address(self.settings, service, datacenter, kind)
-        host = node_address(self.settings, node, kind)
-        address = parse_address(host)
+        service_host = rr.service_address(self.settings, service, datacenter, kind)
+        host = rr.node_address(self.settings, node, kind)
+        address = rr.parse_address(host)
         try:
             if service_host:
-                service_ip = parse_address(service_host)
+                service_ip = rr.parse_address(service_host)
                 if service_ip is not None:
-                    name = address_name(service_ip, node, self.domain) if kind == SRV else ()
+                    name = rr.address_name(service_ip, node, self.domain) if kind == SRV else ()
                     return self._records_for_address(instance, datacenter, ttl, service_ip, name)
                 alias = make_name(service_host)
                 if address is None or lower_name(alias) != lower_name(self.question.name):
@@ -343,23 +332,18 @@ class AnswerRecords(msgspec.Struct):
                     await self._records_for_host_name(instance, datacenter, ttl, make_name(host)) if host else ([], [])
                 )
             elif host != node.address:
-                name = address_name(address, node, self.domain) if kind == SRV else ()
+                name = rr.address_name(address, node, self.domain) if kind == SRV else ()
                 return self._records_for_address(instance, datacenter, ttl, address, name)
             assert address is not None
             return self._records_for_address(
-                instance, datacenter, ttl, address, node_name(node, self.domain) if kind == SRV else ()
+                instance, datacenter, ttl, address, rr.node_name(node, self.domain) if kind == SRV else ()
             )
         except BadName as error:
             _log.debug("not a valid DNS name: {name}", name=error)
             return [], []
 
     def _records_for_address(
-        self,
-        instance: CheckServiceNode,
-        datacenter: str,
-        ttl: int,
-        address: object,
-        target: Name,
+        self, instance: CheckServiceNode, datacenter: str, ttl: int, address: object, target: Name
     ) -> tuple[list[Record], list[Record]]:
         """
         The records of an instance with an address.
@@ -367,14 +351,14 @@ class AnswerRecords(msgspec.Struct):
         @param target: of its SRV record.
         """
         question = self.question
-        record = address_record(target or question.name, address, ttl, question.type)  # type: ignore[arg-type]
+        record = rr.address_record(target or question.name, address, ttl, question.type)  # type: ignore[arg-type]
         if record is None:
             return [], []
         if question.type != SRV:
             return [record], []
         assert instance.service is not None
-        port = service_port(self.settings, instance.service, datacenter)
-        return [srv_record(question.name, ttl, instance, port, target)], [record]
+        port = rr.service_port(self.settings, instance.service, datacenter)
+        return [rr.srv_record(question.name, ttl, instance, port, target)], [record]
 
     async def _records_for_host_name(
         self, instance: CheckServiceNode, datacenter: str, ttl: int, target: Name
@@ -384,8 +368,8 @@ class AnswerRecords(msgspec.Struct):
         if question.type != SRV:
             return [Record(question.name, CNAME, ttl, (target,))], []
         assert instance.service is not None
-        port = service_port(self.settings, instance.service, datacenter)
-        return [srv_record(question.name, ttl, instance, port, target)], await self._resolve_alias(target, SRV)
+        port = rr.service_port(self.settings, instance.service, datacenter)
+        return [rr.srv_record(question.name, ttl, instance, port, target)], await self._resolve_alias(target, SRV)
 
     async def _resolve_alias(self, target: Name, kind: int) -> list[Record]:
         """

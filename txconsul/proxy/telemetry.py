@@ -42,11 +42,7 @@ _FIXED = {
 def _settings(service: str, block: object) -> TelemetrySettings:
     """@raise InvalidRequest: a value has a wrong type."""
     try:
-        values = {
-            "metrics_prefix": f"consul.proxy.{service}",
-            **_DEFAULTS,
-            **msgspec.convert(block, dict[str, object]),
-        }
+        values = {"metrics_prefix": f"consul.proxy.{service}", **_DEFAULTS, **msgspec.convert(block, dict[str, object])}
         return msgspec.convert({**values, **_FIXED}, TelemetrySettings, strict=False)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"telemetry: {error}") from None

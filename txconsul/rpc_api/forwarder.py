@@ -14,22 +14,12 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from txconsul import errors
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import blocking_seconds
 from txconsul.endpoints.operator import snapshot
-from txconsul.errors import (
-    CallLost,
-    CallTimedOut,
-    LeaderNotTracked,
-    NoLeader,
-    PeerMisbehaved,
-    RemoteError,
-    RetryElsewhere,
-    SenderLeads,
-    Unreachable,
-)
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
@@ -125,7 +115,7 @@ class Forwarder:
         if row is None:
             snapshot_call = self._snapshot_calls.get(method)
             if snapshot_call is None:
-                raise NoLeader()  # only the leader itself can serve it
+                raise errors.NoLeader()  # only the leader itself can serve it
             return snapshot_call(peer, request, context.token).addErrback(self._on_failure, server)
         if type(context) is Relayed:
             name, body = context.method, context.body
@@ -174,12 +164,12 @@ class Forwarder:
             return server
         address = self._leader_address()
         if not address:
-            raise NoLeader()
+            raise errors.NoLeader()
         leader = router.at(address)
         if leader is None:
-            raise LeaderNotTracked()
+            raise errors.LeaderNotTracked()
         if context.source and _comes_from(context.source, leader, router):
-            raise SenderLeads()
+            raise errors.SenderLeads()
         return leader
 
     def _timeout(self, request: Record) -> float:
@@ -191,21 +181,21 @@ class Forwarder:
         """Raise a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""
         error = failure.value
         self._failures.add()
-        if isinstance(error, RemoteError):
+        if isinstance(error, errors.RemoteError):
             translated = refusal(HOP + str(error))
-            if isinstance(translated, NoLeader | RetryElsewhere | CallLost):
+            if isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost):
                 self._router.failed(server)
             raise translated from None
-        if isinstance(error, Unreachable | CallLost | CallTimedOut):
+        if isinstance(error, errors.Unreachable | errors.CallLost | errors.CallTimedOut):
             self._router.failed(server)
             message = str(error)
-            prefix = _NO_CONNECTION if isinstance(error, Unreachable) else HOP
+            prefix = _NO_CONNECTION if isinstance(error, errors.Unreachable) else HOP
             raise type(error)(message if message.startswith(prefix) else prefix + message) from None
         failure.raiseException()
 
 
-def _unreadable_reply(row: Method, error: Exception) -> PeerMisbehaved:
-    return PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
+def _unreadable_reply(row: Method, error: Exception) -> errors.PeerMisbehaved:
+    return errors.PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
 
 
 def _decode_in_steps(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, None, object]:

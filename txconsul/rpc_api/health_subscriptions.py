@@ -25,19 +25,12 @@ from txconsul.interfaces import ICaller
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.rpc_api.subscribe_events import (
-    TOPICS,
-    change_events,
-    decode_request,
-    end_of_snapshot,
-    new_snapshot,
-    register_event,
-)
+from txconsul.rpc_api import subscribe_events as events
 
 #: The supported topics by number, and whether each is about service mesh instances.
 _HEALTH = {
-    TOPICS.values_by_name["ServiceHealth"].number: False,
-    TOPICS.values_by_name["ServiceHealthConnect"].number: True,
+    events.TOPICS.values_by_name["ServiceHealth"].number: False,
+    events.TOPICS.values_by_name["ServiceHealthConnect"].number: True,
 }
 
 Rows = Mapping[tuple[str, str], CheckServiceNode]
@@ -76,11 +69,11 @@ class HealthSubscriptions:
         @raise BadRequest: the request is malformed, or its topic is not supported.
         """
         try:
-            message = decode_request(body)
+            message = events.decode_request(body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         if message.Topic not in _HEALTH:
-            topic = TOPICS.values_by_number.get(message.Topic)
+            topic = events.TOPICS.values_by_number.get(message.Topic)
             raise BadRequest(f"topic {topic.name if topic else message.Topic} is not served")
         subject = message.NamedSubject if message.HasField("NamedSubject") else message
         if not subject.Key:
@@ -136,7 +129,7 @@ class _WatchedService:
             current = self.rows or {}
             updated = [row for key, row in current.items() if rows.get(key) != row]
             removed = [row for key, row in rows.items() if key not in current]
-            self._difference = (rows, change_events(self.index, updated, removed))
+            self._difference = (rows, events.change_events(self.index, updated, removed))
         return self._difference[1]
 
     def watch(self) -> None:
@@ -229,10 +222,10 @@ class _Subscriber:
 
 def _snapshot(rows: Rows, index: int, reset: bool) -> Iterator[bytes]:
     if reset:
-        yield new_snapshot()
+        yield events.new_snapshot()
     for row in rows.values():
-        yield register_event(index, row)
-    yield end_of_snapshot(index)
+        yield events.register_event(index, row)
+    yield events.end_of_snapshot(index)
 
 
 def _instance_key(row: CheckServiceNode) -> tuple[str, str]:

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache
 from types import NoneType
-from typing import Protocol
+from typing import Never
 
+from txconsul.door import method_registry
 from txconsul.door.method_registry import Reply, Row, Rows
 from txconsul.endpoints import txn, ui
 from txconsul.endpoints.acl import queries
@@ -64,13 +65,6 @@ class Method:
         return self.wire or self.name
 
 
-class Named(Protocol):
-    """A declared method, or its declaration."""
-
-    @property
-    def name(self) -> str: ...
-
-
 _VALUES: dict[type, ReplyForm] = {str: replies.STRING, bool: replies.DONE, NoneType: replies.NOTHING}
 
 
@@ -88,7 +82,12 @@ def _reply_form(reply: Reply) -> ReplyForm:
 
 
 def _row(
-    method: Named, reply: ReplyForm, request: RequestForm | None = None, wire: str = "", *, served: bool = True
+    method: method_registry.Method[Never, object],
+    reply: ReplyForm,
+    request: RequestForm | None = None,
+    wire: str = "",
+    *,
+    served: bool = True,
 ) -> Method:
     return Method(method.name, request or _request_form(ENDPOINTS[method.name].request), reply, wire, served)
 
@@ -96,7 +95,7 @@ def _row(
 def _rows_from_declarations() -> Iterator[Method]:
     for method in ENDPOINTS.values():
         if method.reply is not None:
-            yield _row(method, _reply_form(method.reply))
+            yield Method(method.name, _request_form(method.request), _reply_form(method.reply))
 
 
 #: Every row.

@@ -7,51 +7,34 @@ Source: docs/internals/wire/rpc.md, section 5.
 
 from __future__ import annotations
 
+from txconsul import errors
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.mesh.ca import SigningTooOften, StateReadOnly
 from txconsul.endpoints.mesh.intentions import IntentionNotFound
-from txconsul.errors import (
-    BadRequest,
-    CallLost,
-    DatacenterUnreachable,
-    EventsGone,
-    InvalidRequest,
-    LeaderNotTracked,
-    LeadershipLost,
-    NoKnownServers,
-    NoLeader,
-    NoPathToDatacenter,
-    NotReadyForConsistentReads,
-    PermissionDenied,
-    RetryElsewhere,
-    RetryLater,
-    TooManyRequests,
-    TxconsulError,
-)
 
 #: The prefix that every forwarding server adds.
 HOP = "rpc error making call: "
 
 #: Parts of error texts, and their class. The first match counts.
-_ERROR_CLASSES: tuple[tuple[str, type[TxconsulError]], ...] = (
-    (PermissionDenied.text, PermissionDenied),
-    ("ACL not found", PermissionDenied),  # about the token itself, which has no permissions
-    (NoLeader.text, NoLeader),
-    (LeadershipLost.text, LeadershipLost),
-    (NotReadyForConsistentReads.text, NotReadyForConsistentReads),
-    (LeaderNotTracked.text, LeaderNotTracked),
-    (NoPathToDatacenter.text, NoPathToDatacenter),
-    (DatacenterUnreachable.text, DatacenterUnreachable),
-    (NoKnownServers.text, NoKnownServers),
-    (RetryElsewhere.text, RetryElsewhere),
-    (RetryLater.text, RetryLater),
-    ("RPC rate limit exceeded", TooManyRequests),
+_ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
+    (errors.PermissionDenied.text, errors.PermissionDenied),
+    ("ACL not found", errors.PermissionDenied),  # about the token itself, which has no permissions
+    (errors.NoLeader.text, errors.NoLeader),
+    (errors.LeadershipLost.text, errors.LeadershipLost),
+    (errors.NotReadyForConsistentReads.text, errors.NotReadyForConsistentReads),
+    (errors.LeaderNotTracked.text, errors.LeaderNotTracked),
+    (errors.NoPathToDatacenter.text, errors.NoPathToDatacenter),
+    (errors.DatacenterUnreachable.text, errors.DatacenterUnreachable),
+    (errors.NoKnownServers.text, errors.NoKnownServers),
+    (errors.RetryElsewhere.text, errors.RetryElsewhere),
+    (errors.RetryLater.text, errors.RetryLater),
+    ("RPC rate limit exceeded", errors.TooManyRequests),
     (QueryNotFound.text, QueryNotFound),
     (IntentionNotFound.text, IntentionNotFound),
     (SigningTooOften.text, SigningTooOften),
     (StateReadOnly.text, StateReadOnly),
-    ("Invalid key name", BadRequest),
-    (EventsGone.text, EventsGone),
+    ("Invalid key name", errors.BadRequest),
+    (errors.EventsGone.text, errors.EventsGone),
 )
 
 
@@ -59,7 +42,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[TxconsulError]], ...] = (
 _LOST = ("stream closed", "session shutdown")
 
 
-def refusal(message: str) -> TxconsulError:
+def refusal(message: str) -> errors.TxconsulError:
     """
     Return the exception for a server's error text.
 
@@ -68,6 +51,6 @@ def refusal(message: str) -> TxconsulError:
     for part, error_class in _ERROR_CLASSES:
         if part in message:
             return error_class(message)
-    if message.endswith(f": {CallLost.text}") or any(part in message for part in _LOST):
-        return CallLost(message)
-    return InvalidRequest(message)
+    if message.endswith(f": {errors.CallLost.text}") or any(part in message for part in _LOST):
+        return errors.CallLost(message)
+    return errors.InvalidRequest(message)

@@ -8,31 +8,25 @@ from __future__ import annotations
 
 from functools import partial
 
+from txconsul.records import consul_rpc_bodies as wire
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest
-from txconsul.records.consul_rpc_bodies import (
-    EXCLUDE_CRITICAL,
-    INCLUDE_ALL,
-    ONLY_PASSING,
-    AssignServiceManualVIPsBody,
-    DatacentersBody,
-    EmptyBody,
-    ServiceDumpBody,
-    ServiceSpecificBody,
-    UsageBody,
-)
 from txconsul.records.mesh.federation import FederationStateOf, FederationStateQuery
 from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
 from txconsul.rpc_api.bodies import RequestForm
 
 
-def _service_to_wire(request: ServiceSpecificRequest) -> ServiceSpecificBody:
+def _service_to_wire(request: ServiceSpecificRequest) -> wire.ServiceSpecificBody:
     health_filter = (
-        ONLY_PASSING if request.must_be_passing else EXCLUDE_CRITICAL if request.exclude_critical else INCLUDE_ALL
+        wire.ONLY_PASSING
+        if request.must_be_passing
+        else wire.EXCLUDE_CRITICAL
+        if request.exclude_critical
+        else wire.INCLUDE_ALL
     )
-    return ServiceSpecificBody(
+    return wire.ServiceSpecificBody(
         connect=request.connect,
         datacenter=request.datacenter,
         health_filter_type=health_filter,
@@ -50,17 +44,17 @@ def _service_to_wire(request: ServiceSpecificRequest) -> ServiceSpecificBody:
     )
 
 
-def _service_from_wire(body: ServiceSpecificBody) -> ServiceSpecificRequest:
+def _service_from_wire(body: wire.ServiceSpecificBody) -> ServiceSpecificRequest:
     tags: tuple[str, ...] = ()
     if body.tag_filter:
         tags = (body.service_tag,) if body.service_tag else body.service_tags or ()
     return ServiceSpecificRequest(
         connect=body.connect,
         datacenter=body.datacenter,
-        exclude_critical=body.health_filter_type == EXCLUDE_CRITICAL,
+        exclude_critical=body.health_filter_type == wire.EXCLUDE_CRITICAL,
         ingress=body.ingress,
         merge_central_config=body.merge_central_config,
-        must_be_passing=body.health_filter_type == ONLY_PASSING,
+        must_be_passing=body.health_filter_type == wire.ONLY_PASSING,
         node_meta_filters=body.node_meta_filters,
         peer_name=body.peer_name,
         service_address=body.service_address,
@@ -106,18 +100,18 @@ def _state_from_wire(body: FederationStateQuery) -> FederationStateOf:
 
 #: The requests that are sent as another record. All others are sent as they are.
 FORMS = {
-    AssignServiceManualVIPsRequest: _same_fields(AssignServiceManualVIPsBody, AssignServiceManualVIPsRequest),
+    AssignServiceManualVIPsRequest: _same_fields(wire.AssignServiceManualVIPsBody, AssignServiceManualVIPsRequest),
     FederationStateOf: RequestForm(FederationStateQuery, _state_to_wire, _state_from_wire),
-    OperatorUsageRequest: _same_fields(UsageBody, OperatorUsageRequest),
-    ServiceSpecificRequest: RequestForm(ServiceSpecificBody, _service_to_wire, _service_from_wire),
+    OperatorUsageRequest: _same_fields(wire.UsageBody, OperatorUsageRequest),
+    ServiceSpecificRequest: RequestForm(wire.ServiceSpecificBody, _service_to_wire, _service_from_wire),
 }
-NOBODY = RequestForm(EmptyBody, lambda request: EmptyBody(), lambda body: DCSpecificRequest())
+NOBODY = RequestForm(wire.EmptyBody, lambda request: wire.EmptyBody(), lambda body: DCSpecificRequest())
 DATACENTERS = RequestForm(
-    DatacentersBody,
-    lambda request: DatacentersBody(options=request.options),
+    wire.DatacentersBody,
+    lambda request: wire.DatacentersBody(options=request.options),
     lambda body: DCSpecificRequest(options=body.options),
 )
 #: Requests for the services that are imported from or exported to a cluster peer.
-OF_PEER = _same_fields(ServiceDumpBody, DCSpecificRequest)
+OF_PEER = _same_fields(wire.ServiceDumpBody, DCSpecificRequest)
 #: Intentions about one service.
 DESTINATION = RequestForm(IntentionQueryRequest, _destination_to_wire, _destination_from_wire)

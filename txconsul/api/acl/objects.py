@@ -19,7 +19,6 @@ from txconsul.api.route_definition import (
     Build,
     Call,
     Prepare,
-    R,
     Route,
     calls,
     datacenter,
@@ -34,7 +33,6 @@ from txconsul.endpoints.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, RO
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.language.duration import MILLISECOND, SECOND
-from txconsul.records.acl import requests as acl_requests
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.base import Record
 
@@ -52,7 +50,7 @@ def _write_datacenter(kind: ACLObject, api: API, target: Target) -> str:
     return api.settings.datacenter if kind.is_global else datacenter(api, target)
 
 
-def _set_request_builder(kind: ACLObject, request_type: type[R], creates: bool = False) -> Build[R]:
+def _set_request_builder(kind: ACLObject, request_type: type[Record], creates: bool = False) -> Build[Record]:
     """
     Return the function that makes the request to create or update an ACL object of one kind.
 
@@ -61,7 +59,7 @@ def _set_request_builder(kind: ACLObject, request_type: type[R], creates: bool =
     attribute = "id" if kind.key.endswith("_id") else "name"
     what = f"{kind.name} {'ID' if attribute == 'id' else 'Name'}"
 
-    def build(api: API, call: Call, request: Request) -> R:
+    def build(api: API, call: Call, request: Request) -> Record:
         record: Any = read_acl_body(
             kind.record, f"{kind.name} decoding failed", request.body, IGNORED_HASH if kind.is_global else ()
         )
@@ -84,16 +82,15 @@ def _method(kind: ACLObject, operation: str) -> Method[Record, Any]:
     return METHODS[f"ACL.{kind.name}{operation}"].function  # type: ignore[return-value]
 
 
-def _routes(
-    kind: ACLObject, path: bytes, plural: bytes, write: Method[R, object], set_request: type[R], **filters: str
-) -> list[Route]:
+def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, object], **filters: str) -> list[Route]:
     """
     The routes of one kind of ACL object, such as policies.
 
-    @param write: the method that writes an object; C{set_request}: its request.
+    @param write: the method that writes an object.
     @param filters: the query parameters that select objects of a list, by the fields of its request.
     """
     get_request, list_request, delete_request = kind.requests
+    set_request = METHODS[write.name].request
     render = render_or_404(kind.words)
     missing = f"{kind.words} {'ID' if kind.key.endswith('_id') else 'name'}"
 
@@ -139,25 +136,8 @@ def _routes(
 
 
 ROUTES = [
-    *_routes(
-        POLICY, b"/v1/acl/policy", b"/v1/acl/policies", object_writes.set_policy, acl_requests.ACLPolicySetRequest
-    ),
-    *_routes(
-        ROLE, b"/v1/acl/role", b"/v1/acl/roles", object_writes.set_role, acl_requests.ACLRoleSetRequest, policy="policy"
-    ),
-    *_routes(
-        BINDING_RULE,
-        b"/v1/acl/binding-rule",
-        b"/v1/acl/binding-rules",
-        login.set_rule,
-        acl_requests.ACLBindingRuleSetRequest,
-        auth_method="authmethod",
-    ),
-    *_routes(
-        AUTH_METHOD,
-        b"/v1/acl/auth-method",
-        b"/v1/acl/auth-methods",
-        login.set_method,
-        acl_requests.ACLAuthMethodSetRequest,
-    ),
+    *_routes(POLICY, b"/v1/acl/policy", b"/v1/acl/policies", object_writes.set_policy),
+    *_routes(ROLE, b"/v1/acl/role", b"/v1/acl/roles", object_writes.set_role, policy="policy"),
+    *_routes(BINDING_RULE, b"/v1/acl/binding-rule", b"/v1/acl/binding-rules", login.set_rule, auth_method="authmethod"),
+    *_routes(AUTH_METHOD, b"/v1/acl/auth-method", b"/v1/acl/auth-methods", login.set_method),
 ]

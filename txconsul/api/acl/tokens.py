@@ -41,17 +41,8 @@ from txconsul.endpoints.acl.tokens import BOOTSTRAP_REFUSED
 from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import Response
+from txconsul.records.acl import requests as acl_requests
 from txconsul.records.acl.objects import ACLToken
-from txconsul.records.acl.requests import (
-    BY_ACCESSOR,
-    BY_SECRET,
-    ACLInitialTokenBootstrapRequest,
-    ACLTokenDeleteRequest,
-    ACLTokenGetRequest,
-    ACLTokenListRequest,
-    ACLTokenResponse,
-    ACLTokenSetRequest,
-)
 from txconsul.records.base import Record
 from txconsul.records.query import Context
 
@@ -131,7 +122,7 @@ def _serve_bootstrap(api: API, call: Call, request: Request) -> Response | Defer
     secret = ""
     if request.body:
         secret = read_acl_body(_BootstrapBody, "Request decoding failed", request.body).bootstrap_secret
-    record = ACLInitialTokenBootstrapRequest(datacenter=api.settings.datacenter, bootstrap_secret=secret)
+    record = acl_requests.ACLInitialTokenBootstrapRequest(datacenter=api.settings.datacenter, bootstrap_secret=secret)
 
     def translate_error(reason: Failure) -> Failure:
         if BOOTSTRAP_REFUSED in str(reason.value):
@@ -153,17 +144,17 @@ def _render_bootstrap(api: API, call: Call, token: ACLToken) -> Response:
 # ---- tokens ----
 
 
-def _token_request(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
-    return ACLTokenGetRequest(
+def _token_request(api: API, target: Target, rest: bytes) -> acl_requests.ACLTokenGetRequest:
+    return acl_requests.ACLTokenGetRequest(
         datacenter=datacenter(api, target),
         token_id=required_name(rest, "token AccessorID"),
-        token_id_type=BY_ACCESSOR,
+        token_id_type=acl_requests.BY_ACCESSOR,
         expanded=target.has("expanded"),
         options=options_of(api, target),
     )
 
 
-def _render_token(api: API, call: Call, result: ReadResponse[ACLTokenResponse]) -> Response:
+def _render_token(api: API, call: Call, result: ReadResponse[acl_requests.ACLTokenResponse]) -> Response:
     token_response = result.value
     if token_response.token is None:
         return _not_found_response(api, call, result, "token")
@@ -184,17 +175,17 @@ def _render_token(api: API, call: Call, result: ReadResponse[ACLTokenResponse]) 
 def _read_self(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     """Serve C{/v1/acl/token/self}: read the token that the request is sent with."""
     target = call.target
-    record = ACLTokenGetRequest(
+    record = acl_requests.ACLTokenGetRequest(
         datacenter=datacenter(api, target),
         token_id=call.context.token,
-        token_id_type=BY_SECRET,
+        token_id_type=acl_requests.BY_SECRET,
         options=options_of(api, target),
     )
     return render_result(api, call_door(api.door, tokens.token, record, NO_TOKEN), call, _render_token)
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> ACLTokenListRequest:
-    return ACLTokenListRequest(
+def _list_request(api: API, target: Target, rest: bytes) -> acl_requests.ACLTokenListRequest:
+    return acl_requests.ACLTokenListRequest(
         datacenter=datacenter(api, target),
         include_global=True,
         include_local=True,
@@ -214,13 +205,15 @@ def _decode_token(request: Request) -> ACLToken:
     return read_acl_body(ACLToken, "Token decoding failed", request.body, IGNORED_HASH)
 
 
-def _create_token(api: API, call: Call, request: Request) -> ACLTokenSetRequest:
-    return ACLTokenSetRequest(datacenter=api.settings.datacenter, acl_token=_decode_token(request), create=True)
+def _create_token(api: API, call: Call, request: Request) -> acl_requests.ACLTokenSetRequest:
+    return acl_requests.ACLTokenSetRequest(
+        datacenter=api.settings.datacenter, acl_token=_decode_token(request), create=True
+    )
 
 
 def _set_token(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     accessor, token = decode_path(call.path_suffix), _decode_token(request)
-    method: Method[ACLTokenSetRequest, object]
+    method: Method[acl_requests.ACLTokenSetRequest, object]
     if accessor.endswith(_CLONE):
         token = replace(token, accessor_id=accessor.removesuffix(_CLONE))
         method, create = tokens.clone_token, True
@@ -228,15 +221,17 @@ def _set_token(api: API, call: Call, request: Request) -> Response | Deferred[Re
         if token.accessor_id not in ("", accessor):
             raise BadRequest("Token Accessor ID in URL and payload do not match")
         token, method, create = replace(token, accessor_id=accessor), tokens.set_token, False
-    record = ACLTokenSetRequest(
+    record = acl_requests.ACLTokenSetRequest(
         datacenter=api.settings.datacenter, acl_token=token, create=create, token=call.context.token
     )
     return respond(api, call, method, record, render_value)
 
 
-def _delete_token(api: API, call: Call) -> ACLTokenDeleteRequest:
+def _delete_token(api: API, call: Call) -> acl_requests.ACLTokenDeleteRequest:
     accessor = required_name(call.path_suffix, "token AccessorID")
-    return ACLTokenDeleteRequest(datacenter=api.settings.datacenter, token_id=accessor, token=call.context.token)
+    return acl_requests.ACLTokenDeleteRequest(
+        datacenter=api.settings.datacenter, token_id=accessor, token=call.context.token
+    )
 
 
 ROUTES = [

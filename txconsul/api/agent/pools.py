@@ -7,20 +7,7 @@ Source: Consul's documentation of the agent HTTP API.
 from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import (
-    IGNORED,
-    PARTITION,
-    Action,
-    Build,
-    Call,
-    R,
-    Route,
-    Tenancy,
-    calls,
-    decode_path,
-    render_nothing,
-)
-from txconsul.door.method_registry import Method
+from txconsul.api.route_definition import IGNORED, PARTITION, Call, Route, calls, decode_path, render_nothing
 from txconsul.endpoints.agent import control
 from txconsul.http.request import Request
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -37,12 +24,14 @@ def _force_leave_request(api: API, call: Call, request: Request) -> ForceLeaveRe
     )
 
 
-def _puts(method: Method[R, object], build: Build[R], tenancy: Tenancy = PARTITION) -> dict[str, Action]:
-    return {"PUT": calls(method, build, render_nothing, tenancy=tenancy)}
-
-
 ROUTES = [
-    Route(b"/v1/agent/join/", _puts(control.join, _join_request)),
-    Route(b"/v1/agent/leave", _puts(control.leave, lambda api, call, request: DCSpecificRequest(), IGNORED)),
-    Route(b"/v1/agent/force-leave/", _puts(control.force_leave, _force_leave_request)),
+    Route(b"/v1/agent/join/", {"PUT": calls(control.join, _join_request, render_nothing, tenancy=PARTITION)}),
+    Route(
+        b"/v1/agent/leave",
+        {"PUT": calls(control.leave, lambda *_: DCSpecificRequest(), render_nothing, tenancy=IGNORED)},
+    ),
+    Route(
+        b"/v1/agent/force-leave/",
+        {"PUT": calls(control.force_leave, _force_leave_request, render_nothing, tenancy=PARTITION)},
+    ),
 ]

@@ -41,17 +41,7 @@ from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.language.go.strconv import parse_bool
-from txconsul.records.agent import (
-    AgentService,
-    CheckDefinition,
-    CheckUpdate,
-    LocalRequest,
-    MaintenanceRequest,
-    RegisterCheckRequest,
-    RegisterServiceRequest,
-    TokenRequest,
-    UpdateCheckRequest,
-)
+from txconsul.records import agent as records
 from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING, WARNING, HealthCheck
 from txconsul.records.query import QueryOptions
@@ -59,42 +49,42 @@ from txconsul.records.query import QueryOptions
 # ---- registrations ----
 
 
-def _register_service(api: API, call: Call, request: Request) -> RegisterServiceRequest:
+def _register_service(api: API, call: Call, request: Request) -> records.RegisterServiceRequest:
     definition = read_body(ServiceDefinition, request.body, change=service_definition)
     replace = call.target.query.get("replace-existing-checks", ["false"])
     token = call.context.token
-    return RegisterServiceRequest(
+    return records.RegisterServiceRequest(
         definition=definition, replace_existing_checks=replace[0] in ("", "true"), token=token
     )
 
 
-def _register_check(api: API, call: Call, request: Request) -> RegisterCheckRequest:
-    definition = read_body(CheckDefinition, request.body, change=standalone_check)
-    return RegisterCheckRequest(definition=definition, token=call.context.token)
+def _register_check(api: API, call: Call, request: Request) -> records.RegisterCheckRequest:
+    definition = read_body(records.CheckDefinition, request.body, change=standalone_check)
+    return records.RegisterCheckRequest(definition=definition, token=call.context.token)
 
 
 # ---- other requests ----
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> LocalRequest:
-    return LocalRequest(options=QueryOptions(filter=target.get("filter")))
+def _list_request(api: API, target: Target, rest: bytes) -> records.LocalRequest:
+    return records.LocalRequest(options=QueryOptions(filter=target.get("filter")))
 
 
-def _service_request(api: API, target: Target, rest: bytes) -> LocalRequest:
+def _service_request(api: API, target: Target, rest: bytes) -> records.LocalRequest:
     wait, index = read_wait(target)
-    return LocalRequest(
+    return records.LocalRequest(
         options=QueryOptions(max_query_time=wait, min_query_index=index), id=decode_path(rest), hash=target.get("hash")
     )
 
 
-def _request_by_id(api: API, call: Call, request: Request) -> LocalRequest:
-    return LocalRequest(id=decode_path(call.path_suffix))
+def _request_by_id(api: API, call: Call, request: Request) -> records.LocalRequest:
+    return records.LocalRequest(id=decode_path(call.path_suffix))
 
 
-def _status_request_builder(status: str) -> Callable[[API, Call, Request], UpdateCheckRequest]:
-    def build(api: API, call: Call, request: Request) -> UpdateCheckRequest:
+def _status_request_builder(status: str) -> Callable[[API, Call, Request], records.UpdateCheckRequest]:
+    def build(api: API, call: Call, request: Request) -> records.UpdateCheckRequest:
         output = call.target.get("note") or _output_from_body(request.body)
-        return UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=status, output=output)
+        return records.UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=status, output=output)
 
     return build
 
@@ -113,7 +103,7 @@ def _output_from_body(body: bytes) -> str:
         parse(body)
     except BadJSON:
         return output
-    return read_body(CheckUpdate, body, change=_only_output).output
+    return read_body(records.CheckUpdate, body, change=_only_output).output
 
 
 def _only_output(body: object) -> object:
@@ -121,11 +111,11 @@ def _only_output(body: object) -> object:
     return {name: value for name, value in body.items() if name.lower() == "output"}
 
 
-def _update_request(api: API, call: Call, request: Request) -> UpdateCheckRequest:
-    body = read_body(CheckUpdate, request.body)
+def _update_request(api: API, call: Call, request: Request) -> records.UpdateCheckRequest:
+    body = read_body(records.CheckUpdate, request.body)
     if body.status not in (PASSING, WARNING, CRITICAL):
         raise BadRequest(f"Invalid check status: '{body.status}'")
-    return UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=body.status, output=body.output)
+    return records.UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=body.status, output=body.output)
 
 
 def _parse_enable(target: Target) -> bool:
@@ -138,13 +128,13 @@ def _parse_enable(target: Target) -> bool:
         raise BadRequest(f'Invalid value for enable: "{parameter}"') from None
 
 
-def _service_maintenance_request(api: API, call: Call, request: Request) -> MaintenanceRequest:
+def _service_maintenance_request(api: API, call: Call, request: Request) -> records.MaintenanceRequest:
     required_name(call.path_suffix, "service ID")
     return _maintenance_request(api, call, request)
 
 
-def _maintenance_request(api: API, call: Call, request: Request) -> MaintenanceRequest:
-    return MaintenanceRequest(
+def _maintenance_request(api: API, call: Call, request: Request) -> records.MaintenanceRequest:
+    return records.MaintenanceRequest(
         service_id=decode_path(call.path_suffix),
         enable=_parse_enable(call.target),
         reason=call.target.get("reason"),
@@ -164,7 +154,7 @@ def _render_checks(api: API, call: Call, result: AgentResponse) -> Response:
     return json_value(api.settings, body, call.pretty, filtered_head(result))
 
 
-def _render_service(api: API, call: Call, service: AgentService) -> Response:
+def _render_service(api: API, call: Call, service: records.AgentService) -> Response:
     head = f"X-Consul-Contenthash: {service.content_hash}\r\n".encode()
     return json_value(api.settings, service, call.pretty, head)
 
@@ -213,13 +203,13 @@ _UNHEALTHY = 503
 _NO_SERVICE = 404
 
 
-def _health_action(method: Method[LocalRequest, Verdict], missing: str, single: bool) -> dict[str, Action]:
+def _health_action(method: Method[records.LocalRequest, Verdict], missing: str, single: bool) -> dict[str, Action]:
     """The GET of a local service's health. It is in the HTTP status, and in the body as JSON or as one word."""
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
         if not call.path_suffix:
             raise InvalidRequest(missing)
-        record = LocalRequest(id=decode_path(call.path_suffix))
+        record = records.LocalRequest(id=decode_path(call.path_suffix))
         as_text = call.target.get("format") == "text" or (request.header(b"accept") or b"").startswith(b"text/plain")
 
         def render(api: API, call: Call, verdict: Verdict) -> Response:
@@ -254,9 +244,11 @@ def _gets(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[
     return {"GET": calls(method, lambda api, call, request: call.prepared, render, prepare)}
 
 
-def _token_request(api: API, call: Call, request: Request) -> TokenRequest:
+def _token_request(api: API, call: Call, request: Request) -> records.TokenRequest:
     """The request to set an agent token. Unlike in Consul, the body is decoded before permissions are checked."""
-    return TokenRequest(name=decode_path(call.path_suffix), token=read_body(TokenRequest, request.body).token)
+    return records.TokenRequest(
+        name=decode_path(call.path_suffix), token=read_body(records.TokenRequest, request.body).token
+    )
 
 
 ROUTES = [

@@ -13,17 +13,10 @@ import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
+from txconsul.api import responses
 from txconsul.api.field_aliases import deregistration, registration
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_options
-from txconsul.api.responses import (
-    cache_head,
-    cached_json_response,
-    consistency_head,
-    json_value,
-    meta_head,
-    view_response,
-)
 from txconsul.api.route_definition import (
     BOTH,
     PARTITION,
@@ -78,11 +71,11 @@ _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: strea
 
 def _consistency_head(call: Call, result: ReadResponse[object]) -> bytes:
     """The headers with the query metadata and the consistency mode of the read."""
-    return meta_head(result) + consistency_head(call.prepared.options, result)
+    return responses.meta_head(result) + responses.consistency_head(call.prepared.options, result)
 
 
 def _render(api: API, call: Call, result: ReadResponse[object]) -> Response:
-    return view_response(api, call, result, _unchanged, _consistency_head(call, result))
+    return responses.view_response(api, call, result, _unchanged, _consistency_head(call, result))
 
 
 def _render_nodes(api: API, call: Call, result: ReadResponse[Iterable[Node]]) -> Response:
@@ -93,7 +86,7 @@ def _rows_response(
     api: API, call: Call, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
 ) -> Response:
     to_json = translating_converter(api.settings, call.prepared.datacenter, to_json)
-    return view_response(api, call, result, to_json, _consistency_head(call, result))
+    return responses.view_response(api, call, result, to_json, _consistency_head(call, result))
 
 
 def _unchanged(value: V) -> V:
@@ -103,12 +96,12 @@ def _unchanged(value: V) -> V:
 def _render_datacenters(api: API, call: Call, result: object) -> Response:
     """Render the names of the datacenters. This response has no index."""
     if type(result) is ReadResponse and result.cached is not None:
-        return json_value(api.settings, result.value, call.pretty, cache_head(result.cached))
-    return json_value(api.settings, result, call.pretty)
+        return responses.json_value(api.settings, result.value, call.pretty, responses.cache_head(result.cached))
+    return responses.json_value(api.settings, result, call.pretty)
 
 
 def _render_checks(api: API, call: Call, result: ReadResponse[Iterable[HealthCheck]]) -> Response:
-    return view_response(api, call, result, _checks_json, _consistency_head(call, result))
+    return responses.view_response(api, call, result, _checks_json, _consistency_head(call, result))
 
 
 def _checks_json(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
@@ -140,7 +133,7 @@ def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
             tagged = [instance for instance in result.value if _has_tags(instance.service, call.prepared.service_tags)]
             result = msgspec.structs.replace(result, value=tagged, view=None)
     converter = translating_converter(api.settings, call.prepared.datacenter, to_json)
-    return view_response(api, call, result, converter, head)
+    return responses.view_response(api, call, result, converter, head)
 
 
 def _uses_streaming(api: API, call: Call) -> bool:
@@ -219,7 +212,7 @@ def _render_node(api: API, call: Call, result: ReadResponse[tuple[Node, Mapping[
             "Services": dict(services_json) if isinstance(services_json, list) else Members(services_json),
         }
 
-    return cached_json_response(api, call, result.value, make, _consistency_head(call, result))
+    return responses.cached_json_response(api, call, result.value, make, _consistency_head(call, result))
 
 
 def _render_node_list(
@@ -232,7 +225,7 @@ def _render_node_list(
         "Node": with_wan_address(node) if uses_wan_addresses(api.settings, call.prepared.datacenter) else node,
         "Services": services_json if services or (node and result.hidden) else None,
     }
-    return json_value(api.settings, body, call.pretty, _consistency_head(call, result))
+    return responses.json_value(api.settings, body, call.pretty, _consistency_head(call, result))
 
 
 def _service_json(api: API, call: Call, service: NodeService) -> NodeService:

@@ -13,18 +13,9 @@ from urllib.parse import urlencode
 
 from twisted.internet.defer import Deferred
 
+from txconsul.api import responses
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import (
-    CACHED_BODY_BYTES_MAX,
-    JSON,
-    bytes_response,
-    cached_json_response,
-    empty_response,
-    format_json,
-    json_value,
-    meta_head,
-)
 from txconsul.api.route_definition import (
     BOTH,
     Action,
@@ -86,33 +77,33 @@ def _serve_get(api: API, call: Call, request: Request) -> Response | Deferred[Re
 
 def _render_entry(api: API, call: Call, result: ReadResponse[DirEntry | None]) -> Response:
     entry = result.value
-    head = meta_head(result)
+    head = responses.meta_head(result)
     if entry is None:
-        return empty_response(api.settings, 404, head)
+        return responses.empty_response(api.settings, 404, head)
     if call.prepared.raw:
-        return bytes_response(api.settings, entry.value or b"", head + _RAW)
-    if entry.value is not None and len(entry.value) > CACHED_BODY_BYTES_MAX:
-        return json_value(api.settings, (entry,), call.pretty, head)
+        return responses.bytes_response(api.settings, entry.value or b"", head + _RAW)
+    if entry.value is not None and len(entry.value) > responses.CACHED_BODY_BYTES_MAX:
+        return responses.json_value(api.settings, (entry,), call.pretty, head)
     cached_entry, data = call.cached_body
     if cached_entry is not entry:
-        data = format_json(api.settings, json.encode((entry,)), call.pretty)
-        if len(data) <= CACHED_BODY_BYTES_MAX:
+        data = responses.format_json(api.settings, json.encode((entry,)), call.pretty)
+        if len(data) <= responses.CACHED_BODY_BYTES_MAX:
             call.cached_body = (entry, data)
-    return bytes_response(api.settings, data, head + JSON)
+    return responses.bytes_response(api.settings, data, head + responses.JSON)
 
 
 def _render_entries(api: API, call: Call, result: ReadResponse[Sequence[DirEntry]]) -> Response:
     rows = result.value
     if not rows:
-        return empty_response(api.settings, 404, meta_head(result))
-    return cached_json_response(api, call, rows, lambda: rows, meta_head(result))
+        return responses.empty_response(api.settings, 404, responses.meta_head(result))
+    return responses.cached_json_response(api, call, rows, lambda: rows, responses.meta_head(result))
 
 
 def _render_keys(api: API, call: Call, result: ReadResponse[Sequence[bytes]]) -> Response:
     keys = result.value
     if not keys and call.prepared.record.prefix:
-        return empty_response(api.settings, 404, meta_head(result))
-    return cached_json_response(api, call, keys, lambda: each(_name, keys), meta_head(result))
+        return responses.empty_response(api.settings, 404, responses.meta_head(result))
+    return responses.cached_json_response(api, call, keys, lambda: each(_name, keys), responses.meta_head(result))
 
 
 def _refuse_conflict(target: Target, *names: str) -> None:
@@ -171,7 +162,7 @@ def with_value(change: KVSRequest, value: bytes) -> KVSRequest:
 def render_write_result(api: API, call: Call, applied: object) -> Response:
     """Render whether a write or deletion of keys was applied, as C{true} or C{false}."""
     if applied is False or call.pretty:  # None, of changes without a condition, is true as well
-        return json_value(api.settings, applied is not False, call.pretty)
+        return responses.json_value(api.settings, applied is not False, call.pretty)
     return api.true_response
 
 

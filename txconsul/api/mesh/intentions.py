@@ -40,18 +40,7 @@ from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.language.go.quote import quote
-from txconsul.records.mesh.intentions import (
-    DEFAULT_NAMESPACE,
-    ConnectAuthorizeRequest,
-    Intention,
-    IntentionListRequest,
-    IntentionMatchEntry,
-    IntentionQueryCheck,
-    IntentionQueryExact,
-    IntentionQueryMatch,
-    IntentionQueryRequest,
-    IntentionRequest,
-)
+from txconsul.records.mesh import intentions as records
 from txconsul.records.raft.log import NO_TIME
 
 _PEER = "peer:"
@@ -101,21 +90,21 @@ def _parse_name(target: Target, parameter: str, *, peers: bool = False, required
 # ---- reading ----
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> IntentionListRequest:
-    return IntentionListRequest(options=options_of(api, target), datacenter=datacenter(api, target))
+def _list_request(api: API, target: Target, rest: bytes) -> records.IntentionListRequest:
+    return records.IntentionListRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _query_request(api: API, target: Target) -> IntentionQueryRequest:
-    return IntentionQueryRequest(options=options_of(api, target), datacenter=datacenter(api, target))
+def _query_request(api: API, target: Target) -> records.IntentionQueryRequest:
+    return records.IntentionQueryRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _id_request(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+def _id_request(api: API, target: Target, rest: bytes) -> records.IntentionQueryRequest:
     return replace(_query_request(api, target), intention_id=decode_path(rest))
 
 
-def _exact_request(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+def _exact_request(api: API, target: Target, rest: bytes) -> records.IntentionQueryRequest:
     source, destination = _parse_name(target, "source", peers=True), _parse_name(target, "destination")
-    exact = IntentionQueryExact(
+    exact = records.IntentionQueryExact(
         source_peer=source.peer,
         source_ns=source.namespace,
         source_name=source.name,
@@ -125,7 +114,7 @@ def _exact_request(api: API, target: Target, rest: bytes) -> IntentionQueryReque
     return replace(_query_request(api, target), exact=exact)
 
 
-def _match_request(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+def _match_request(api: API, target: Target, rest: bytes) -> records.IntentionQueryRequest:
     by, names = target.query.get("by", []), target.query.get("name", [])
     if len(by) != 1:
         raise InvalidRequest("required query parameter 'by' not set")
@@ -139,17 +128,17 @@ def _match_request(api: API, target: Target, rest: bytes) -> IntentionQueryReque
             parsed = _parse(name)
         except ValueError as error:
             raise InvalidRequest(f"name {quote(name)} is invalid: {error}") from None
-        entries.append(IntentionMatchEntry(name=parsed.name, namespace=parsed.namespace))
-    return replace(_query_request(api, target), match=IntentionQueryMatch(entries=tuple(entries), type=by[0]))
+        entries.append(records.IntentionMatchEntry(name=parsed.name, namespace=parsed.namespace))
+    return replace(_query_request(api, target), match=records.IntentionQueryMatch(entries=tuple(entries), type=by[0]))
 
 
-def _check_request(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+def _check_request(api: API, target: Target, rest: bytes) -> records.IntentionQueryRequest:
     kind = target.get("source-type") or "consul"
     if len(target.query.get("source", [])) != 1 or len(target.query.get("destination", [])) != 1:
         _parse_name(target, "source"), _parse_name(target, "destination")
     source = _parse_name(target, "source") if kind == "consul" else _ServiceName(target.get("source"))
     destination = _parse_name(target, "destination")
-    pair = IntentionQueryCheck(
+    pair = records.IntentionQueryCheck(
         source_ns=source.namespace,
         source_name=source.name,
         source_type=kind,
@@ -159,22 +148,22 @@ def _check_request(api: API, target: Target, rest: bytes) -> IntentionQueryReque
     return replace(_query_request(api, target), check=pair)
 
 
-def _for_json(intention: Intention) -> Intention:
+def _for_json(intention: records.Intention) -> records.Intention:
     """Prepare an intention for JSON, which leaves out times that are not set."""
     times = {name: b"" for name in ("created_at", "updated_at") if getattr(intention, name) == NO_TIME}
     return replace(intention, **times) if times else intention
 
 
-def render_intentions(api: API, call: Call, result: ReadResponse[Iterable[Intention]]) -> Response:
+def render_intentions(api: API, call: Call, result: ReadResponse[Iterable[records.Intention]]) -> Response:
     """Render a list of intentions, with the query metadata as headers."""
     return json_value(api.settings, each(_for_json, result.value), call.pretty, meta_head(result))
 
 
-def _render_intention(api: API, call: Call, result: ReadResponse[Sequence[Intention]]) -> Response:
+def _render_intention(api: API, call: Call, result: ReadResponse[Sequence[records.Intention]]) -> Response:
     return json_value(api.settings, _for_json(result.value[0]), call.pretty)
 
 
-def _render_matches(api: API, call: Call, result: ReadResponse[Iterable[Iterable[Intention]]]) -> Response:
+def _render_matches(api: API, call: Call, result: ReadResponse[Iterable[Iterable[records.Intention]]]) -> Response:
     names = call.target.query["name"]
     matches = {
         name: [_for_json(intention) for intention in group] or None
@@ -199,46 +188,48 @@ def _translate_invalid_id(failure: Failure) -> Failure:
 # ---- writing ----
 
 
-def _refuse_tenancy(intention: Intention) -> Intention:
+def _refuse_tenancy(intention: records.Intention) -> records.Intention:
     """@raise BadRequest: it names a namespace or partition, which only the Enterprise edition has."""
     for side, partition in (("destination", intention.destination_partition), ("source", intention.source_partition)):
-        if partition not in ("", DEFAULT_NAMESPACE):
+        if partition not in ("", records.DEFAULT_NAMESPACE):
             raise BadRequest(f"Cannot specify a {side} partition with this endpoint")
     for field, namespace in (("SourceNS", intention.source_ns), ("DestinationNS", intention.destination_ns)):
-        if namespace.lower() not in ("", DEFAULT_NAMESPACE):
+        if namespace.lower() not in ("", records.DEFAULT_NAMESPACE):
             raise BadRequest(f"Invalid {field}({namespace}): Namespaces is a Consul Enterprise feature")
     return intention
 
 
-def _create_request(api: API, call: Call, request: Request) -> IntentionRequest:
+def _create_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
     try:
-        intention = read_body(Intention, request.body, "Failed to decode request body")
+        intention = read_body(records.Intention, request.body, "Failed to decode request body")
     except BadRequest as error:
         raise InvalidRequest(str(error)) from None
     intention = _refuse_tenancy(intention)
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="create", intention=intention)
+    return records.IntentionRequest(datacenter=datacenter(api, call.target), op="create", intention=intention)
 
 
-def _update_request(api: API, call: Call, request: Request) -> IntentionRequest:
-    intention = replace(_refuse_tenancy(read_body(Intention, request.body)), id=decode_path(call.path_suffix))
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="update", intention=intention)
+def _update_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
+    intention = replace(_refuse_tenancy(read_body(records.Intention, request.body)), id=decode_path(call.path_suffix))
+    return records.IntentionRequest(datacenter=datacenter(api, call.target), op="update", intention=intention)
 
 
-def _delete_request(api: API, call: Call, request: Request) -> IntentionRequest:
-    intention = Intention(id=decode_path(call.path_suffix))
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
+def _delete_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
+    intention = records.Intention(id=decode_path(call.path_suffix))
+    return records.IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
-def _put_exact_request(api: API, call: Call, request: Request) -> IntentionRequest:
+def _put_exact_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
     source, destination = _source_and_destination(call.target)
-    intention = replace(read_body(Intention, request.body), id="", source_name=source, destination_name=destination)
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=intention)
+    intention = replace(
+        read_body(records.Intention, request.body), id="", source_name=source, destination_name=destination
+    )
+    return records.IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=intention)
 
 
-def _delete_exact_request(api: API, call: Call, request: Request) -> IntentionRequest:
+def _delete_exact_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
     source, destination = _source_and_destination(call.target)
-    intention = Intention(source_name=source, destination_name=destination)
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
+    intention = records.Intention(source_name=source, destination_name=destination)
+    return records.IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
 def _source_and_destination(target: Target) -> tuple[str, str]:
@@ -253,7 +244,7 @@ def _source_and_destination(target: Target) -> tuple[str, str]:
 
 
 def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    authorize_request = replace(read_body(ConnectAuthorizeRequest, request.body), token=call.context.token)
+    authorize_request = replace(read_body(records.ConnectAuthorizeRequest, request.body), token=call.context.token)
     return respond(api, call, intentions.authorize, authorize_request, _render_authorization)
 
 

@@ -38,15 +38,8 @@ from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.catalog.usage import OperatorUsageRequest
 from txconsul.records.member import STATUS_WORDS
+from txconsul.records.operator import raft
 from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotConfiguration, AutopilotSetConfigRequest
-from txconsul.records.operator.raft import (
-    AutopilotHealthReply,
-    AutopilotServerHealth,
-    OperatorHealthReply,
-    OperatorServerHealth,
-    RaftRemovePeerRequest,
-    TransferLeaderRequest,
-)
 
 
 def _render_autopilot(api: API, call: Call, config: AutopilotConfig) -> Response:
@@ -81,24 +74,24 @@ def _remove_peer(api: API, call: Call, request: Request) -> Response | Deferred[
             else "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove"
         )
     method = cluster.remove_by_id if by_id else cluster.remove_by_address
-    record = RaftRemovePeerRequest(
+    record = raft.RaftRemovePeerRequest(
         address=target.get("address"), datacenter=datacenter(api, target), id=target.get("id")
     )
     return respond(api, call, method, record, render_nothing)
 
 
-def _transfer_request(api: API, call: Call, request: Request) -> TransferLeaderRequest:
-    return TransferLeaderRequest(id=call.target.get("id"))
+def _transfer_request(api: API, call: Call, request: Request) -> raft.TransferLeaderRequest:
+    return raft.TransferLeaderRequest(id=call.target.get("id"))
 
 
-def _render_health(api: API, call: Call, reply: AutopilotHealthReply) -> Response:
+def _render_health(api: API, call: Call, reply: raft.AutopilotHealthReply) -> Response:
     """
     Render autopilot's health. If a server is not healthy, the status is 429 and the type is plain text, as in Consul.
     """
     servers = None
     if reply.servers is not None:
         servers = tuple([_server_health_json(server) for server in reply.servers])
-    health = OperatorHealthReply(healthy=reply.healthy, failure_tolerance=reply.failure_tolerance, servers=servers)
+    health = raft.OperatorHealthReply(healthy=reply.healthy, failure_tolerance=reply.failure_tolerance, servers=servers)
     response = json_value(api.settings, health, call.pretty)
     if reply.healthy:
         return response
@@ -107,14 +100,14 @@ def _render_health(api: API, call: Call, reply: AutopilotHealthReply) -> Respons
 
 
 _UNCHANGED_FIELDS = tuple(
-    [field for field in OperatorServerHealth.__struct_fields__ if field not in ("serf_status", "stable_since")]
+    [field for field in raft.OperatorServerHealth.__struct_fields__ if field not in ("serf_status", "stable_since")]
 )
 
 
-def _server_health_json(server: AutopilotServerHealth) -> OperatorServerHealth:
+def _server_health_json(server: raft.AutopilotServerHealth) -> raft.OperatorServerHealth:
     """Prepare the health of a server for JSON: its Serf status as a word, and its time rounded to seconds."""
     seconds = round(unpack_time(server.stable_since) / SECOND)
-    return OperatorServerHealth(
+    return raft.OperatorServerHealth(
         serf_status=STATUS_WORDS.get(server.serf_status, ""),
         stable_since=pack_time(seconds * SECOND),
         **{name: getattr(server, name) for name in _UNCHANGED_FIELDS},
