@@ -65,7 +65,7 @@ def binding_changes(entries: Entries, protocol: Callable[[str], str], now: bytes
         if status is not entry.status:
             yield ConfigEntryRequest(op="upsert-with-status-cas", entry=replace(entry, status=status))
     for gateway in gateways.values():
-        bound, present = gateway.bound(), gateway.present
+        bound, present = gateway.bound_entry(), gateway.present
         if present is None or (bound.listeners, bound.services) != (present.listeners, present.services):
             yield ConfigEntryRequest(op="upsert-cas", entry=bound)
     for entry in entries.list("bound-api-gateway"):
@@ -176,7 +176,7 @@ class _Gateway:
             _set_condition(conditions, _true_condition("Accepted", "Accepted", "gateway is valid", _ITSELF))
         return conditions
 
-    def bound(self) -> BoundAPIGatewayConfigEntry:
+    def bound_entry(self) -> BoundAPIGatewayConfigEntry:
         """The C{bound-api-gateway} to write."""
         present = self.present or BoundAPIGatewayConfigEntry(name=self.entry.name)
         # Consul returns null for a listener that never had a route, and an empty list for one that lost its last

@@ -44,7 +44,7 @@ def entries_of_chain(service: str, read: Read) -> Entries:
 
 
 def _add_reachable(names: dict[str, None], after: Callable[[str], tuple[str, ...]]) -> None:
-    """Add all names that can be reached from these."""
+    """Add all services to which these send requests, directly or not; C{after} returns the direct ones."""
     todo = [*names]
     for name in todo:
         new = [reached for reached in after(name) if reached not in names]

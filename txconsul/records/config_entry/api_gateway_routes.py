@@ -187,7 +187,7 @@ class TCPRouteConfigEntry(ConfigEntry, frozen=True):
     status: Status = Status()
 
     def normalized(self) -> TCPRouteConfigEntry:
-        """Parents without a kind are gateways."""
+        """Return the entry as it is stored: parents without a kind are gateways."""
         return replace(self, kind=self.KIND, parents=_normalize_parents(self.parents))
 
     def validate(self) -> None:

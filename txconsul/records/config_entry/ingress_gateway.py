@@ -114,7 +114,7 @@ class IngressGatewayConfigEntry(ConfigEntry, frozen=True):
         return tuple(dict.fromkeys([name for name in named if name != ANY_SERVICE]))
 
     def normalized(self) -> IngressGatewayConfigEntry:
-        """Convert protocols to lower case; the default is C{tcp}."""
+        """Return the entry as it is stored: protocols in lower case, and C{tcp} by default."""
         listeners = self.listeners and tuple(
             [replace(listener, protocol=listener.protocol.lower() or "tcp") for listener in self.listeners]
         )

@@ -174,7 +174,7 @@ class JWTProviderConfigEntry(ConfigEntry, frozen=True):
     name: Annotated[str, OMIT_JSON] = ""
 
     def normalized(self) -> JWTProviderConfigEntry:
-        """Set the default for the allowed difference between clocks."""
+        """Return the entry as it is stored: with the default for the allowed clock skew."""
         return replace(self, kind=self.KIND, clock_skew_seconds=self.clock_skew_seconds or CLOCK_SKEW_SECONDS)
 
     def validate(self) -> None:

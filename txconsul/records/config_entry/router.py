@@ -106,7 +106,7 @@ class ServiceRouterConfigEntry(ConfigEntry, frozen=True):
         return tuple(dict.fromkeys([self.name, *filter(None, named)]))
 
     def normalized(self) -> ServiceRouterConfigEntry:
-        """Convert methods to upper case."""
+        """Return the entry as it is stored: HTTP methods in upper case."""
         return replace(
             self, kind=self.KIND, routes=self.routes and tuple([_uppercase_methods(route) for route in self.routes])
         )

@@ -180,7 +180,7 @@ class ServiceConfigEntry(ConfigEntry, frozen=True):
     upstream_config: Annotated[UpstreamConfiguration | None, OMIT_JSON] = None
 
     def normalized(self) -> ServiceConfigEntry:
-        """Convert protocols to lower case."""
+        """Return the entry as it is stored: protocols in lower case."""
         upstreams = self.upstream_config
         if upstreams is not None:
             named = upstreams.overrides and tuple(

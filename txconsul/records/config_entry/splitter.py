@@ -82,7 +82,7 @@ class ServiceSplitterConfigEntry(ConfigEntry, frozen=True):
         )
 
     def normalized(self) -> ServiceSplitterConfigEntry:
-        """Round weights to hundredths of a percent."""
+        """Return the entry as it is stored: weights rounded to hundredths of a percent."""
         splits = self.splits and tuple(
             [replace(split, weight=_scale_weight(split.weight) / 100) for split in self.splits]
         )

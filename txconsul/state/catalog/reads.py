@@ -270,7 +270,7 @@ class Catalog:
         return self._index(_CHECKS), [tables.checks.rows[key] for key in keys]
 
     def checks_in_state(self, status: str) -> tuple[int, Iterable[HealthCheck]]:
-        """@return: C{(index, checks)}: those with C{status}; all for C{any}."""
+        """Return the index and the health checks with a status; all checks for C{any}."""
         tables = self._tables
         if status == ANY:
             return self._index(_CHECKS), tables.checks_in_order.all()

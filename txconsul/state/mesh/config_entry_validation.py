@@ -227,7 +227,7 @@ def _affected_services(change: Change) -> set[str]:
 
 
 def _check_chain(change: Change, service: str, is_touched: bool) -> ChainSummary:
-    summary = None if is_touched else change.summaries.cached(service, change.read)
+    summary = None if is_touched else change.summaries.cached_summary(service, change.read)
     chain = None
     if summary is None:
         chain = Chain(service, change.read)

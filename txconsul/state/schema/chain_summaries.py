@@ -112,7 +112,7 @@ class ChainSummaries:
             if entry is None:
                 continue
             try:
-                summary = self.cached(entry.entry_name, self._read) or self._compile(entry.entry_name)
+                summary = self.cached_summary(entry.entry_name, self._read) or self._compile(entry.entry_name)
             except InvalidRequest:
                 self.invalid.add(name)
                 continue
@@ -146,7 +146,7 @@ class ChainSummaries:
             names.update([name for kind, name in rows if kind == INTENTIONS and (DEFAULTS, name) not in rows])
         return names
 
-    def cached(self, service: str, read: Read) -> ChainSummary | None:
+    def cached_summary(self, service: str, read: Read) -> ChainSummary | None:
         """
         Return the summary of a valid chain; None if the chain must be compiled.
 
