@@ -32,9 +32,11 @@ ID = "11111111-aaaa-4aaa-8aaa-000000000001"
 class Desk:
     """Replaces the peering service."""
 
-    def shown(self, peering: Peering) -> Peering:
+    def with_stream_status(self, peering: Peering) -> Peering:
         """Return a peering with its current status."""
         return replace(peering, stream_status=StreamStatus(last_send=pack_time(1_700_000_000_000_000_000)))
+
+    shown = with_stream_status
 
 
 class AnsweringTests(SynchronousTestCase):
