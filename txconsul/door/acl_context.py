@@ -5,6 +5,7 @@ The settings and helpers of a server that the ACL methods use.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import KW_ONLY, dataclass, field
 from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar
 
 from msgspec.structs import replace
@@ -74,6 +75,7 @@ class _NoMethods:
     empty_identity = identify = check
 
 
+@dataclass(eq=False, repr=False)
 class ACLContext:
     """
     The ACL settings of a server, and its replication and auth methods.
@@ -88,33 +90,21 @@ class ACLContext:
     @ivar replication: returns the status of the replication from the primary datacenter.
     """
 
-    def __init__(
-        self,
-        default_policy: str = "allow",
-        down_policy: str = "extend-cache",
-        *,
-        is_primary: bool = True,
-        replicates_tokens: bool = False,
-        replication_token: Callable[[], str] = str,
-        reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0),
-        forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None),
-        methods: AuthMethods | None = None,
-        replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus,
-    ) -> None:
-        self.default_policy = default_policy
-        self.down_policy = down_policy
-        self.replicates_tokens = replicates_tokens
-        self._is_primary = is_primary
-        self.replication_token = replication_token
-        self.reset_index = reset_index
-        self.forget_reset = forget_reset
-        self.methods: AuthMethods = methods or _NoMethods()
-        self.replication = replication
+    default_policy: str = "allow"
+    down_policy: str = "extend-cache"
+    _: KW_ONLY
+    is_primary: bool = True
+    replicates_tokens: bool = False
+    replication_token: Callable[[], str] = str
+    reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0)
+    forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None)
+    methods: AuthMethods = field(default_factory=_NoMethods)
+    replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus
 
     @property
     def has_tokens(self) -> bool:
         """Whether this datacenter has tokens. Secondary ones can leave them to the primary."""
-        return self._is_primary or (self.replicates_tokens and bool(self.replication_token()))
+        return self.is_primary or (self.replicates_tokens and bool(self.replication_token()))
 
 
 def require_acls(request: T, server: ServerContext) -> T:

@@ -110,11 +110,7 @@ class Views:
         return len(self._views)
 
     def read(
-        self,
-        endpoint: Read,
-        request: Any,
-        authorizer: Authorizer,
-        run_steps: _RunSteps | None = None,
+        self, endpoint: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None = None
     ) -> ReadResult | Deferred[ReadResult]:
         """
         Run a read, or take its value from a view. There is one view for all tokens that may read everything, and one

@@ -29,10 +29,7 @@ class Rendering:
     held: ClassVar[int] = 0
 
     def __init__(
-        self,
-        pieces: Iterator[bytes],
-        render_again: Callable[[], Iterator[bytes]],
-        on_growth: Callable[[int], object],
+        self, pieces: Iterator[bytes], render_again: Callable[[], Iterator[bytes]], on_growth: Callable[[int], object]
     ) -> None:
         self._render_again = render_again
         self._on_growth = on_growth

@@ -57,6 +57,8 @@ _NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)
 #: Permissions depend on these, and so do responses.
 _ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
 
+_WriteCall = tuple[Write, Record, Context, Retry | None]
+
 
 @implementer(ICaller)
 class Door:
@@ -255,12 +257,7 @@ class Door:
         return response.addCallback(check) if type(response) is Deferred else check(response)
 
     def _hold(
-        self,
-        endpoint: Endpoint,
-        request: Record,
-        context: Context,
-        retry: Retry | None,
-        failure: Failure | None = None,
+        self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, failure: Failure | None = None
     ) -> object:
         """
         Hold a request until there is a leader, then route it again. It fails at the deadline.
@@ -299,8 +296,7 @@ class Door:
                 return reason  # the client cancelled the request
             raise self._no_leader_error()
 
-        response: Deferred[object] = wakeup.addCallbacks(on_wake, on_cancel)  # type: ignore[assignment]
-        return response
+        return wakeup.addCallbacks(on_wake, on_cancel)
 
     def _obstacle(self) -> str:
         """Why this server can neither lead nor apply entries; empty if it can, and in a client agent."""
@@ -403,13 +399,7 @@ class Door:
                 return prepared.addCallback(self._propose, authorizer, started, call)
         return self._propose(prepared, authorizer, started, call)
 
-    def _propose(
-        self,
-        prepared: Record | NoCommit,
-        authorizer: Authorizer,
-        started: float,
-        call: tuple[Write, Record, Context, Retry | None],
-    ) -> object:
+    def _propose(self, prepared: Record | NoCommit, authorizer: Authorizer, started: float, call: _WriteCall) -> object:
         if type(prepared) is NoCommit:
             return prepared.value
         server, endpoint = self._server, call[0]
@@ -432,9 +422,7 @@ class Door:
         )
         return done
 
-    def _propose_first(
-        self, commands: list[tuple[Command, Record]], call: tuple[Write, Record, Context, Retry | None]
-    ) -> Deferred[object]:
+    def _propose_first(self, commands: list[tuple[Command, Record]], call: _WriteCall) -> Deferred[object]:
         """Commit a part of a write, and then route it again. It continues if the caller cancels the request."""
         propose = self._server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]

@@ -51,32 +51,19 @@ def select(service: ServiceQuery, instances: Iterable[CheckServiceNode]) -> Inst
     """The instances that a query selects, in their order."""
     candidates = [*instances]
     if not service.include_all:
-        candidates = [
-            instance
-            for instance in candidates
-            if not _is_unhealthy(instance, service.only_passing, service.ignore_check_ids or ())
-        ]
+        ignored = service.ignore_check_ids or ()
+        candidates = [row for row in candidates if not _is_unhealthy(row, service.only_passing, ignored)]
     if service.node_meta:
-        required_meta = service.node_meta.items()
-        candidates = [
-            instance
-            for instance in candidates
-            if instance.node is not None and required_meta <= (instance.node.meta or {}).items()
-        ]
+        required = service.node_meta.items()
+        candidates = [row for row in candidates if row.node is not None and required <= (row.node.meta or {}).items()]
     if service.service_meta:
-        required_meta = service.service_meta.items()
-        candidates = [
-            instance
-            for instance in candidates
-            if instance.service is not None and required_meta <= (instance.service.meta or {}).items()
-        ]
+        required = service.service_meta.items()
+        candidates = [row for row in candidates if row.service and required <= (row.service.meta or {}).items()]
     if service.tags:
         tags = [tag.lower() for tag in service.tags]
         excluded_tags = {tag[1:] for tag in tags if tag.startswith("!")}
         required_tags = {tag for tag in tags if not tag.startswith("!")}
-        candidates = [
-            instance for instance in candidates if required_tags <= (own := _tags(instance)) and not excluded_tags & own
-        ]
+        candidates = [row for row in candidates if required_tags <= (own := _tags(row)) and not excluded_tags & own]
     return candidates
 
 

@@ -8,6 +8,7 @@ a new leader starts without any, as Consul's does.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Protocol
 
 from txconsul.door.pending_writes import PendingWrites
@@ -68,11 +69,12 @@ class LockDelays:
         return False
 
 
+@dataclass(eq=False, repr=False)
 class LeaderContext:
     """
     The clock, ID generator and unreplicated state that the leader uses to prepare a write.
 
-    @ivar now: monotonic seconds.
+    @ivar clock: returns monotonic seconds.
     @ivar timers: the TTL timers of sessions.
     @ivar lock_delays: the state machine adds to them.
     @ivar pending: the writes that are not applied yet. They are only recorded while ACLs are enabled.
@@ -82,31 +84,18 @@ class LeaderContext:
     @ivar any_key: keys with dot segments or a leading slash may be written.
     """
 
-    def __init__(
-        self,
-        clock: Callable[[], float],
-        new_id: Callable[[], str],
-        session_ttl_min: int,
-        datacenter: str,
-        any_key: bool = False,
-        *,
-        wall: Callable[[], int],
-        lock_delays: LockDelays,
-        positions: Positions,
-        expiry: ExpirySupport,
-        timers: SessionTimers,
-    ) -> None:
-        self.timers = timers
-        self._clock = clock
-        self.wall = wall
-        self.new_id = new_id
-        self.lock_delays = lock_delays
-        self.positions = positions
-        self.expiry = expiry
-        self.pending = PendingWrites()
-        self.session_ttl_min = session_ttl_min
-        self.datacenter = datacenter
-        self.any_key = any_key
+    clock: Callable[[], float]
+    new_id: Callable[[], str]
+    session_ttl_min: int
+    datacenter: str
+    any_key: bool = False
+    _: KW_ONLY
+    wall: Callable[[], int]
+    lock_delays: LockDelays
+    positions: Positions
+    expiry: ExpirySupport
+    timers: SessionTimers
+    pending: PendingWrites = field(default_factory=PendingWrites, init=False)
 
     def fresh_id(self, is_known: Callable[[str], bool]) -> str:
         """
@@ -121,4 +110,4 @@ class LeaderContext:
     @property
     def now(self) -> float:
         """Monotonic seconds."""
-        return self._clock()
+        return self.clock()

@@ -13,20 +13,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Enum
 from inspect import iscoroutinefunction
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    ClassVar,
-    Generic,
-    NamedTuple,
-    Never,
-    NoReturn,
-    Protocol,
-    TypeVar,
-    cast,
-    final,
-    overload,
-)
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, NoReturn, Protocol, TypeVar, cast, final, overload
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -257,14 +244,14 @@ class Declaration(Generic[Declared]):
     reply: Reply | None = None
     function: Callable[..., Any] = field(default=_raise_undeclared, repr=False)
 
-    def _declare(self, function: Any) -> WriteMethod[Declared, Never, Never]:
+    def _declare(self, function: Any) -> WriteMethod[Declared, NoReturn, NoReturn]:
         """Add a function to L{METHODS}. It is not wrapped, so that a call costs nothing more."""
         if self.name in METHODS:
             raise ValueError(f"two methods are named {self.name}")
         called = _returning_deferred(function) if iscoroutinefunction(function) else function
         METHODS[self.name] = cast("Endpoint", replace(self, function=called))
         function.name = self.name
-        return cast("WriteMethod[Declared, Never, Never]", function)
+        return cast("WriteMethod[Declared, NoReturn, NoReturn]", function)
 
     @property
     def group(self) -> Group:

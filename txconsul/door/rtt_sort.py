@@ -98,21 +98,11 @@ def order(request: DCSpecificRequest) -> tuple[Key, ...]:
     return (table("coordinates"),) if request.source.node else ()
 
 
-def node_name(row: Node) -> str:
-    """The name of a node."""
-    return row.node
-
-
-def service_node(row: ServiceNode) -> str:
-    """The name of an instance's node."""
+def node_name(row: Node | ServiceNode | HealthCheck) -> str:
+    """The name of a node, or of the node of an instance or a check."""
     return row.node
 
 
 def instance_node(row: CheckServiceNode) -> str:
     """The name of the node of an instance with its checks."""
     return row.node.node if row.node is not None else ""
-
-
-def check_node(row: HealthCheck) -> str:
-    """The name of a check's node."""
-    return row.node

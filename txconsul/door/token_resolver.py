@@ -28,7 +28,7 @@ from txconsul.state.schema.acl_tables import expires
 from txconsul.state.store import Store
 
 #: Secrets that had a meaning in old versions.
-_ROOTS = frozenset({"allow", "deny", "manage"})
+ROOT_SECRETS = frozenset({"allow", "deny", "manage"})
 #: The most tokens whose permissions are cached; the oldest is dropped.
 TOKENS_MAX = 16384
 _NOT_BOOTSTRAPPED = (
@@ -138,7 +138,7 @@ class StateTokenResolver:
         if token is None and secret != ANONYMOUS_SECRET:
             if same_secret(self._initial, secret) and ANONYMOUS_SECRET not in self._store.tables.acl.tokens.rows:
                 raise NotYetWritten()
-            if secret in _ROOTS:
+            if secret in ROOT_SECRETS:
                 raise RootDenied()
             needs_bootstrap = self._is_primary and not self._store.acl_tokens.bootstrapped
             refusal = ACLNotFound(_NOT_BOOTSTRAPPED if needs_bootstrap else None)

@@ -205,11 +205,7 @@ def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer)
     index, entries_index = store.catalog.everything_index(), store.config_entries.index
     behind = () if request.nodes_only or request.peer_name else tuple(_behind_gateways(store, authorizer))
     if request.use_service_kind:
-        instances = [
-            instance
-            for instance in instances
-            if instance.service is not None and instance.service.kind == request.service_kind
-        ]
+        instances = [row for row in instances if row.service is not None and row.service.kind == request.service_kind]
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     nodes = tuple((yield from long_reads.apply_filter(row_filter, readable)))
     if request.nodes_only or request.peer_name:

@@ -153,9 +153,8 @@ class AgentCache:
         watcher = _Watcher(self._core, keys, callback)
         watchable = all(self._core.watch(key, watcher) for key in keys)
         if watchable and uncached:
-            stop = self._door.watch(uncached, watcher)
-            watchable = stop is not None
-            watcher.stop_uncached = stop or _do_nothing
+            watcher.stop_uncached = self._door.watch(uncached, watcher)
+            watchable = watcher.stop_uncached is not None
         if watchable:
             return watcher.stop
         watcher.stop()
@@ -294,7 +293,7 @@ class _Watcher:
         self._core = core
         self._keys = keys
         self._callback: Callable[[], object] | None = callback
-        self.stop_uncached: Callable[[], None] = _do_nothing
+        self.stop_uncached: Callable[[], None] | None = None
 
     def __call__(self) -> None:
         callback = self._callback
@@ -307,11 +306,8 @@ class _Watcher:
         self._callback = None
         for key in self._keys:
             self._core.unwatch(key, self)
-        self.stop_uncached()
-
-
-def _do_nothing(*_: object) -> None:
-    """Do nothing."""
+        if self.stop_uncached is not None:
+            self.stop_uncached()
 
 
 def _cache_options(options: QueryOptions) -> CacheOptions:

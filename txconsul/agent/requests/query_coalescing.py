@@ -121,7 +121,9 @@ class QueryCoalescer:
         """Give a response to its waiting clients, in time slices, since there may be thousands."""
         response = output.response
         if len(output.waiters) > 1 and isinstance(response.value, list | tuple | dict):
-            response = replace(response, view=View(response.value, _do_nothing))  # its renderings are shared
+            response = replace(
+                response, view=View(response.value, lambda view, size: None)
+            )  # its renderings are shared
 
         def steps() -> Steps[None]:
             for waiting in _take_deferreds(output.waiters):
@@ -179,7 +181,3 @@ def _take_deferreds(waiters: Iterable[Waiter]) -> Iterator[Deferred[object]]:
         client, waiter.client = waiter.client, None  # breaks a reference cycle
         if client is not None:
             yield client.response
-
-
-def _do_nothing(*_: object) -> None:
-    """Do nothing."""

@@ -18,7 +18,7 @@ from txconsul.door.method_registry import Rule, server
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, validate_binding_rule
-from txconsul.endpoints.acl.token_preparation import TTL_MIN, create_token_command
+from txconsul.endpoints.acl.token_preparation import TTL_MIN, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
 from txconsul.endpoints.acl.validation import is_uuid
 from txconsul.errors import InvalidRequest, PermissionDenied
@@ -73,10 +73,8 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
         raise InvalidRequest(f"cannot find auth method with name {quote(rule.auth_method)}")
     validate_binding_rule(rule, server.acl.methods.empty_identity(method))
     command = ACLBindingRuleBatchSetRequest(binding_rules=(rule,))
-    written: tuple[ACLBindingRule, ...] = await propose(
-        server, Command.ACL_BINDING_RULE_SET, command, "binding rule upsert"
-    )
-    return written[0]
+    written: ACLBindingRule = (await propose(server, Command.ACL_BINDING_RULE_SET, command, "binding rule upsert"))[0]
+    return written
 
 
 # ---- auth methods ----
@@ -118,10 +116,8 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
     except InvalidRequest as error:
         raise InvalidRequest(f"{prefix} {error}") from None
     command = ACLAuthMethodBatchSetRequest(auth_methods=(method,))
-    written: tuple[ACLAuthMethod, ...] = await propose(
-        server, Command.ACL_AUTH_METHOD_SET, command, "auth method upsert"
-    )
-    return written[0]
+    written: ACLAuthMethod = (await propose(server, Command.ACL_AUTH_METHOD_SET, command, "auth method upsert"))[0]
+    return written
 
 
 # ---- logging in and out ----
@@ -160,7 +156,7 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
         auth_method=method.name,
         expiration_ttl=method.max_token_ttl,
     )
-    command = create_token_command(token, server.store, server.leader, from_login=True)
+    command = prepare_create(token, server.store, server.leader, from_login=True)
     try:
         written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
     except InvalidRequest as error:

@@ -21,16 +21,8 @@ from txconsul.endpoints.acl.validation import Find, failure_prefix, first_of, is
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
-from txconsul.records.acl.objects import (
-    ACLPolicy,
-    ACLPolicyBatchSetRequest,
-    ACLRole,
-    ACLRoleBatchSetRequest,
-)
-from txconsul.records.acl.requests import (
-    ACLPolicySetRequest,
-    ACLRoleSetRequest,
-)
+from txconsul.records.acl.objects import ACLPolicy, ACLPolicyBatchSetRequest, ACLRole, ACLRoleBatchSetRequest
+from txconsul.records.acl.requests import ACLPolicySetRequest, ACLRoleSetRequest
 from txconsul.records.command import Command
 from txconsul.state.acl.hashes import policy_hash, role_hash
 from txconsul.state.store import Store

@@ -87,11 +87,7 @@ POLICY = ACLObject(
     acl.ACLPolicy,
     key="policy_id",
     tables=("acl-policies",),
-    requests=(
-        acl_requests.ACLPolicyGetRequest,
-        acl_requests.ACLPolicyListRequest,
-        acl_requests.ACLPolicyDeleteRequest,
-    ),
+    requests=(acl_requests.ACLPolicyGetRequest, acl_requests.ACLPolicyListRequest, acl_requests.ACLPolicyDeleteRequest),
     find=lambda store, id: store.acl_policies.policy(id),
     rows=lambda store, request: store.acl_policies.policies(),
     command=(Command.ACL_POLICY_DELETE, acl.ACLPolicyBatchDeleteRequest),
@@ -163,7 +159,6 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
     """
     get_request, list_request, delete_request = kind.requests
     method = f"ACL.{kind.name}"
-
     keys = tuple([table(name) for name in kind.tables])
 
     def watch(request: Record) -> tuple[Key, ...]:
@@ -221,11 +216,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
     if kind.batch is not None:
 
         @read(
-            f"{method}BatchRead",
-            kind.batch,
-            watch,
-            redirect=kind.redirect,
-            reply=Rows(kind.plural, kind.record, True),
+            f"{method}BatchRead", kind.batch, watch, redirect=kind.redirect, reply=Rows(kind.plural, kind.record, True)
         )
         def read_several(store: Store, request: ReadRequest, authorizer: Authorizer) -> tuple[int, list[Record]]:
             """Read several ACL objects by their IDs; those that do not exist are left out."""

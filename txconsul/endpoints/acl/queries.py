@@ -64,10 +64,7 @@ def resolve_policies(
     token = _request_token(server.store, request.token)
     policies: dict[str, ACLPolicy | None] = {link.id: None for link in token.policies or ()}
     effective = policies_of(
-        token,
-        lambda id: acl.roles.rows.get(digits(id)),
-        lambda id: acl.policies.rows.get(digits(id)),
-        datacenter="",
+        token, lambda id: acl.roles.rows.get(digits(id)), lambda id: acl.policies.rows.get(digits(id)), datacenter=""
     )
     policies |= {policy.id: policy for policy in effective}
     return server.read_response(1, _select_by_id(policies, request.policy_ids))

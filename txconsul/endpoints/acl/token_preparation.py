@@ -9,6 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from txconsul.door.leader_context import LeaderContext
+from txconsul.door.token_resolver import ROOT_SECRETS
 from txconsul.endpoints.acl.validation import is_uuid, normalize_token, resolve_links
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.language.duration import MINUTE, format_duration
@@ -25,8 +26,6 @@ from txconsul.state.store import Store
 TTL_MIN = MINUTE
 #: The prefix of built-in IDs.
 _RESERVED = "00000000-0000-0000-0000-0000000000"
-#: Secrets that had a meaning in old versions.
-_ROOTS = frozenset({"allow", "deny", "manage"})
 
 
 def has_expired(token: ACLToken, leader: LeaderContext) -> bool:
@@ -45,11 +44,11 @@ def fresh_token_id(store: Store, leader: LeaderContext) -> str:
     return leader.fresh_id(lambda id: _is_known(id, store))
 
 
-def create_token_command(
+def prepare_create(
     token: ACLToken, store: Store, leader: LeaderContext, *, from_login: bool = False
 ) -> ACLTokenBatchSetRequest:
     """
-    The command that creates a token.
+    Validate and complete a new token, and return the command that stores it.
 
     @param from_login: a login may lack policies and roles that do not exist, but not all of them.
     @raise InvalidRequest: the token is not valid.
@@ -100,16 +99,16 @@ def _expiration_time(token: ACLToken, now: int) -> bytes | None:
     return pack_time(end)
 
 
-def update_token_command(token: ACLToken, store: Store, leader: LeaderContext) -> ACLTokenBatchSetRequest:
+def prepare_update(token: ACLToken, store: Store, leader: LeaderContext) -> ACLTokenBatchSetRequest:
     """
-    The command that changes a token.
+    Validate the change of a token, and return the command that stores it.
 
     @raise InvalidRequest: it does not exist, or this field cannot be changed.
     """
     accessor = token.accessor_id
     if not is_uuid(accessor):
         raise InvalidRequest("AccessorID is not a valid UUID")
-    if token.secret_id in _ROOTS:
+    if token.secret_id in ROOT_SECRETS:
         raise PermissionDenied("Permission denied: Cannot modify root ACL")
     existing = store.acl_tokens.of(accessor)[1]
     if existing is None or has_expired(existing, leader):

@@ -22,12 +22,7 @@ from txconsul.door.method_registry import Method, ReadResponse, Result, Rows, Ru
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.objects import stub_of
-from txconsul.endpoints.acl.token_preparation import (
-    create_token_command,
-    fresh_token_id,
-    has_expired,
-    update_token_command,
-)
+from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
 from txconsul.endpoints.acl.validation import failure_prefix, first_of, is_uuid
 from txconsul.errors import InvalidRequest, RequestRefused, TxconsulError
 from txconsul.language.go.time import pack_time
@@ -252,8 +247,8 @@ def set_token(
     """Create a token, or change one."""
     authorizer.require("write", "acl")
     if request.create or not request.acl_token.accessor_id:
-        return create_token_command(request.acl_token, store, leader)
-    return update_token_command(request.acl_token, store, leader)
+        return prepare_create(request.acl_token, store, leader)
+    return prepare_update(request.acl_token, store, leader)
 
 
 @server(
@@ -278,7 +273,7 @@ async def clone_token(server: ServerContext, request: ACLTokenSetRequest, author
         raise InvalidRequest("Cannot clone a token created from an auth method")
     description = request.acl_token.description or original.description
     copy = replace(original, accessor_id="", secret_id="", description=description)
-    command = create_token_command(copy, server.store, server.leader)
+    command = prepare_create(copy, server.store, server.leader)
     written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
     return written[0]
 

@@ -24,6 +24,8 @@ from txconsul.records.agent import TokenRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest, Member
 
+Members = AgentResponse[list[dict[str, Any]] | None]
+
 
 @server("Agent.Self", DCSpecificRequest, Rule.AGENT)
 def self_(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, object]:
@@ -83,9 +85,7 @@ def profile(server: DoorContext, request: ProfileRequest, authorizer: Authorizer
 
 
 @server("Agent.Members", MembersRequest, Rule.AGENT)
-def members(
-    server: DoorContext, request: MembersRequest, authorizer: Authorizer
-) -> AgentResponse[list[dict[str, Any]] | None] | Deferred[AgentResponse[list[dict[str, Any]] | None]]:
+def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer) -> Members | Deferred[Members]:
     """The members of a gossip pool, as this agent knows them."""
     pool_members = server.introspection.members(request.wan)
     if pool_members is None:
@@ -95,7 +95,7 @@ def members(
 
 def _filter_members(
     all_members: Iterable[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
-) -> long_reads.Steps[AgentResponse[list[dict[str, Any]] | None]]:
+) -> long_reads.Steps[Members]:
     members = yield from long_reads.gather(all_members)
     members = yield from long_reads.filter_readable(
         authorizer, members, lambda authorizer, member: authorizer.may("read", "node", member["Name"])

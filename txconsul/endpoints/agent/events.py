@@ -65,11 +65,7 @@ def _validate_event(event: UserEvent) -> None:
         raise InvalidRequest("User event missing name")
     if event.tag_filter and not event.service_filter:
         raise InvalidRequest("Cannot provide tag filter without service filter")
-    for kind, pattern in (
-        ("node", event.node_filter),
-        ("service", event.service_filter),
-        ("tag", event.tag_filter),
-    ):
+    for kind, pattern in (("node", event.node_filter), ("service", event.service_filter), ("tag", event.tag_filter)):
         try:
             Pattern(pattern, Allowance())
         except BadRegexp as error:

@@ -20,6 +20,7 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import DoorContext
+from txconsul.door.instance_selection import Instances
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import METHODS, Read, ReadResponse, Rule, call_method, server
 from txconsul.door.rtt_sort import distance_of, instance_node
@@ -28,7 +29,6 @@ from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, readable_query
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
-from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
     PreparedQueryExecuteRemoteRequest,
@@ -50,7 +50,6 @@ _FRONT = 10
 
 _log = Logger("txconsul.prepared_query")
 
-Instances = list[CheckServiceNode]
 Execution = ReadResponse[PreparedQueryExecuteResponse]
 
 #: The result before any datacenter has responded.

@@ -15,7 +15,7 @@ from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, read, server
-from txconsul.door.rtt_sort import check_node, instance_node, node_name, order, service_node
+from txconsul.door.rtt_sort import instance_node, node_name, order
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.mesh.central_config import entry_keys, with_central_config
@@ -177,10 +177,7 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
 
 
 def _filter_services(
-    store: Store,
-    request: DCSpecificRequest,
-    authorizer: Authorizer,
-    row_filter: Filter | None,
+    store: Store, request: DCSpecificRequest, authorizer: Authorizer, row_filter: Filter | None
 ) -> long_reads.Steps[dict[str, list[str]]]:
     """The services with instances that the token may read and the request selects, with the tags of those."""
     instances = yield from long_reads.make(with_node, store.catalog.all_service_rows())
@@ -297,7 +294,7 @@ def service_nodes(
     if node_meta:
         instances = [row for row in instances if _has_meta(row.node_meta, node_meta)]
     instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.service_node)
-    return index, (yield from long_reads.filter_and_sort(store, request, row_filter, instances, service_node))
+    return index, (yield from long_reads.filter_and_sort(store, request, row_filter, instances, node_name))
 
 
 @read(
@@ -330,10 +327,9 @@ def service_checks(
     """The checks of a service's instances."""
     row_filter = long_reads.filter_of(request, HealthCheck)
     index, checks = store.catalog.service_checks(request.service_name)
-    readable = yield from long_reads.filter_readable(
-        authorizer, _checks_on_nodes(store, checks, request.node_meta_filters), acl_filters.check
-    )
-    return index, (yield from long_reads.filter_and_sort(store, request, row_filter, readable, check_node))
+    on_nodes = _checks_on_nodes(store, checks, request.node_meta_filters)
+    readable = yield from long_reads.filter_readable(authorizer, on_nodes, acl_filters.check)
+    return index, (yield from long_reads.filter_and_sort(store, request, row_filter, readable, node_name))
 
 
 @read("Health.ChecksInState", ChecksInStateRequest, _state_keys, of_peer=True, reply=Rows("HealthChecks", HealthCheck))
@@ -343,10 +339,9 @@ def checks_in_state(
     """All checks of one status, or of any."""
     row_filter = long_reads.filter_of(request, HealthCheck)
     index, checks = store.catalog.checks_in_state(request.state)
-    readable = yield from long_reads.filter_readable(
-        authorizer, _checks_on_nodes(store, checks, request.node_meta_filters), acl_filters.check
-    )
-    return index, (yield from long_reads.filter_and_sort(store, request, row_filter, readable, check_node))
+    on_nodes = _checks_on_nodes(store, checks, request.node_meta_filters)
+    readable = yield from long_reads.filter_readable(authorizer, on_nodes, acl_filters.check)
+    return index, (yield from long_reads.filter_and_sort(store, request, row_filter, readable, node_name))
 
 
 @read(
@@ -377,18 +372,11 @@ def health_service_nodes(
         index, instances = store.catalog.check_service_nodes(request.service_name, request.service_tags)
     if request.merge_central_config:
         index, instances = with_central_config(store, index, instances)
-    if request.node_meta_filters:
-        node_meta = request.node_meta_filters
-        instances = [
-            instance for instance in instances if instance.node is not None and _has_meta(instance.node.meta, node_meta)
-        ]
+    if node_meta := request.node_meta_filters:
+        instances = [row for row in instances if row.node is not None and _has_meta(row.node.meta, node_meta)]
     instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     if request.must_be_passing:
-        instances = [
-            instance for instance in instances if all(check.status == PASSING for check in instance.checks or ())
-        ]
+        instances = [row for row in instances if all(check.status == PASSING for check in row.checks or ())]
     elif request.exclude_critical:
-        instances = [
-            instance for instance in instances if all(check.status != CRITICAL for check in instance.checks or ())
-        ]
+        instances = [row for row in instances if all(check.status != CRITICAL for check in row.checks or ())]
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, instances, instance_node))

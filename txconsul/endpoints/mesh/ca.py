@@ -79,12 +79,8 @@ def roots(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> t
     configuration = tables.ca_config.rows.get("")
     if configuration is None or not tables.ca_roots.rows:
         raise NotYetWritten("CA has not finished initializing")
-    public_roots = tuple(
-        [
-            replace(root, rotated_out_at=NO_TIME, signing_cert="", signing_key="")
-            for _, root in sorted(tables.ca_roots.rows.items())
-        ]
-    )
+    stored = [root for _, root in sorted(tables.ca_roots.rows.items())]
+    public_roots = tuple([replace(root, rotated_out_at=NO_TIME, signing_cert="", signing_key="") for root in stored])
     active = next((root.id for root in public_roots if root.active), "")
     index = max(tables.index(ROOTS), configuration.modify_index)
     return index, IndexedCARoots(

@@ -48,14 +48,12 @@ def asked_for(name: str, kind: str, proxy: ConnectProxyConfig) -> ServiceConfigR
 
     @param name: of the service itself.
     """
+    upstreams = [_upstream_name(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)]
     return ServiceConfigRequest(
         name=proxy.destination_service_name if kind == "connect-proxy" else name,
         mesh_gateway=proxy.mesh_gateway,
         mode=proxy.mode,
-        upstream_service_names=tuple(
-            [_upstream_name(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)]
-        )
-        or None,
+        upstream_service_names=tuple(upstreams) or None,
     )
 
 
@@ -81,23 +79,20 @@ def merged_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> 
     if mode == "transparent":
         present = {_upstream_name(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)}
         own += [_implicit_upstream(upstream) for name, upstream in upstreams.items() if name not in present]
-    transparent = proxy.transparent_proxy
+    extensions = [
+        EnvoyExtension(name=extension.name, required=extension.required, arguments=extension.arguments)
+        for extension in defaults.envoy_extensions or ()
+    ]
     return replace(
         proxy,
         access_logs=_fill_empty_fields(proxy.access_logs, defaults.access_logs),
         config=_with_defaults(proxy.config, defaults.proxy_config),
-        envoy_extensions=tuple(
-            [
-                EnvoyExtension(name=extension.name, required=extension.required, arguments=extension.arguments)
-                for extension in defaults.envoy_extensions or ()
-            ]
-        )
-        or None,
+        envoy_extensions=tuple(extensions) or None,
         expose=_fill_empty_fields(proxy.expose, defaults.expose),
         mesh_gateway=proxy.mesh_gateway if proxy.mesh_gateway.mode else defaults.mesh_gateway,
         mode=mode,
         mutual_tls_mode=proxy.mutual_tls_mode or defaults.mutual_tls_mode,
-        transparent_proxy=_fill_empty_fields(transparent, defaults.transparent_proxy),
+        transparent_proxy=_fill_empty_fields(proxy.transparent_proxy, defaults.transparent_proxy),
         upstreams=tuple(own) or None,
     )
 

@@ -53,15 +53,11 @@ _FIRST_KINDS = (
 # ---- writing ----
 
 
-def _apply_response(request: ConfigEntryRequest, result: object, leader: LeaderContext) -> bool:
-    return result is not False
-
-
 @write(
     "ConfigEntry.Apply",
     ConfigEntryRequest,
     Command.CONFIG_ENTRY,
-    after=_apply_response,
+    after=lambda request, result, leader: result is not False,
     rule=Rule.PRIMARY,
     timer="config_entry.apply",
 )
@@ -168,11 +164,7 @@ def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> lo
     return index, (yield from long_reads.apply_filter(row_filter, visible))
 
 
-@read(
-    "ConfigEntry.ResolvedExportedServices",
-    DCSpecificRequest,
-    lambda request: EXPORTED,
-)
+@read("ConfigEntry.ResolvedExportedServices", DCSpecificRequest, lambda request: EXPORTED)
 def exported_services(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, list[ResolvedExportedService]]:

@@ -61,11 +61,7 @@ def gateway_services(
 @read(
     "Internal.ServiceGateways",
     ServiceSpecificRequest,
-    lambda request: (
-        table("config-entries"),
-        instances_of_kind(request.service_kind),
-        mesh(request.service_name),
-    ),
+    lambda request: (table("config-entries"), instances_of_kind(request.service_kind), mesh(request.service_name)),
     reply=Rows("Nodes", CheckServiceNode, True),
 )
 def service_gateways(

@@ -233,13 +233,8 @@ def readable_intentions(intentions: Iterable[Intention], authorizer: Authorizer)
 
 
 def _may_read(authorizer: Authorizer, intention: Intention) -> bool:
-    return any(authorizer.may("read", "intention", name) for name in _sides(intention))
-
-
-def _sides(intention: Intention) -> tuple[str, ...]:
-    return (
-        (intention.destination_name,) if intention.source_peer else (intention.source_name, intention.destination_name)
-    )
+    may_read_source = not intention.source_peer and authorizer.may("read", "intention", intention.source_name)
+    return may_read_source or authorizer.may("read", "intention", intention.destination_name)
 
 
 def _require_default_namespace(field: str, namespace: str) -> None:
@@ -368,14 +363,8 @@ def _decide_connection(
 ) -> ReadResponse[ConnectAuthorization]:
     # intentions are for the default namespace: a service with this name in another one does not match
     matches = response.value[0] if source.namespace == DEFAULT else ()
-    match = next(
-        (
-            intention
-            for intention in matches
-            if intention.source_name in (source.service, ANY) and not intention.source_peer
-        ),
-        None,
-    )
+    names = (source.service, ANY)
+    match = next((row for row in matches if row.source_name in names and not row.source_peer), None)
     if match is None:
         policy = server.agent.intention_policy
         authorization = ConnectAuthorization(
