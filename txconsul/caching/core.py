@@ -127,7 +127,7 @@ class Cache:
 
         @param request: for the source, if there is no entry yet.
         """
-        entry = self._entry(key, kind, request, now)
+        entry = self._get_or_create_entry(key, kind, request, now)
         if entry.satisfies(options, now):
             self.counts["hit", kind.name] += 1
             return entry.response(True, now)
@@ -174,7 +174,7 @@ class Cache:
         for entry in list(self._entries.values()):
             if entry.index:
                 self._deliver(entry, list(entry.waiters), now)
-            self._drop(entry, error)
+            self._remove_entry(entry, error)
 
     # ---- responses ----
 
@@ -228,7 +228,7 @@ class Cache:
         self.counts["fetch_error", kind.name] += 1
         if refused:
             self.counts["fetch_refused", kind.name] += 1
-            self._drop(entry, error)
+            self._remove_entry(entry, error)
             return
         entry.failures += 1
         if kind.refreshes:
@@ -246,7 +246,7 @@ class Cache:
     def wake(self, now: float) -> None:
         """Do what is due at C{now}: repeat fetches, consider a connection as established, remove unused entries."""
         while self._timers and self._timers[0][0] <= now:
-            alive = self._is_valid(self._timers[0])
+            alive = self._is_timer_current(self._timers[0])
             _, _, action, entry, _ = heappop(self._timers)
             if alive and action == _FETCH:
                 self._start_fetch(entry, now)
@@ -259,12 +259,12 @@ class Cache:
                     break
                 if not self._renew_if_used(entry, now):
                     self.counts["evict_expired", ""] += 1
-                    self._drop(entry, None)
+                    self._remove_entry(entry, None)
 
     def next_deadline(self) -> float | None:
         """When L{wake} has work next."""
         deadlines = [next(iter(queue)).used_at + seconds for seconds, queue in self._by_retention.items() if queue]
-        while self._timers and not self._is_valid(self._timers[0]):
+        while self._timers and not self._is_timer_current(self._timers[0]):
             heappop(self._timers)
         if self._timers:
             deadlines.append(self._timers[0][0])
@@ -277,10 +277,10 @@ class Cache:
 
     # ---- entries ----
 
-    def _entry(self, key: Hashable, kind: CachedType, request: object, now: float) -> Entry:
+    def _get_or_create_entry(self, key: Hashable, kind: CachedType, request: object, now: float) -> Entry:
         entry = self._entries.get(key)
         if entry is not None:
-            self._use(entry, now)
+            self._mark_used(entry, now)
             return entry
         if len(self._entries) >= self._entries_max:
             self._evict_one(now)
@@ -288,7 +288,7 @@ class Cache:
         self._by_retention.setdefault(kind.retention_seconds, OrderedDict())[entry] = None
         return entry
 
-    def _use(self, entry: Entry, now: float) -> None:
+    def _mark_used(self, entry: Entry, now: float) -> None:
         entry.used_at = now
         self._by_retention[entry.kind.retention_seconds].move_to_end(entry)
 
@@ -300,7 +300,7 @@ class Cache:
         if not (entry.waiters or entry.watchers):
             return False
         self._notify_watchers(entry)
-        self._use(entry, now)
+        self._mark_used(entry, now)
         return True
 
     def _set_size(self, entry: Entry, size: int) -> None:
@@ -322,11 +322,11 @@ class Cache:
                 (next(iter(queue)) for queue in self._by_retention.values() if queue), key=lambda entry: entry.used_at
             )
             if not self._renew_if_used(oldest, now):
-                self._drop(oldest, None)
+                self._remove_entry(oldest, None)
                 return True
         return False
 
-    def _drop(self, entry: Entry, error: Exception | None) -> None:
+    def _remove_entry(self, entry: Entry, error: Exception | None) -> None:
         del self._entries[entry.key]
         del self._by_retention[entry.kind.retention_seconds][entry]
         self._set_size(entry, 0)
@@ -365,7 +365,7 @@ class Cache:
         self._numbers += 1
         heappush(self._timers, (when, self._numbers, action, entry, number))
 
-    def _is_valid(self, timer: _Timer) -> bool:
+    def _is_timer_current(self, timer: _Timer) -> bool:
         when, _, action, entry, number = timer
         return entry.fetch_at == when if action == _FETCH else entry.fetch == number
 

@@ -232,12 +232,12 @@ class SingleFlight:
             waiters = {**query.unchanged, **query.new}
             if waiters:
                 query.unchanged, query.new = {}, {}
-                query.blocking_call = self._start(query, waiters, min(waiter.min_index for waiter in waiters))
+                query.blocking_call = self._start_call(query, waiters, min(waiter.min_index for waiter in waiters))
         elif query.new and query.immediate_call is None:
             waiters, query.new = query.new, {}
-            query.immediate_call = self._start(query, waiters, 0)
+            query.immediate_call = self._start_call(query, waiters, 0)
 
-    def _start(self, query: SharedQuery, waiters: dict[Waiter, None], min_index: int) -> SendQuery:
+    def _start_call(self, query: SharedQuery, waiters: dict[Waiter, None], min_index: int) -> SendQuery:
         call = SendQuery(query, min_index, max(waiter.until for waiter in waiters), waiters)
         self._output.append(call)
         return call

@@ -124,7 +124,7 @@ class BlockingQuery:
 
     def _read(self, force: bool) -> None:
         """
-        Read again. The token's permissions may have changed since the request came.
+        Repeat the read of a blocking query, with the token's current permissions.
 
         @param force: return the response even if it is no newer.
         """
@@ -182,17 +182,17 @@ class BlockingQuery:
 
     def _respond(self, result: ReadResult) -> None:
         self._cancel_watch()
-        self._end()
+        self._stop_waiting()
         if not self.done.called:
             self.done.callback(self._server.read_response(*result))
 
     def _fail(self, reason: Failure | TxconsulError) -> None:
         self._cancel_watch()
-        self._end()
+        self._stop_waiting()
         if not self.done.called:
             self.done.errback(reason)
 
-    def _end(self) -> None:
+    def _stop_waiting(self) -> None:
         """Cancel the timeout, and stop counting this query as waiting."""
         timer, self._timer = self._timer, None
         if timer is not None:
@@ -207,7 +207,7 @@ class BlockingQuery:
 
     def _on_cancel(self, _: object) -> None:
         self._cancel_watch()
-        self._end()
+        self._stop_waiting()
         if self._reading is not None:
             self._reading.addErrback(lambda _: None)  # its result is not needed any more
             self._reading.cancel()
@@ -235,7 +235,7 @@ class AgentQuery(Generic[R]):
         self._server = server
         self._read = read
         self._is_new = is_new
-        self.done: Deferred[R] = Deferred(lambda _: self._end())
+        self.done: Deferred[R] = Deferred(lambda _: self._stop_waiting())
         self._stop = watch(self._check_for_change)
         self._timer = server.clock.callLater(seconds, self._check_for_change, True)
 
@@ -245,14 +245,14 @@ class AgentQuery(Generic[R]):
         try:
             response = self._read()
         except RequestRefused as error:
-            self._end()
+            self._stop_waiting()
             self.done.errback(error)
         else:
             if force or self._server.closing or self._is_new(response):
-                self._end()
+                self._stop_waiting()
                 self.done.callback(response)
 
-    def _end(self) -> None:
+    def _stop_waiting(self) -> None:
         self._stop()
         if self._timer.active():
             self._timer.cancel()

@@ -208,9 +208,9 @@ class Views:
         if view.wait is not None:
             view.size += size
             self.size += size
-            self._make_room()
+            self._evict_oldest()
 
-    def _make_room(self) -> None:
+    def _evict_oldest(self) -> None:
         while self._views and (len(self._views) > self._views_max or self.size > self._bytes_max):
             self._drop(next(iter(self._views)))
 

@@ -53,11 +53,11 @@ class Rendering:
                 if new is None:
                     self._rest = None
                     return
-                self._store(new)
+                self._cache_piece(new)
                 yield new
             position += 1
 
-    def _store(self, piece: bytes) -> None:
+    def _cache_piece(self, piece: bytes) -> None:
         self._pieces.append(piece)
         self._size += len(piece)
         Rendering.held += len(piece)

@@ -243,18 +243,18 @@ class Door:
         max_stale = request.options.max_stale_duration / SECOND
         options = replace(request.options, max_stale_duration=0)
 
-        def mark(response: object) -> object:
+        def mark_from_leader(response: object) -> object:
             return replace(response, from_leader=True) if type(response) is ReadResponse else response
 
-        def check(response: object) -> object:
+        def check_staleness(response: object) -> object:
             if type(response) is not ReadResponse or response.last_contact <= max_stale:
                 return response
             fresh = replace(request, options=replace(options, allow_stale=False))
-            from_leader = self._route(endpoint, fresh, context, None)
-            return from_leader.addCallback(mark) if type(from_leader) is Deferred else mark(from_leader)
+            reread = self._route(endpoint, fresh, context, None)
+            return reread.addCallback(mark_from_leader) if type(reread) is Deferred else mark_from_leader(reread)
 
         response = self._route(endpoint, replace(request, options=options), context, retry)
-        return response.addCallback(check) if type(response) is Deferred else check(response)
+        return response.addCallback(check_staleness) if type(response) is Deferred else check_staleness(response)
 
     def _hold(
         self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, failure: Failure | None = None
@@ -283,7 +283,7 @@ class Door:
         if failure is None:
             timer = clock.callLater(pause, wakeup.cancel)
         else:
-            timer = clock.callLater(min(pause, retry.pause(server.rng)), self._end_pause, wakeup)
+            timer = clock.callLater(min(pause, retry.pause(server.rng)), self._end_retry_pause, wakeup)
 
         def on_wake(_: object) -> object:
             if timer.active():
@@ -306,7 +306,7 @@ class Door:
         obstacle = self._obstacle()
         return NoLeader(f"{NoLeader.text}: {obstacle}" if obstacle else None)
 
-    def _end_pause(self, wakeup: Deferred[None]) -> None:
+    def _end_retry_pause(self, wakeup: Deferred[None]) -> None:
         self._waiting.remove(wakeup)
         wakeup.callback(None)
 
@@ -394,12 +394,12 @@ class Door:
         call = endpoint, request, context, retry
         prepared = endpoint.function(server.store, request, authorizer, server.leader)
         if type(prepared) is GeneratorType:
-            prepared = self._slices(context).result(prepared)
+            prepared = self._slicer_for(context).result(prepared)
             if type(prepared) is Deferred:
-                return prepared.addCallback(self._propose, authorizer, started, call)
-        return self._propose(prepared, authorizer, started, call)
+                return prepared.addCallback(self._commit, authorizer, started, call)
+        return self._commit(prepared, authorizer, started, call)
 
-    def _propose(self, prepared: Record | NoCommit, authorizer: Authorizer, started: float, call: _WriteCall) -> object:
+    def _commit(self, prepared: Record | NoCommit, authorizer: Authorizer, started: float, call: _WriteCall) -> object:
         if type(prepared) is NoCommit:
             return prepared.value
         server, endpoint = self._server, call[0]
@@ -413,7 +413,7 @@ class Door:
             done.addCallback(lambda result: after(prepared, result, server.leader))
         if endpoint.visible is not None:
             filter_reply = endpoint.visible
-            done.addCallback(lambda value: self._slices(call[2]).result(filter_reply(value, authorizer)))
+            done.addCallback(lambda value: self._slicer_for(call[2]).result(filter_reply(value, authorizer)))
         done.addCallbacks(
             self._record_duration,
             self._on_write_failed,
@@ -441,15 +441,15 @@ class Door:
         if not entries:
             return proposal
 
-        def remove(result: object) -> object:
+        def remove_pending(result: object) -> object:
             pending.remove(entries)
             return result
 
         done: Deferred[object] = Deferred()
-        proposal.addBoth(remove).chainDeferred(done)
+        proposal.addBoth(remove_pending).chainDeferred(done)
         return done
 
-    def _slices(self, context: Context) -> TimeSlicer:
+    def _slicer_for(self, context: Context) -> TimeSlicer:
         return self._forwarded_slices if type(context) is Relayed else self._server.slices
 
     def _record_duration(self, result: T, timer: Sample | None, started: float) -> T:

@@ -63,7 +63,9 @@ def select(service: ServiceQuery, instances: Iterable[CheckServiceNode]) -> Inst
         tags = [tag.lower() for tag in service.tags]
         excluded_tags = {tag[1:] for tag in tags if tag.startswith("!")}
         required_tags = {tag for tag in tags if not tag.startswith("!")}
-        candidates = [row for row in candidates if required_tags <= (own := _tags(row)) and not excluded_tags & own]
+        candidates = [
+            row for row in candidates if required_tags <= (own := _lowercase_tags(row)) and not excluded_tags & own
+        ]
     return candidates
 
 
@@ -75,5 +77,5 @@ def _is_unhealthy(instance: CheckServiceNode, only_passing: bool, ignored: tuple
     return False
 
 
-def _tags(instance: CheckServiceNode) -> set[str]:
+def _lowercase_tags(instance: CheckServiceNode) -> set[str]:
     return {tag.lower() for tag in (instance.service.tags or ())} if instance.service is not None else set()

@@ -30,7 +30,7 @@ class NewTokens:
         Wait for a token that the leader may have. Concurrent requests with the same secret share one call.
 
         @return: fires when the token is in this server's state, and fails if the leader does not have it or cannot be
-            asked. None if this is the leader, or none is known.
+            reached. None if this is the leader, or none is known.
         """
         status = self._server.status
         if status.is_leader or not status.leader_known:
@@ -40,11 +40,11 @@ class NewTokens:
             self._waiting[secret].append(waiter)
         else:
             self._waiting[secret] = [waiter]
-            arrival = Deferred.fromCoroutine(self._wait(secret))
+            arrival = Deferred.fromCoroutine(self._wait_for_token(secret))
             arrival.addTimeout(self._server.hold_timeout, self._server.clock).addBoth(self._notify_waiters, secret)
         return waiter
 
-    async def _wait(self, secret: str) -> None:
+    async def _wait_for_token(self, secret: str) -> None:
         server = self._server
         assert server.forwarder is not None  # there is another server
         request = ACLTokenGetRequest(datacenter=server.status.datacenter, token_id=secret, token_id_type=BY_SECRET)

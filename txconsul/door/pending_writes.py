@@ -59,7 +59,7 @@ class PendingWrites:
 
     def get(self, *key: str) -> list[Any]:
         """The distinct names that pending writes give to a row, by kind of entry and key, in any letter case."""
-        return [*self._values.get(_key(*key), ())] if self._values else []
+        return [*self._values.get(_lowercase_key(*key), ())] if self._values else []
 
     def changes_node(self, store: Store, node: Node, skip_update: bool = False) -> bool:
         """
@@ -70,7 +70,9 @@ class PendingWrites:
         stored = store.tables.nodes.rows.get(node.node.lower())
         if stored is None or self.get(DELETED_NODE, node.node):
             return True
-        return not skip_update and (_content(node) != _content(stored) or bool(self.get(NODE, node.node)))
+        return not skip_update and (
+            _comparable_fields(node) != _comparable_fields(stored) or bool(self.get(NODE, node.node))
+        )
 
     def add(self, store: Store, command: object) -> list[Entry]:
         """
@@ -80,7 +82,7 @@ class PendingWrites:
         """
         entries = []
         # one by one, since an operation of a transaction builds on those before it
-        for key, value in self._entries(store, command):
+        for key, value in self._command_entries(store, command):
             self._values.setdefault(key, Counter())[value] += 1
             entries.append((key, value))
         return entries
@@ -95,7 +97,7 @@ class PendingWrites:
                 if not values:
                     del self._values[key]
 
-    def _entries(self, store: Store, command: object) -> Iterator[Entry]:
+    def _command_entries(self, store: Store, command: object) -> Iterator[Entry]:
         if isinstance(command, RegisterRequest):
             yield from self._node_entries(store, node_of(command), command.skip_node_update)
             if command.service is not None:
@@ -103,25 +105,25 @@ class PendingWrites:
             yield from map(_check_entry, command.checks or ())
         elif isinstance(command, DeregisterRequest):
             if not (command.service_id or command.check_id):
-                yield _key(DELETED_NODE, command.node), command.node
+                yield _lowercase_key(DELETED_NODE, command.node), command.node
         elif isinstance(command, TxnRequest):
             for op in command.ops or ():
                 yield from self._operation_entries(store, op)
         elif isinstance(command, ConfigEntryRequest):
-            yield _key(CONFIG_ENTRY, command.entry.KIND, command.entry.entry_name), command.entry.entry_name
+            yield _lowercase_key(CONFIG_ENTRY, command.entry.KIND, command.entry.entry_name), command.entry.entry_name
         elif isinstance(command, IntentionRequest):
             if command.mutation is not None and (name := command.mutation.destination.name):
-                yield _key(CONFIG_ENTRY, INTENTIONS, name), name
+                yield _lowercase_key(CONFIG_ENTRY, INTENTIONS, name), name
         elif isinstance(command, PreparedQueryRequest) and command.query is not None:
             query = command.query
             if command.op != "delete" and (query.name or query.template.type):
-                yield _key(QUERY, query_key(query.id)), query.name
+                yield _lowercase_key(QUERY, query_key(query.id)), query.name
 
     def _operation_entries(self, store: Store, op: TxnOp) -> Iterator[Entry]:
         if op.node is not None and op.node.verb in _STORING_VERBS:
             yield from self._node_entries(store, op.node.node, skip_update=False)
         elif op.node is not None and op.node.verb != "get":
-            yield _key(DELETED_NODE, op.node.node.node), op.node.node.node
+            yield _lowercase_key(DELETED_NODE, op.node.node.node), op.node.node.node
         elif op.service is not None and op.service.verb in _STORING_VERBS:
             yield from _service_entries(op.service.node, op.service.service)
         elif op.check is not None and op.check.verb in _STORING_VERBS:
@@ -130,12 +132,12 @@ class PendingWrites:
     def _node_entries(self, store: Store, node: Node, skip_update: bool) -> Iterator[Entry]:
         if not self.changes_node(store, node, skip_update):
             return
-        yield _key(NODE, node.node), node.node
+        yield _lowercase_key(NODE, node.node), node.node
         if node.id:
             for name in self.names_with_id(store, node.id):
                 if name.lower() != node.node.lower():
-                    yield _key(DELETED_NODE, name), name
-            yield _key(NODE_ID, node.id), node.node
+                    yield _lowercase_key(DELETED_NODE, name), name
+            yield _lowercase_key(NODE_ID, node.id), node.node
 
     def names_with_id(self, store: Store, id: str) -> list[str]:
         """The names of the nodes that have this ID, or may get it."""
@@ -156,19 +158,19 @@ def node_of(request: RegisterRequest) -> Node:
     )
 
 
-def _key(*parts: str) -> tuple[str, ...]:
+def _lowercase_key(*parts: str) -> tuple[str, ...]:
     return tuple([part.lower() for part in parts])
 
 
-def _content(node: Node) -> tuple[object, ...]:
+def _comparable_fields(node: Node) -> tuple[object, ...]:
     return node.id, node.address, node.datacenter, node.tagged_addresses, node.meta, node.locality
 
 
 def _service_entries(node: str, service: NodeService) -> Iterator[Entry]:
-    yield _key(SERVICE, node, service.id), service.service
+    yield _lowercase_key(SERVICE, node, service.id), service.service
     if service.kind == "connect-proxy":
-        yield _key(DESTINATION, node, service.id), service.proxy.destination_service_name
+        yield _lowercase_key(DESTINATION, node, service.id), service.proxy.destination_service_name
 
 
 def _check_entry(check: HealthCheck) -> Entry:
-    return _key(CHECK, check.node, check.check_id), CheckOwner.of(check)
+    return _lowercase_key(CHECK, check.node, check.check_id), CheckOwner.of(check)

@@ -29,24 +29,24 @@ if TYPE_CHECKING:
 def with_timer(read: Read, timer: Sample, seconds: Callable[[], float]) -> Read:
     """Wrap a long read so that a timer measures its duration. Reads without a timer pay nothing."""
 
-    def function(store: Store, request: object, authorizer: Authorizer) -> Rows[object]:
+    def timed_read(store: Store, request: object, authorizer: Authorizer) -> Rows[object]:
         started = seconds()
         result: tuple[int, object] = yield from read.function(store, request, authorizer)
         timer.add((seconds() - started) * 1000)
         return result
 
-    return replace(read, function=function)
+    return replace(read, function=timed_read)
 
 
 class ServiceQueries:
     """Counters of C{catalog} or C{health} reads, by service."""
 
     def __init__(self, metrics: Metrics, kind: str) -> None:
-        self._service = self._families(metrics, f"{kind}.service")
-        self._connect = self._families(metrics, f"{kind}.connect")
-        self._ingress = self._families(metrics, f"{kind}.ingress")
+        self._service = self._counter_families(metrics, f"{kind}.service")
+        self._connect = self._counter_families(metrics, f"{kind}.connect")
+        self._ingress = self._counter_families(metrics, f"{kind}.ingress")
 
-    def _families(self, metrics: Metrics, name: str) -> tuple[CounterFamily, CounterFamily, CounterFamily]:
+    def _counter_families(self, metrics: Metrics, name: str) -> tuple[CounterFamily, CounterFamily, CounterFamily]:
         return (
             metrics.counters(f"{name}.query", "service"),
             metrics.counters(f"{name}.query-tags", "service", "tag"),
@@ -87,9 +87,9 @@ class RequestMetrics:
         self.queries = {kind: ServiceQueries(metrics, kind) for kind in ("catalog", "health")}
         reads = [name for name, method in methods.items() if method.rule is Rule.READ]
         remote = [name for name, method in methods.items() if method.rule is not Rule.AGENT]
-        metrics.counted("rpc.query", lambda: self._sum(reads))
-        metrics.counted("client.rpc", lambda: self._sum(remote))
+        metrics.counted("rpc.query", lambda: self._total_calls(reads))
+        metrics.counted("client.rpc", lambda: self._total_calls(remote))
 
-    def _sum(self, methods: list[str]) -> int:
+    def _total_calls(self, methods: list[str]) -> int:
         asked = self.asked
         return sum([asked[method] for method in methods])

@@ -108,7 +108,7 @@ class StateTokenResolver:
         self._decisions = AuthorizerCache()
         self._policy_version = 0
         self._followed_table: object = None
-        self._watch()
+        self._watch_acl_tables()
 
     def authorizer(self, token: str) -> Authorizer:
         cached = self._cache.get(token)
@@ -147,7 +147,7 @@ class StateTokenResolver:
                 raise refusal
             raise TokenUnresolved(arrival.addErrback(lambda _: Failure(refusal)))
         effective = token or _SYNTHESIZED
-        policies = tuple(policies_of(effective, self._role, self._policy, self._datacenter))
+        policies = tuple(policies_of(effective, self._role_by_id, self._policy_by_id, self._datacenter))
         decision = self._decisions.of(policies, default=self._default)
         until = unpack_time(effective.expiration_time) if effective.expiration_time and expires(effective) else None
         cached = _CachedToken(
@@ -166,10 +166,10 @@ class StateTokenResolver:
         self._cache[presented] = cached
         return cached
 
-    def _role(self, id: str) -> ACLRole | None:
+    def _role_by_id(self, id: str) -> ACLRole | None:
         return self._store.tables.acl.roles.rows.get(digits(id))
 
-    def _policy(self, id: str) -> ACLPolicy | None:
+    def _policy_by_id(self, id: str) -> ACLPolicy | None:
         return self._store.tables.acl.policies.rows.get(digits(id))
 
     def move(self, secret: str, before: ACLToken | None, after: ACLToken | None) -> None:
@@ -178,7 +178,7 @@ class StateTokenResolver:
         if secret == ANONYMOUS_SECRET:
             self._cache.pop("", None)
 
-    def _watch(self) -> None:
+    def _watch_acl_tables(self) -> None:
         tokens = self._store.tables.acl.tokens
         if tokens is not self._followed_table:  # at the start, and after a restore
             self._followed_table = tokens
@@ -189,4 +189,4 @@ class StateTokenResolver:
     def _on_policy_change(self) -> None:
         """Invalidate all cached tokens, since a changed policy or role may belong to any of them."""
         self._policy_version += 1
-        self._watch()
+        self._watch_acl_tables()

@@ -74,16 +74,18 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
         return TxnOp(kv=op.kv)
     if op.node is not None:
         if _is_write_verb("node", op.node.verb):
-            _authorize_node(op.node, _permissions(write_context))
+            _authorize_node(op.node, _write_permissions(write_context))
         return TxnOp(node=op.node)
     if op.service is not None:
         changes = _is_write_verb("service", op.service.verb)
         return TxnOp(
-            service=_prepare_service(op.service, authorizer, _permissions(write_context)) if changes else op.service
+            service=_prepare_service(op.service, authorizer, _write_permissions(write_context))
+            if changes
+            else op.service
         )
     if op.check is not None:
         changes = _is_write_verb("check", op.check.verb)
-        return TxnOp(check=_prepare_check(op.check, _permissions(write_context)) if changes else op.check)
+        return TxnOp(check=_prepare_check(op.check, _write_permissions(write_context)) if changes else op.check)
     if op.session is None:
         raise _InvalidOperation("unknown operation type")
     if op.session.verb != "delete":
@@ -96,7 +98,7 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
     return TxnOp(session=op.session)
 
 
-def _permissions(write_context: _WriteContext | None) -> WritePermissions:
+def _write_permissions(write_context: _WriteContext | None) -> WritePermissions:
     if write_context is None:
         raise _InvalidOperation(_READ_ONLY)
     return write_context.permissions

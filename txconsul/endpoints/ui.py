@@ -109,7 +109,7 @@ def _visible_part(authorizer: Authorizer, info: NodeInfo) -> long_reads.Steps[No
     return replace(info, services=tuple(services), checks=tuple(checks))
 
 
-def _behind_gateways(store: Store, authorizer: Authorizer) -> list[GatewayService]:
+def _readable_gateway_services(store: Store, authorizer: Authorizer) -> list[GatewayService]:
     return authorizer.filter_readable(store.tables.gateways.all_rows(), acl_filters.gateway_service)
 
 
@@ -153,7 +153,7 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
         yield from store.listings.services.making()
         return store.catalog.everything_index(), store.listings.services.rows()
     instances = yield from store.listings.instances()
-    index, behind = store.catalog.everything_index(), _behind_gateways(store, authorizer)
+    index, behind = store.catalog.everything_index(), _readable_gateway_services(store, authorizer)
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
     yield from summaries.adding((yield from long_reads.apply_filter(row_filter, readable)))
@@ -164,7 +164,7 @@ def _topology_index(store: Store, request: ServiceSpecificRequest) -> int:
     return max(store.catalog.everything_index(), store.config_entries.index)
 
 
-def _neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> ServiceNeighbours:
+def _readable_neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> ServiceNeighbours:
     authorizer.require("read", "service", request.service_name)
     neighbours = service_neighbours(store, request.service_name, request.service_kind, authorizer.default)
     if authorizer.reads_all:
@@ -186,7 +186,7 @@ def topology(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, list[ServiceTopology]]:
     """A summary of a service's upstreams and downstreams, in a list, so that it can be cached."""
-    return _topology_index(store, request), topologies(_neighbours(store, request, authorizer))
+    return _topology_index(store, request), topologies(_readable_neighbours(store, request, authorizer))
 
 
 @read("Internal.ServiceTopology", ServiceSpecificRequest, _catalog_and_entry_keys)
@@ -194,7 +194,7 @@ def neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Author
     """The neighbours of a service in the mesh, with their instances."""
     if not request.service_name:
         raise InvalidRequest("Must provide a service name")
-    return _topology_index(store, request), _neighbours(store, request, authorizer)
+    return _topology_index(store, request), _readable_neighbours(store, request, authorizer)
 
 
 @read("Internal.ServiceDump", ServiceDumpBody, _catalog_and_entry_keys, of_peer=True)
@@ -203,7 +203,7 @@ def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer)
     row_filter = long_reads.filter_of(request, CheckServiceNode)
     instances = yield from store.listings.instances()
     index, entries_index = store.catalog.everything_index(), store.config_entries.index
-    behind = () if request.nodes_only or request.peer_name else tuple(_behind_gateways(store, authorizer))
+    behind = () if request.nodes_only or request.peer_name else tuple(_readable_gateway_services(store, authorizer))
     if request.use_service_kind:
         instances = [row for row in instances if row.service is not None and row.service.kind == request.service_kind]
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)

@@ -21,7 +21,7 @@ class Door(Protocol):
     def call(self, method: str, request: object, context: Context) -> Any:
         """Call a method."""
 
-    def watch(self, asked: Iterable[tuple[str, object]], callback: Callable[[], object]) -> Callable[[], None] | None:
+    def watch(self, calls: Iterable[tuple[str, object]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """Call back when a response may have changed."""
 
 

@@ -41,7 +41,7 @@ class LongReplies:
         self._slices = TimeSlicer(clock, SLICE_SECONDS)
         #: Freeing does not wait behind decoding, or memory would grow under load.
         self._freeing = TimeSlicer(clock, SLICE_SECONDS)
-        self._alarm = Alarm(clock, self._free_unused)
+        self._alarm = Alarm(clock, self._free_unused_lists)
         self._lists: list[list[object]] = []
         self._is_stopped = False
 
@@ -52,7 +52,7 @@ class LongReplies:
         @return: their result, or a Deferred of it.
         """
         reply = self._slices.result(steps)
-        return reply.addCallback(self._track) if isinstance(reply, Deferred) else self._track(reply)
+        return reply.addCallback(self._track_long_list) if isinstance(reply, Deferred) else self._track_long_list(reply)
 
     def stop(self) -> None:
         """Release all tracked lists, and track no new ones."""
@@ -60,7 +60,7 @@ class LongReplies:
         self._alarm.cancel()
         self._lists = []
 
-    def _track(self, reply: T) -> T:
+    def _track_long_list(self, reply: T) -> T:
         rows = getattr(reply, "value", None)
         if type(rows) is list and len(rows) >= LONG_ROWS and not self._is_stopped:
             if not self._lists:
@@ -68,7 +68,7 @@ class LongReplies:
             self._lists.append(rows)
         return reply
 
-    def _free_unused(self) -> None:
+    def _free_unused_lists(self) -> None:
         counts = _reference_counts(self._lists)
         counted = [*zip(self._lists, counts, strict=True)]
         self._lists = [rows for rows, count in counted if count > _UNUSED]

@@ -156,7 +156,7 @@ class RemoteTokenResolver:
         """
         See L{txconsul.door.authorizer.TokenResolver}.
 
-        @raise TokenUnresolved: servers are asked.
+        @raise TokenUnresolved: the token is being requested from a server.
         """
         if same_secret(self._recovery, token):
             return recovery_authorizer(self._node, token)
@@ -213,7 +213,7 @@ class RemoteTokenResolver:
             description=token.description,
             key_lists=self._settings.enable_key_list_policy,
         )
-        self._store(presented, authorizer, self._settings.token_ttl, expires_at)
+        self._cache_authorizer(presented, authorizer, self._settings.token_ttl, expires_at)
 
     async def _fetch_links(self, token: ACLToken, context: Context) -> None:
         """Request the roles and policies of a token that are not cached, or were cached too long ago."""
@@ -234,7 +234,7 @@ class RemoteTokenResolver:
             policies = await call_method(self._ask, queries.resolve_policies, request, context)
             self._policies.store(ids, policies.value, self._seconds())
 
-    def _store(
+    def _cache_authorizer(
         self, presented: str, authorizer: TokenAuthorizer, seconds: float, expires_at: int | None = None
     ) -> None:
         self._cache.pop(presented, None)
@@ -256,8 +256,10 @@ class RemoteTokenResolver:
         self._log.error("Error resolving token: error={error}", error=message)
         cached, policy = self._cache.get(token), self._settings.down_policy
         if cached is not None and policy in ("extend-cache", "async-cache"):
-            self._store(token, cached.authorizer, self._settings.token_ttl, cached.expires_at)
+            self._cache_authorizer(token, cached.authorizer, self._settings.token_ttl, cached.expires_at)
             return None
         allowed = policy == "allow" or (policy != "deny" and self._settings.default_policy == "allow")
-        self._store(token, TokenAuthorizer(_UNKNOWN, Decision((), default=allowed), secret=token), SECONDS_MIN)
+        self._cache_authorizer(
+            token, TokenAuthorizer(_UNKNOWN, Decision((), default=allowed), secret=token), SECONDS_MIN
+        )
         return None

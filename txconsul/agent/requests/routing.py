@@ -17,6 +17,7 @@ from txconsul.agent.requests.long_replies import LongReplies
 from txconsul.door.method_registry import Read
 from txconsul.driver import Driver
 from txconsul.endpoints.methods import METHODS
+from txconsul.endpoints.operator import status
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, parse_duration
@@ -117,21 +118,21 @@ class Routing(Service):
 
     def stats(self, server: ServerParts) -> Deferred[Stats]:
         """The Raft statistics of a server."""
-        call = self.forwarder.ask(server, "Status.RaftStats", DCSpecificRequest())
-        return call.addCallback(_stats)
+        call = self.forwarder.ask(server, status.raft_stats.name, DCSpecificRequest())
+        return call.addCallback(_to_autopilot_stats)
 
     def peers(self, server: ServerParts) -> Deferred[list[str]]:
         """The addresses of a server's Raft group."""
         request = DCSpecificRequest(datacenter=self._configuration.datacenter)
-        return self.forwarder.ask(server, "Status.Peers", request)
+        return self.forwarder.ask(server, status.peers.name, request)
 
     def _ping(self, ping: Ping) -> None:
-        def report(succeeded: bool) -> None:
+        def report_ping(succeeded: bool) -> None:
             self.router.pinged(ping.number, succeeded, self._clock.seconds())
             self._driver.schedule_drain()
 
-        call = self.forwarder.ask(ping.server, "Status.Ping", DCSpecificRequest())
-        call.addCallbacks(lambda _: report(True), lambda _: report(False))
+        call = self.forwarder.ask(ping.server, status.ping.name, DCSpecificRequest())
+        call.addCallbacks(lambda _: report_ping(True), lambda _: report_ping(False))
 
     # ---- known servers ----
 
@@ -189,6 +190,6 @@ def _peer_of(server: ServerParts) -> Peer:
     return Peer(server.short_name, server.address, server.datacenter)
 
 
-def _stats(reply: RaftStats) -> Stats:
+def _to_autopilot_stats(reply: RaftStats) -> Stats:
     contact = NEVER if reply.last_contact == "never" else parse_duration(reply.last_contact) / SECOND
     return Stats(contact, reply.last_term, reply.last_index)

@@ -73,7 +73,7 @@ def prepare_create(
             if from_login
             else "AuthMethod field is disallowed outside of login"
         )
-    return _set_command(token, store, from_login)
+    return _token_set_command(token, store, from_login)
 
 
 def _expiration_time(token: ACLToken, now: int) -> bytes | None:
@@ -132,10 +132,10 @@ def prepare_update(token: ACLToken, store: Store, leader: LeaderContext) -> ACLT
         expiration_time=expiration,
         create_time=existing.create_time,
     )
-    return _set_command(token, store, from_login=False)
+    return _token_set_command(token, store, from_login=False)
 
 
-def _set_command(token: ACLToken, store: Store, from_login: bool) -> ACLTokenBatchSetRequest:
+def _token_set_command(token: ACLToken, store: Store, from_login: bool) -> ACLTokenBatchSetRequest:
     acl = store.acl_policies
     roles = resolve_links(token.roles, "role", acl.role_by_name, acl.role)
     policies = resolve_links(token.policies, "policy", acl.policy_by_name, acl.policy)

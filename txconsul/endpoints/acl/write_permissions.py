@@ -44,7 +44,7 @@ class WritePermissions:
         #: The services that this request writes, by node and ID in lower case. Its checks may belong to them.
         self._written_services: set[tuple[str, str]] = set()
 
-    def _require(self, resource: str, names: Iterable[str]) -> None:
+    def _require_write(self, resource: str, names: Iterable[str]) -> None:
         for name in names:
             self._authorizer.require("write", resource, name)
 
@@ -60,17 +60,17 @@ class WritePermissions:
 
     def require_node(self, name: str) -> None:
         """Require the permissions to delete a node, or to change what belongs to it."""
-        self._require("node", self._node_names(name))
+        self._require_write("node", self._node_names(name))
 
     def require_node_update(self, node: Node) -> None:
         """Require the permissions to write a node, and to delete another node that has its ID."""
         self.require_node(node.node)
         if node.id:
-            self._require("node", self._pending.names_with_id(self._store, node.id))
+            self._require_write("node", self._pending.names_with_id(self._store, node.id))
 
     def require_new_session(self, node: str) -> None:
         """Require the permissions to create a session on a node."""
-        self._require("session", self._node_names(node))
+        self._require_write("session", self._node_names(node))
 
     # ---- services ----
 
@@ -86,7 +86,7 @@ class WritePermissions:
         if stored is not None:
             require_service_write(self._authorizer, stored)
         for kind in (pending_writes.SERVICE, pending_writes.DESTINATION):
-            self._require("service", self._pending.get(kind, node, id))
+            self._require_write("service", self._pending.get(kind, node, id))
 
     # ---- checks ----
 
@@ -109,12 +109,12 @@ class WritePermissions:
         if not service_id:
             self.require_node(node)
             if service_name:  # it is listed among the checks of that service
-                self._require("service", [service_name])
+                self._require_write("service", [service_name])
         elif (node.lower(), service_id.lower()) not in self._written_services:
             stored = self._store.catalog.service(node, service_id)
             names = [] if stored is None else [stored.service]
             names += self._pending.get(pending_writes.SERVICE, node, service_id)
-            self._require("service", names or [service_name])
+            self._require_write("service", names or [service_name])
 
     # ---- other rows ----
 
@@ -124,8 +124,8 @@ class WritePermissions:
             self._authorizer.require("write", "mesh")
             return
         stored = self._store.config_entries.get(kind.KIND, name)
-        self._require(kind.WRITE, [name] if stored is None else [name, stored.entry_name])
-        self._require(kind.WRITE, self._pending.get(pending_writes.CONFIG_ENTRY, kind.KIND, name))
+        self._require_write(kind.WRITE, [name] if stored is None else [name, stored.entry_name])
+        self._require_write(kind.WRITE, self._pending.get(pending_writes.CONFIG_ENTRY, kind.KIND, name))
 
     def require_query(self, query: PreparedQuery) -> None:
         """Require the permissions to write a prepared query. One without a name is protected only by its ID."""
@@ -135,4 +135,4 @@ class WritePermissions:
     def require_stored_query(self, stored: PreparedQuery) -> None:
         """Require the permissions to replace or delete a prepared query."""
         self.require_query(stored)
-        self._require("query", self._pending.get(pending_writes.QUERY, query_key(stored.id)))
+        self._require_write("query", self._pending.get(pending_writes.QUERY, query_key(stored.id)))

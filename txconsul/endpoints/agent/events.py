@@ -52,7 +52,7 @@ _USER_EVENT_PREFIX = "consul:event:"
 _ANY_SERVER = QueryOptions(allow_stale=True)
 
 
-def _events(server: DoorContext) -> EventBuffer:
+def _event_buffer(server: DoorContext) -> EventBuffer:
     return require_part(server.agent.events, "This server holds no events")
 
 
@@ -76,7 +76,7 @@ def _validate_event(event: UserEvent) -> None:
 def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> UserEvent | Deferred[UserEvent]:
     """Create a user event, have a server broadcast it, and return it."""
     _validate_event(request.event)
-    event = msgspec.structs.replace(request.event, id=_events(server).new_id(), version=EVENT_VERSION)
+    event = msgspec.structs.replace(request.event, id=_event_buffer(server).new_id(), version=EVENT_VERSION)
     payload = EventPayload(**{name: getattr(event, name) for name in EventPayload.__struct_fields__})
     fire_request = EventFireRequest(
         datacenter=request.to, name=event.name, payload=encode_apart(payload), options=_ANY_SERVER
@@ -154,7 +154,8 @@ def _readable_events(
     """The events that the token may read; without any, the index is 1."""
     authorizer = authorizer.for_response()
     events = authorizer.filter_readable(
-        _events(server).recent(request.name), lambda authorizer, event: authorizer.may("read", "event", event.name)
+        _event_buffer(server).recent(request.name),
+        lambda authorizer, event: authorizer.may("read", "event", event.name),
     )
     return ReadResponse(event_index(events[-1].id) if events else 1, events, hidden=authorizer.hidden)
 
@@ -170,7 +171,7 @@ def list_(
     return AgentQuery(
         server,
         bounded_seconds(request.options.max_query_time, LIST_SECONDS_MAX, LIST_SECONDS_MAX),
-        _events(server).watch,
+        _event_buffer(server).watch,
         lambda: _readable_events(server, request, authorizer),
         lambda response: response.index != last_index,
     ).done

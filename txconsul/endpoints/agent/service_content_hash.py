@@ -18,7 +18,7 @@ def content_hash(service: AgentService) -> str:
     """The hash of a service in the form of C{/v1/agent/service}."""
     addresses = (service.tagged_addresses or {}).items()
     # Without named ports, the hash is that of Consul 1.21, whose structure does not have them.
-    ports = {"Ports": [_port(port) for port in service.ports]} if service.ports else {}
+    ports = {"Ports": [_port_struct(port) for port in service.ports]} if service.ports else {}
     native = None if service.connect is None else GoStruct("AgentServiceConnect", Native=True, SidecarService=None)
     return format(
         value_hash(
@@ -33,13 +33,13 @@ def content_hash(service: AgentService) -> str:
                 **ports,
                 Address=service.address,
                 SocketPath=service.socket_path,
-                TaggedAddresses={tag: _address(address) for tag, address in addresses},
+                TaggedAddresses={tag: _address_struct(address) for tag, address in addresses},
                 Weights=GoStruct("AgentWeights", Passing=service.weights.passing, Warning=service.weights.warning),
                 EnableTagOverride=service.enable_tag_override,
                 CreateIndex=0,
                 ModifyIndex=0,
                 ContentHash="",
-                Proxy=None if service.proxy is None else _proxy(service.proxy),
+                Proxy=None if service.proxy is None else _proxy_struct(service.proxy),
                 Connect=native,
                 PeerName="",
             )
@@ -48,15 +48,15 @@ def content_hash(service: AgentService) -> str:
     )
 
 
-def _port(port: ServicePort) -> GoStruct:
+def _port_struct(port: ServicePort) -> GoStruct:
     return GoStruct("ServicePort", Name=port.name, Port=port.port, Default=port.default)
 
 
-def _address(address: ServiceAddress) -> GoStruct:
+def _address_struct(address: ServiceAddress) -> GoStruct:
     return GoStruct("ServiceAddress", Address=address.address, Port=address.port)
 
 
-def _proxy(proxy: AgentProxy) -> GoStruct:
+def _proxy_struct(proxy: AgentProxy) -> GoStruct:
     transparent, logs = proxy.transparent_proxy, proxy.access_logs
     return GoStruct(
         "AgentServiceConnectProxyConfig",
@@ -76,10 +76,10 @@ def _proxy(proxy: AgentProxy) -> GoStruct:
             ),
         ),
         Config=_with_floats(proxy.config or {}),
-        Upstreams=[_upstream(upstream) for upstream in proxy.upstreams or ()],
-        MeshGateway=_gateway(proxy.mesh_gateway),
+        Upstreams=[_upstream_struct(upstream) for upstream in proxy.upstreams or ()],
+        MeshGateway=_gateway_struct(proxy.mesh_gateway),
         Expose=GoStruct(
-            "ExposeConfig", Checks=proxy.expose.checks, Paths=[_path(path) for path in proxy.expose.paths or ()]
+            "ExposeConfig", Checks=proxy.expose.checks, Paths=[_path_struct(path) for path in proxy.expose.paths or ()]
         ),
         AccessLogs=_unless_empty(
             logs,
@@ -101,11 +101,11 @@ def _unless_empty(record: Record, structure: GoStruct) -> GoStruct | None:
     return None if record == type(record)() else structure
 
 
-def _gateway(gateway: MeshGatewayConfig) -> GoStruct:
+def _gateway_struct(gateway: MeshGatewayConfig) -> GoStruct:
     return GoStruct("MeshGatewayConfig", Mode=gateway.mode)
 
 
-def _upstream(upstream: AgentUpstream) -> GoStruct:
+def _upstream_struct(upstream: AgentUpstream) -> GoStruct:
     return GoStruct(
         "Upstream",
         DestinationType=upstream.destination_type,
@@ -119,12 +119,12 @@ def _upstream(upstream: AgentUpstream) -> GoStruct:
         LocalBindSocketPath=upstream.local_bind_socket_path,
         LocalBindSocketMode=upstream.local_bind_socket_mode,
         Config=_with_floats(upstream.config or {}),
-        MeshGateway=_gateway(upstream.mesh_gateway),
+        MeshGateway=_gateway_struct(upstream.mesh_gateway),
         CentrallyConfigured=False,
     )
 
 
-def _path(path: AgentExposePath) -> GoStruct:
+def _path_struct(path: AgentExposePath) -> GoStruct:
     return GoStruct(
         "ExposePath",
         ListenerPort=path.listener_port,

@@ -46,7 +46,7 @@ _KINDS_WITH_PROXY = frozenset(
 _MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 
 
-def _local(server: DoorContext) -> LocalServices:
+def _local_services(server: DoorContext) -> LocalServices:
     return require_part(server.agent.services, "This server runs no services or checks")
 
 
@@ -100,7 +100,7 @@ def services(
     """All services of the agent, by ID."""
     authorizer = authorizer.for_response()
     readable = authorizer.filter_readable(
-        [*_local(server).services().items()],
+        [*_local_services(server).services().items()],
         lambda authorizer, pair: acl_filters.service_name(authorizer, pair[1].service),
     )
     by_id = {id: shown_service(service, server.status.datacenter) for id, service in readable}
@@ -113,12 +113,12 @@ def services(
 def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse[dict[str, HealthCheck]]:
     """All checks of the agent, by ID."""
     authorizer = authorizer.for_response()
-    by_id = dict(authorizer.filter_readable([*_local(server).checks().items()], _may_see_check))
+    by_id = dict(authorizer.filter_readable([*_local_services(server).checks().items()], _may_read_check))
     expression = request.options.filter
     return AgentResponse(select_seen(expression, HealthCheck, by_id) if expression else by_id, authorizer.hidden)
 
 
-def _may_see_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bool:
+def _may_read_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bool:
     """
     Whether a check may be read: for a check of a service, the permission for the service counts, not the node's.
     """
@@ -129,7 +129,7 @@ def _may_see_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> boo
 
 
 def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> AgentService:
-    registered = _local(server).services().get(id)
+    registered = _local_services(server).services().get(id)
     if registered is None:
         raise NotFound(f"unknown service ID: {id}")
     authorizer.require("read", "service", registered.service)
@@ -158,7 +158,7 @@ def service(
     return AgentQuery(
         server,
         bounded_seconds(request.options.max_query_time, server.default_query_time, server.max_query_time),
-        partial(_local(server).watch, request.id),
+        partial(_local_services(server).watch, request.id),
         read_again,
         lambda current: current.content_hash != request.hash,
     ).done
@@ -190,7 +190,7 @@ def aggregate_status(checks: list[HealthCheck]) -> str:
     return next((status for status in (CRITICAL, WARNING) if status in statuses), PASSING)
 
 
-def _health(local: LocalServices, datacenter: str, instances: list[NodeService]) -> list[ServiceHealth]:
+def _health_of_instances(local: LocalServices, datacenter: str, instances: list[NodeService]) -> list[ServiceHealth]:
     all_checks = local.checks().values()
     results = []
     for service in instances:
@@ -207,13 +207,13 @@ def _health(local: LocalServices, datacenter: str, instances: list[NodeService])
 @server("Agent.ServiceHealth", LocalRequest, Rule.AGENT)
 def service_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
     """The health of one service, by its ID."""
-    local = _local(server)
+    local = _local_services(server)
     instance = local.services().get(request.id)
     if instance is None:
         missing = ServiceHealth(aggregated_status=CRITICAL)
         return Verdict(f"ServiceId {request.id} not found", False, [missing])
     authorizer.require("read", "service", instance.service)
-    health = _health(local, server.status.datacenter, [instance])
+    health = _health_of_instances(local, server.status.datacenter, [instance])
     return Verdict(health[0].aggregated_status, True, health)
 
 
@@ -224,9 +224,9 @@ _SEVERITY = {PASSING: 0, WARNING: 1}
 def services_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
     """The health of all services with a name; the worst one counts."""
     authorizer.require("read", "service", request.id)
-    local = _local(server)
+    local = _local_services(server)
     instances = [service for service in local.services().values() if service.service == request.id]
-    health = _health(local, server.status.datacenter, instances)
+    health = _health_of_instances(local, server.status.datacenter, instances)
     if not health:
         return Verdict(f"ServiceName {request.id} Not Found", False, [])
     worst = max(health, key=lambda instance: _SEVERITY.get(instance.aggregated_status, len(_SEVERITY)))
@@ -246,7 +246,7 @@ def _wait_for_sync(server: DoorContext, stored: Stored) -> Stored:
 @server("Agent.RegisterService", RegisterServiceRequest, Rule.AGENT)
 def register_service(server: DoorContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Stored:
     """Register a service."""
-    local, definition, replace_checks = _local(server), request.definition, request.replace_existing_checks
+    local, definition, replace_checks = _local_services(server), request.definition, request.replace_existing_checks
     local.permissions.register_service(definition, replace_checks, authorizer, server.authorizer)
     return _wait_for_sync(server, local.register_service(definition, request.token, replace_checks))
 
@@ -254,7 +254,7 @@ def register_service(server: DoorContext, request: RegisterServiceRequest, autho
 @server("Agent.DeregisterService", LocalRequest, Rule.AGENT)
 def deregister_service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a service."""
-    local = _local(server)
+    local = _local_services(server)
     local.permissions.deregister_service(request.id, authorizer)
     return _wait_for_sync(server, local.deregister_service(request.id))
 
@@ -262,7 +262,7 @@ def deregister_service(server: DoorContext, request: LocalRequest, authorizer: A
 @server("Agent.RegisterCheck", RegisterCheckRequest, Rule.AGENT)
 def register_check(server: DoorContext, request: RegisterCheckRequest, authorizer: Authorizer) -> Stored:
     """Register a check."""
-    local = _local(server)
+    local = _local_services(server)
     local.permissions.register_check(request.definition, authorizer)
     return _wait_for_sync(server, local.register_check(request.definition, request.token))
 
@@ -270,7 +270,7 @@ def register_check(server: DoorContext, request: RegisterCheckRequest, authorize
 @server("Agent.DeregisterCheck", LocalRequest, Rule.AGENT)
 def deregister_check(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a check."""
-    local = _local(server)
+    local = _local_services(server)
     local.permissions.change_check(request.id, authorizer)
     return _wait_for_sync(server, local.deregister_check(request.id))
 
@@ -278,7 +278,7 @@ def deregister_check(server: DoorContext, request: LocalRequest, authorizer: Aut
 @server("Agent.UpdateCheck", UpdateCheckRequest, Rule.AGENT)
 def update_check(server: DoorContext, request: UpdateCheckRequest, authorizer: Authorizer) -> Stored:
     """Set the status of a TTL check."""
-    local = _local(server)
+    local = _local_services(server)
     local.permissions.change_check(request.check_id, authorizer)
     return _wait_for_sync(server, local.update_check(request.check_id, request.status, request.output))
 
@@ -286,7 +286,7 @@ def update_check(server: DoorContext, request: UpdateCheckRequest, authorizer: A
 @server("Agent.Maintenance", MaintenanceRequest, Rule.AGENT)
 def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Authorizer) -> Stored:
     """Enable or disable maintenance mode of a service or of the node."""
-    local = _local(server)
+    local = _local_services(server)
     local.permissions.set_maintenance(request.service_id, authorizer)
     if request.service_id:
         stored = local.set_service_maintenance(request.service_id, request.enable, request.reason, request.token)

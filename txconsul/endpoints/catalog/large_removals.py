@@ -35,12 +35,12 @@ def before_deregistration(store: Store, request: DeregisterRequest) -> Commands:
         return []
     # Sessions go first, since one check may end them all. Checks go last, or a failing service would seem healthy.
     if node in tables.sessions_by_node:
-        return _destroy(tables.sessions_by_node.unsorted_keys(node))
+        return _destroy_session_commands(tables.sessions_by_node.unsorted_keys(node))
     if node in tables.services_by_node:
         services = [tables.services.rows[key] for key in tables.services_by_node.unsorted_keys(node)[:BATCH_COMMANDS]]
-        return [_deregister(request, service_id=service.id) for service in services]
+        return [_deregister_command(request, service_id=service.id) for service in services]
     checks = [tables.checks.rows[key] for key in tables.checks_by_node.unsorted_keys(node)[:BATCH_COMMANDS]]
-    return [_deregister(request, check_id=check.check_id) for check in checks]
+    return [_deregister_command(request, check_id=check.check_id) for check in checks]
 
 
 def before_registration(store: Store, request: RegisterRequest) -> Commands:
@@ -65,15 +65,15 @@ def _end_sessions_of_checks(tables: Tables, checks: list[Pair]) -> Commands:
     index = tables.sessions_by_check
     if sum(map(index.count, checks)) <= ROWS_MAX:
         return []
-    return _destroy(index.unsorted_keys(max(checks, key=index.count)))
+    return _destroy_session_commands(index.unsorted_keys(max(checks, key=index.count)))
 
 
-def _destroy(session_ids: list[str]) -> Commands:
+def _destroy_session_commands(session_ids: list[str]) -> Commands:
     return [
         (Command.SESSION, SessionRequest(op="destroy", session=Session(id=id))) for id in session_ids[:BATCH_COMMANDS]
     ]
 
 
-def _deregister(request: DeregisterRequest, service_id: str = "", check_id: str = "") -> tuple[Command, Record]:
+def _deregister_command(request: DeregisterRequest, service_id: str = "", check_id: str = "") -> tuple[Command, Record]:
     part = DeregisterRequest(datacenter=request.datacenter, node=request.node, service_id=service_id, check_id=check_id)
     return Command.DEREGISTER, part

@@ -68,7 +68,7 @@ def explain(
 ) -> ReadResponse[PreparedQueryExplainResponse]:
     """The prepared query for an ID or a name, with its template rendered."""
     return server.read_response(
-        1, PreparedQueryExplainResponse(query=readable_query(_resolve(server, request), authorizer))
+        1, PreparedQueryExplainResponse(query=readable_query(_resolve_query(server, request), authorizer))
     )
 
 
@@ -85,7 +85,7 @@ def execute(
     server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer
 ) -> Execution | Deferred[Execution]:
     """Run a prepared query by its ID or name, with failover if it finds no instances here."""
-    query = _resolve(server, request)
+    query = _resolve_query(server, request)
     if query.service.failover.skip_local_datacenter:
         return _fail_over(_EMPTY_RESULT, server, request, query, authorizer)
     response = _execute_here(server, request, query, authorizer)
@@ -139,14 +139,14 @@ def _watch_keys(server: DoorContext, request: PreparedQueryExecuteRequest) -> tu
     return (*keys, table("coordinates")) if near else keys
 
 
-def _resolve(server: ServerContext, request: PreparedQueryExecuteRequest) -> PreparedQuery:
+def _resolve_query(server: ServerContext, request: PreparedQueryExecuteRequest) -> PreparedQuery:
     query = server.store.prepared_queries.resolve(request.query_id_or_name, request.agent.segment)
     if query is None:
         raise QueryNotFound()
     return query
 
 
-def _response(server: ServerContext, query: PreparedQuery, instances: Instances, hidden: bool) -> Execution:
+def _build_response(server: ServerContext, query: PreparedQuery, instances: Instances, hidden: bool) -> Execution:
     peer = query.service.peer
     response = PreparedQueryExecuteResponse(
         service=query.service.service,
@@ -165,7 +165,7 @@ def _execute_here(
     server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, authorizer: Authorizer
 ) -> Execution | Deferred[Execution]:
     near = request.source.node or query.service.near
-    source = _source(server, request, near) if near else NOWHERE
+    source = _distance_source(server, request, near) if near else NOWHERE
     return _run(server, query, request.connect, request.limit, source, authorizer)
 
 
@@ -187,7 +187,7 @@ def _run(
         connect=service.connect or connect,
     )
 
-    def steps(health: ReadResult) -> Steps[Execution]:
+    def select_instances(health: ReadResult) -> Steps[Execution]:
         _, instances, _, hidden = health
         if request.connect:  # the permission for the service itself is checked, not only that for its proxies
             tracking = authorizer.for_response()
@@ -199,20 +199,22 @@ def _run(
         else:
             yield from long_reads.shuffle(instances, server.rng)
         if source.node:
-            instances = yield from _nearest_first(server, source, instances, is_local=not service.peer)
-        return _response(server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered)
+            instances = yield from _sort_by_distance(server, source, instances, is_local=not service.peer)
+        return _build_response(
+            server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered
+        )
 
     endpoint = cast(Read, METHODS[health_service_nodes.name])
     health = server.views.read(endpoint, request, ALLOW_ALL if request.connect else authorizer)
     if isinstance(health, Deferred):  # all queries that wait for this read continue in one turn
-        return health.addCallback(lambda result: server.slices.queue(steps(result)))
-    return server.slices.result(steps(health))
+        return health.addCallback(lambda result: server.slices.queue(select_instances(result)))
+    return server.slices.result(select_instances(health))
 
 
 # ---- distance ----
 
 
-def _source(server: ServerContext, request: PreparedQueryExecuteRequest, node: str) -> QuerySource:
+def _distance_source(server: ServerContext, request: PreparedQueryExecuteRequest, node: str) -> QuerySource:
     """The node from which distances are measured; empty if it is unknown."""
     source, agent = request.source, request.agent
     if node == AGENT:
@@ -224,7 +226,7 @@ def _source(server: ServerContext, request: PreparedQueryExecuteRequest, node: s
     return replace(source, datacenter=source.datacenter or agent.datacenter, node=node)
 
 
-def _nearest_first(
+def _sort_by_distance(
     server: ServerContext, source: QuerySource, instances: Instances, is_local: bool
 ) -> Steps[Instances]:
     distance = distance_of(server.store, source, server.status.datacenter)

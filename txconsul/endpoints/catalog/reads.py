@@ -70,21 +70,21 @@ def _is_for_ingress(request: ServiceSpecificRequest) -> bool:
     return request.ingress and not request.service_tags
 
 
-def _health_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
+def _health_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
     name = request.service_name
     if _is_for_ingress(request):
         return (table("config-entries"), watches.instances_of_kind("ingress-gateway"), watches.mesh(name))
     return (watches.mesh(name) if request.connect else watches.service(name),)
 
 
-def _instances_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
+def _instances_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
     if request.service_address and not request.connect:
         return (table("services"), table("nodes"))
     name = request.service_name
     return (watches.mesh_instances(name) if request.connect else watches.instances(name),)
 
 
-def _services_keys(request: DCSpecificRequest) -> tuple[Key, ...]:
+def _services_watch_keys(request: DCSpecificRequest) -> tuple[Key, ...]:
     """The watch keys of the list of services. Nodes count only if the request filters by them."""
     services = (table("services"),)
     return (*services, table("nodes")) if request.options.filter or request.node_meta_filters else services
@@ -94,7 +94,7 @@ def _services_keys(request: DCSpecificRequest) -> tuple[Key, ...]:
 _ID_PREFIX = re.compile("[0-9a-fA-F-]{2,36}")
 
 
-def _node_keys(request: NodeSpecificRequest) -> tuple[Key, ...]:
+def _node_watch_keys(request: NodeSpecificRequest) -> tuple[Key, ...]:
     """The watch keys of a node's services. If the name could be the prefix of an ID, all nodes count."""
     named = (watches.node_services(request.node),)
     return (*named, table("nodes"), table("services")) if _ID_PREFIX.fullmatch(request.node) else named
@@ -114,7 +114,7 @@ def _entry_keys_of_node(store: Store, request: NodeSpecificRequest) -> Iterable[
     return () if node_and_services is None else entry_keys(store, node_and_services[1].values())
 
 
-def _state_keys(request: ChecksInStateRequest) -> tuple[Key]:
+def _status_watch_keys(request: ChecksInStateRequest) -> tuple[Key]:
     return (table("checks") if request.state == ANY else watches.checks_in_state(request.state),)
 
 
@@ -156,7 +156,7 @@ def _has_meta(meta: dict[str, str] | None, node_meta: dict[str, str]) -> bool:
 @read(
     "Catalog.ListServices",
     DCSpecificRequest,
-    _services_keys,
+    _services_watch_keys,
     view_index=_services_view_index,
     of_peer=True,
     cached_as=CachedType("catalog-list-services"),
@@ -217,7 +217,7 @@ def _checks_on_nodes(
 @read(
     "Catalog.NodeServices",
     NodeSpecificRequest,
-    _node_keys,
+    _node_watch_keys,
     watch_state=_entry_keys_of_node,
     of_peer=True,
     cached_as=CachedType("node-services"),
@@ -263,7 +263,7 @@ def _readable_node(
 @read(
     "Catalog.ServiceNodes",
     ServiceSpecificRequest,
-    _instances_keys,
+    _instances_watch_keys,
     view_index=_instances_view_index,
     order_keys=order,
     counted_as="catalog",
@@ -332,7 +332,13 @@ def service_checks(
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, readable, node_name))
 
 
-@read("Health.ChecksInState", ChecksInStateRequest, _state_keys, of_peer=True, reply=Rows("HealthChecks", HealthCheck))
+@read(
+    "Health.ChecksInState",
+    ChecksInStateRequest,
+    _status_watch_keys,
+    of_peer=True,
+    reply=Rows("HealthChecks", HealthCheck),
+)
 def checks_in_state(
     store: Store, request: ChecksInStateRequest, authorizer: Authorizer
 ) -> long_reads.Rows[list[HealthCheck]]:
@@ -347,7 +353,7 @@ def checks_in_state(
 @read(
     "Health.ServiceNodes",
     ServiceSpecificRequest,
-    _health_keys,
+    _health_watch_keys,
     view_index=_health_view_index,
     order_keys=order,
     counted_as="health",

@@ -81,13 +81,13 @@ class _Poll:
         self._prefix = request.key
         self._secret = secret
         self._after = after
-        self.done: Deferred[KVEvents] = Deferred(lambda _: self._end())
+        self.done: Deferred[KVEvents] = Deferred(lambda _: self._stop_waiting())
         wait = bounded_seconds(request.options.max_query_time, QUIET_SECONDS, server.max_query_time)
         self._timer = server.clock.callLater(wait, self._on_timeout)
         self._group = feed.wait(request.key, self._on_events)
         server.blocking += 1
 
-    def _end(self) -> None:
+    def _stop_waiting(self) -> None:
         self._server.blocking -= 1
         self._feed.cancel(self._group, self._on_events)
         if self._timer.active():
@@ -102,24 +102,24 @@ class _Poll:
         try:
             last = self._feed.last()  # if the state was replaced, this calls all that wait
         except TxconsulError as error:
-            self._end()
+            self._stop_waiting()
             self.done.errback(error)
             return
         if not self.done.called:
-            self._end()
+            self._stop_waiting()
             self.done.callback(_no_events(last))
 
     def _on_events(self, group: Group) -> None:
         try:
             response = self._read(group)
         except TxconsulError as error:
-            self._end()
+            self._stop_waiting()
             self.done.errback(error)
             return
         if response is None:
             self._group = self._feed.wait(self._prefix, self._on_events)
         else:
-            self._end()
+            self._stop_waiting()
             self.done.callback(response)
 
     def _read(self, group: Group) -> KVEvents | None:

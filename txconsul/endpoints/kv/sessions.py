@@ -63,7 +63,8 @@ def node_sessions(store: Store, request: NodeSpecificRequest, authorizer: Author
     return index, (yield from long_reads.filter_readable(authorizer, sessions, acl_filters.session))
 
 
-def _session_id(request: SessionRequest, result: object, leader: LeaderContext) -> str:
+def _set_timer(request: SessionRequest, result: object, leader: LeaderContext) -> str:
+    """Start or stop the TTL timer after a session is created or destroyed, and return the session's ID."""
     if request.op == "create":
         leader.timers.renew(msgspec.structs.replace(request.session, id=result))
         return str(result)
@@ -72,7 +73,7 @@ def _session_id(request: SessionRequest, result: object, leader: LeaderContext) 
 
 
 @write(
-    "Session.Apply", SessionRequest, Command.SESSION, after=_session_id, refusal="apply failed", timer="session.apply"
+    "Session.Apply", SessionRequest, Command.SESSION, after=_set_timer, refusal="apply failed", timer="session.apply"
 )
 def apply(
     store: Store, request: SessionRequest, authorizer: Authorizer, leader: LeaderContext

@@ -21,7 +21,7 @@ from txconsul.state.db.watches import Key, config_entry, table, virtual_ip
 from txconsul.state.store import Store
 
 
-def _index(store: Store, request: DiscoveryChainRequest) -> int:
+def _chain_index(store: Store, request: DiscoveryChainRequest) -> int:
     return store.config_entries.index or 1
 
 
@@ -65,7 +65,7 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
     DiscoveryChainRequest,
     lambda request: (),
     watch_state=_entry_keys,
-    view_index=_index,
+    view_index=_chain_index,
     order_keys=_unindexed_keys,
     cached_as=CachedType("compiled-discovery-chain"),
 )
@@ -76,4 +76,4 @@ def get(
     authorizer.require("read", "service", request.name)
     if not request.name:
         raise InvalidRequest("Must provide service name")
-    return _index(store, request), [chain_of(store, request)]
+    return _chain_index(store, request), [chain_of(store, request)]

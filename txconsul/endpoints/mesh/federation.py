@@ -47,14 +47,14 @@ def apply(
 def get(store: Store, request: FederationStateOf, authorizer: Authorizer) -> tuple[int, FederationState | None]:
     """The federation state of one datacenter; None if it is unknown."""
     authorizer.require("read", "operator")
-    return _index(store), store.tables.federation_states.rows.get(request.name.lower())
+    return _states_index(store), store.tables.federation_states.rows.get(request.name.lower())
 
 
 @read("FederationState.List", DCSpecificRequest, lambda request: (_STATES,))
 def list_(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[FederationState]]:
     """The federation states of all datacenters."""
     authorizer.require("read", "operator")
-    return _index(store), _all(store)
+    return _states_index(store), _sorted_states(store)
 
 
 @read("FederationState.ListMeshGateways", DCSpecificRequest, lambda request: (_STATES,))
@@ -64,15 +64,15 @@ def mesh_gateways(
     """The mesh gateways of all datacenters that have any."""
     by_datacenter = {
         state.datacenter: authorizer.filter_readable([*state.mesh_gateways], acl_filters.instance)
-        for state in _all(store)
+        for state in _sorted_states(store)
         if state.mesh_gateways
     }
-    return _index(store), by_datacenter
+    return _states_index(store), by_datacenter
 
 
-def _index(store: Store) -> int:
+def _states_index(store: Store) -> int:
     return store.tables.index("federation-states")
 
 
-def _all(store: Store) -> list[FederationState]:
+def _sorted_states(store: Store) -> list[FederationState]:
     return [state for _, state in sorted(store.tables.federation_states.rows.items())]

@@ -154,7 +154,7 @@ def _upsert_mutation(store: Store, intention: Intention, permissions: WritePermi
     if intention.permissions:
         yield from validate_permissions(intention.permissions)
         _require_write(intention, permissions)  # the stored entry may have changed between the steps
-    source = replace(_source(intention), permissions=intention.permissions)
+    source = replace(_to_source_intention(intention), permissions=intention.permissions)
     return IntentionMutation(
         destination=ServiceName(name=intention.destination_name), source=ServiceName(name=source.name), value=source
     )
@@ -176,7 +176,7 @@ def _delete_mutation(store: Store, intention: Intention, permissions: WritePermi
     )
 
 
-def _source(intention: Intention) -> SourceIntention:
+def _to_source_intention(intention: Intention) -> SourceIntention:
     return SourceIntention(
         action=intention.action,
         description=intention.description,
@@ -197,7 +197,7 @@ def _legacy_source(intention: Intention, leader: LeaderContext) -> SourceIntenti
         raise InvalidRequest(several(problems))
     now = pack_time(leader.wall())
     return replace(
-        _source(intention),
+        _to_source_intention(intention),
         legacy_id=intention.id,
         legacy_meta=intention.meta or {},
         legacy_create_time=now,
@@ -242,12 +242,12 @@ def _require_default_namespace(field: str, namespace: str) -> None:
         raise InvalidRequest(f"Invalid {field} {quote(namespace)}: {_ENTERPRISE}")
 
 
-def _intention_key(request: IntentionQueryRequest) -> Key:
+def _intention_watch_key(request: IntentionQueryRequest) -> Key:
     exact = request.exact
     return config_entries(KIND) if exact is None else config_entry(KIND, exact.destination_name)
 
 
-@read("Intention.Get", IntentionQueryRequest, lambda request: (_intention_key(request),))
+@read("Intention.Get", IntentionQueryRequest, lambda request: (_intention_watch_key(request),))
 def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) -> tuple[int, list[Intention]]:
     """One intention, by its ID or by its source and destination, in a list."""
     intention, exact = None, request.exact
@@ -282,7 +282,7 @@ def list_(store: Store, request: IntentionListRequest, authorizer: Authorizer) -
     )
 
 
-def _match_keys(request: IntentionQueryRequest) -> list[Key]:
+def _match_watch_keys(request: IntentionQueryRequest) -> list[Key]:
     match = request.match or IntentionQueryMatch()
     if match.type != "destination":
         return [config_entries(KIND)]
@@ -292,7 +292,7 @@ def _match_keys(request: IntentionQueryRequest) -> list[Key]:
 @read(
     "Intention.Match",
     IntentionQueryRequest,
-    _match_keys,
+    _match_watch_keys,
     absent=lambda matches: not any(matches),
     cached_as=CachedType("intention-match"),
 )

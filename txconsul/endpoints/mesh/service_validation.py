@@ -75,15 +75,15 @@ def service_problem(service: NodeService, complete: bool = True) -> str:
     """
     if not service.kind and service.connect == _PLAIN.connect and service.locality is None and not service.ports:
         return ""  # true of most services
-    problems = [*_problems_if_complete(service)] if complete else []
-    problems += _problems(service)
+    problems = [*_problems_of_complete_service(service)] if complete else []
+    problems += _problems_of_service(service)
     return several(problems) if problems else ""
 
 
 _PLAIN = NodeService()
 
 
-def _problems_if_complete(service: NodeService) -> Iterator[str]:
+def _problems_of_complete_service(service: NodeService) -> Iterator[str]:
     locality = service.locality
     if locality is not None and locality.zone and not locality.region:
         yield "zone cannot be set without region"
@@ -91,7 +91,7 @@ def _problems_if_complete(service: NodeService) -> Iterator[str]:
         yield "Port or SocketPath must be set for a connect-proxy"
 
 
-def _problems(service: NodeService) -> Iterator[str]:
+def _problems_of_service(service: NodeService) -> Iterator[str]:
     if service.ports:
         yield from _problems_of_ports(service)
     if service.kind == "connect-proxy":

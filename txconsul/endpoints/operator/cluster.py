@@ -75,7 +75,7 @@ def raft_configuration(
     )
 
 
-def _remove(server: ServerContext, matches: Iterable[Server], missing: str) -> Deferred[dict[str, object]]:
+def _remove_first_match(server: ServerContext, matches: Iterable[Server], missing: str) -> Deferred[dict[str, object]]:
     for member in matches:
         return server.consensus.remove(member.id).addCallback(lambda _: {})
     raise InvalidRequest(f"{missing} was not found in the Raft configuration")
@@ -92,7 +92,7 @@ def remove_by_address(
     authorizer.require("write", "operator")
     servers = server.consensus.configuration.servers
     matches = (member for member in servers if member.address == request.address)
-    return _remove(server, matches, f"address {quote(request.address)}")
+    return _remove_first_match(server, matches, f"address {quote(request.address)}")
 
 
 @server("Operator.RaftRemovePeerByID", RaftRemovePeerRequest, Rule.WRITE)
@@ -102,7 +102,7 @@ def remove_by_id(
     """Remove the server with an ID from the group; see L{remove_by_address}."""
     authorizer.require("write", "operator")
     matches = (member for member in server.consensus.configuration.servers if member.id == request.id)
-    return _remove(server, matches, f"id {quote(request.id)}")
+    return _remove_first_match(server, matches, f"id {quote(request.id)}")
 
 
 @server("Operator.TransferLeader", TransferLeaderRequest, Rule.WRITE, reply=TransferLeaderResponse)
@@ -146,11 +146,11 @@ def autopilot_state(server: ServerContext, request: DCSpecificRequest, authorize
     return _current_autopilot_state(server)
 
 
-def _usage_keys(request: OperatorUsageRequest) -> list[Key]:
+def _usage_watch_keys(request: OperatorUsageRequest) -> list[Key]:
     return [table("nodes"), table("services")]
 
 
-@read("Operator.UsageHere", OperatorUsageRequest, watch=_usage_keys, rule=Rule.AGENT)
+@read("Operator.UsageHere", OperatorUsageRequest, watch=_usage_watch_keys, rule=Rule.AGENT)
 def usage_here(store: Store, request: OperatorUsageRequest, authorizer: Authorizer) -> tuple[int, ServiceUsage]:
     """The numbers of nodes, services and instances in this server's state."""
     authorizer.require("read", "operator")

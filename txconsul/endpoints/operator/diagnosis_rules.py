@@ -32,28 +32,37 @@ _NAMES_MAX = 5
 
 def diagnose(examination: Examination) -> list[Finding]:
     """The problems that the agents' reports show, the most urgent first; empty if there are none."""
-    findings = [*_quorum(examination), *_two_voters(examination), *_leaderless(examination)]
+    findings = [*_check_quorum(examination), *_check_two_voters(examination), *_check_leader_known(examination)]
     if all(
         finding.problem not in ("lost-quorum", "no-servers") for finding in findings
     ):  # these name the silent servers
-        findings += _silent_servers(examination)
-    findings += _clocks(examination)
-    for rule in (_full_disk, _slow_disk, _closed_ports, _blocked_udp, _certificates, _permissions):
+        findings += _check_silent_servers(examination)
+    findings += _check_clocks(examination)
+    for rule in (
+        _check_disk_space,
+        _check_disk_speed,
+        _check_ports,
+        _check_udp,
+        _check_certificates,
+        _check_permissions,
+    ):
         for report in examination.reports:
             findings += rule(report, examination)
     return findings
 
 
-def _quorum(examination: Examination) -> Iterator[Finding]:
+def _check_quorum(examination: Examination) -> Iterator[Finding]:
     reports = examination.reports
     servers = [report for report in reports if report.address]
     voters = max((report.voters for report in servers), key=len, default=())
     names = {silent.address: silent.node for silent in examination.silent}
     missing = [address for address in voters if address not in {server.address for server in servers}]
-    missing_names = _names([f"{names[address]} ({address})" if address in names else address for address in missing])
+    missing_names = _join_names(
+        [f"{names[address]} ({address})" if address in names else address for address in missing]
+    )
     if not servers:
         tried = [f"{silent.node} ({silent.address}): {silent.error}" for silent in examination.silent]
-        cause = f"{reports[0].node} reaches no server" + (f": {_names(tried)}" if tried else ", and knows none.")
+        cause = f"{reports[0].node} reaches no server" + (f": {_join_names(tried)}" if tried else ", and knows none.")
         yield Finding(problem="no-servers", cause=cause, action="Start the servers, and check retry_join.")
     elif not voters:
         yield Finding(
@@ -80,20 +89,20 @@ def _quorum(examination: Examination) -> Iterator[Finding]:
             )
 
 
-def _two_voters(examination: Examination) -> Iterator[Finding]:
+def _check_two_voters(examination: Examination) -> Iterator[Finding]:
     """Report a group of two voters: it cannot lose one. A single voter is a choice; two are left by a failure."""
     report = max(examination.reports, key=lambda report: len(report.voters))
     if len(report.voters) == 2 and report.leader:
         yield Finding(
             problem="two-voters",
-            cause=f"There are only 2 voting servers, {_names(list(report.voters))}: without one of them, there is no "
-            "leader.",
+            cause=f"There are only 2 voting servers, {_join_names(list(report.voters))}: without one of them, there is "
+            "no leader.",
             action="Start a third server, and restart none before it has a vote. This takes about 10 s, as txconsul "
             "operator raft list-peers shows.",
         )
 
 
-def _leaderless(examination: Examination) -> Iterator[Finding]:
+def _check_leader_known(examination: Examination) -> Iterator[Finding]:
     """Report servers that know no leader, although there is one."""
     servers = [report for report in examination.reports if report.address]
     witness = next((server for server in servers if server.leader), None)
@@ -107,10 +116,10 @@ def _leaderless(examination: Examination) -> Iterator[Finding]:
             )
 
 
-def _silent_servers(examination: Examination) -> Iterator[Finding]:
-    """Report servers that do not respond. If only one port is closed, L{_closed_ports} reports it."""
+def _check_silent_servers(examination: Examination) -> Iterator[Finding]:
+    """Report servers that do not respond. If only one port is closed, L{_check_ports} reports it."""
     local = examination.reports[0]
-    unreachable = _unreachable(examination)
+    unreachable = _unreachable_servers(examination)
     for silent in examination.silent:
         server, start = f"Server {silent.node} ({silent.address})", f"Start {silent.node}"
         if not silent.alive:
@@ -127,13 +136,13 @@ def _silent_servers(examination: Examination) -> Iterator[Finding]:
         yield Finding(problem="server-down", cause=cause, action=action)
 
 
-def _unreachable(examination: Examination) -> set[str]:
-    """Servers that do not report, and whose ports are all closed to the agent that was asked."""
+def _unreachable_servers(examination: Examination) -> set[str]:
+    """Servers that do not report, and whose ports are all closed to the examining agent."""
     closed = Counter(port.node for port in examination.reports[0].closed)
     return {silent.node for silent in examination.silent if closed[silent.node] == PORTS_TRIED}
 
 
-def _clocks(examination: Examination) -> Iterator[Finding]:
+def _check_clocks(examination: Examination) -> Iterator[Finding]:
     """Report clocks that differ too much from the median."""
     clocks = examination.clocks
     if not clocks:
@@ -151,9 +160,9 @@ def _clocks(examination: Examination) -> Iterator[Finding]:
             )
 
 
-def _full_disk(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+def _check_disk_space(report: AgentReport, examination: Examination) -> Iterator[Finding]:
     free, total = report.disk_free, report.disk_total
-    left = f" {_size(free)} of {_size(total)} are free." if total else ""
+    left = f" {_format_size(free)} of {_format_size(total)} are free." if total else ""
     action = f"Make space on the disk of {report.node}. No restart is needed."
     if report.disk_full:
         cause = f"The disk of {report.node} is full: its last write to the Raft log was refused.{left}"
@@ -162,18 +171,18 @@ def _full_disk(report: AgentReport, examination: Examination) -> Iterator[Findin
         yield Finding(problem="full-disk", cause=f"The disk of {report.node} is nearly full:{left}", action=action)
 
 
-def _slow_disk(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+def _check_disk_speed(report: AgentReport, examination: Examination) -> Iterator[Finding]:
     if report.syncs >= SYNCS_MIN and report.sync_time > SLOW_SYNC:
         yield Finding(
             problem="slow-disk",
             cause=f"The disk of {report.node} is slow: half of the last {report.syncs} syncs of the Raft log took "
-            f"{_milliseconds(report.sync_time)} or more. Less than {_milliseconds(SLOW_SYNC)} is usual.",
+            f"{_format_milliseconds(report.sync_time)} or more. Less than {_format_milliseconds(SLOW_SYNC)} is usual.",
             action="Move data_dir to a faster disk, or stop what else uses this disk.",
         )
 
 
-def _closed_ports(report: AgentReport, examination: Examination) -> Iterator[Finding]:
-    unreachable = _unreachable(examination)
+def _check_ports(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+    unreachable = _unreachable_servers(examination)
     for port in [port for port in report.closed if port.node not in unreachable]:
         yield Finding(
             problem="closed-port",
@@ -182,35 +191,35 @@ def _closed_ports(report: AgentReport, examination: Examination) -> Iterator[Fin
         )
 
 
-def _blocked_udp(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+def _check_udp(report: AgentReport, examination: Examination) -> Iterator[Finding]:
     names = [node for node, pings in report.unanswered.items() if pings >= PINGS_MIN]
     if names:
         pings = min(report.unanswered[node] for node in names)
         yield Finding(
             problem="blocked-udp",
-            cause=f"UDP is blocked between {report.node} and {_names(names)}: the last {pings} gossip pings got no "
-            "answer by UDP, but the other side is alive.",
+            cause=f"UDP is blocked between {report.node} and {_join_names(names)}: the last {pings} gossip pings got "
+            "no answer by UDP, but the other side is alive.",
             action="Allow UDP in both directions at the gossip port (ports.serf_lan, 8301 by default).",
         )
 
 
-def expires_soon(begins: float, ends: float, now: float) -> bool:
+def expires_soon(not_before: float, not_after: float, now: float) -> bool:
     """
     Whether a certificate should be replaced, or has expired. All times are in seconds.
 
     >>> expires_soon(0, 365 * 86400, 300 * 86400), expires_soon(0, 365 * 86400, 340 * 86400)
     (False, True)
     """
-    return ends - now < min(RENEW_SECONDS, RENEW_SHARE * (ends - begins))
+    return not_after - now < min(RENEW_SECONDS, RENEW_SHARE * (not_after - not_before))
 
 
-def _certificates(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+def _check_certificates(report: AgentReport, examination: Examination) -> Iterator[Finding]:
     now = (report.time or examination.reports[0].time) // SECOND  # a partial report has no time
     for certificate in report.certificates:
         left = certificate.ends - now
         if not expires_soon(certificate.begins, certificate.ends, now):
             continue
-        when = f"expires in {_age(left)}" if left > 0 else f"expired {_age(-left)} ago"
+        when = f"expires in {_format_age(left)}" if left > 0 else f"expired {_format_age(-left)} ago"
         yield Finding(
             problem="expiring-certificate",
             cause=f"The {certificate.name} of {report.node} {when}.",
@@ -220,7 +229,7 @@ def _certificates(report: AgentReport, examination: Examination) -> Iterator[Fin
         )
 
 
-def _permissions(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+def _check_permissions(report: AgentReport, examination: Examination) -> Iterator[Finding]:
     if report.refused:
         subject, message = next(iter(report.refused.items()))
         error = message.removeprefix("rpc error making call: ").rstrip(".")
@@ -238,20 +247,20 @@ def _permissions(report: AgentReport, examination: Examination) -> Iterator[Find
 # ---- formatting ----
 
 
-def _names(names: list[str]) -> str:
+def _join_names(names: list[str]) -> str:
     more = len(names) - _NAMES_MAX
     return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def _milliseconds(nanoseconds: int) -> str:
+def _format_milliseconds(nanoseconds: int) -> str:
     return f"{nanoseconds * 1000 // SECOND} ms"
 
 
-def _size(count: int) -> str:
+def _format_size(count: int) -> str:
     return f"{count / (1 << 30):.1f} GiB" if count >= 1 << 30 else f"{count / (1 << 20):.0f} MiB"
 
 
-def _age(seconds: int) -> str:
+def _format_age(seconds: int) -> str:
     for size, unit in ((_DAY, "day"), (3600, "hour"), (60, "minute")):
         if seconds >= size:
             count = seconds // size
