@@ -77,7 +77,7 @@ class Pools(Protocol):
         @raise InvalidRequest: there is no member of this name.
         """
 
-    def places(self) -> list[DatacenterMap]:
+    def server_coordinates(self) -> list[DatacenterMap]:
         """The coordinates of servers that this agent knows, by datacenter."""
 
 

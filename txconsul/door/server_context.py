@@ -91,7 +91,7 @@ class Autopilot(Protocol):
 class Authority(Protocol):
     """The mesh's certificate authority; L{txconsul.leader.mesh.ca.CertificateAuthority} implements it."""
 
-    async def wanted(self, csr: str) -> LeafSubject:
+    async def parse_request(self, csr: str) -> LeafSubject:
         """
         Read a certificate signing request.
 
@@ -148,7 +148,7 @@ class PeeringTokens(Protocol):
         @raise PermissionDenied: it is wrong, or was used.
         """
 
-    def shown(self, peering: Peering) -> Peering:
+    def with_stream_status(self, peering: Peering) -> Peering:
         """A peering with the state of its stream."""
 
 

@@ -160,4 +160,4 @@ def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) 
 
 
 def _with_stream_status(response: Peerings, server: ServerContext) -> Peerings:
-    return replace(response, value=[server.peering.shown(peering) for peering in response.value])
+    return replace(response, value=[server.peering.with_stream_status(peering) for peering in response.value])

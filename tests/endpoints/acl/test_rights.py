@@ -280,7 +280,7 @@ class _Running:
 class _Signing:
     """A certificate authority that gets a request for a service's certificate."""
 
-    async def wanted(self, csr: str) -> Any:
+    async def parse_request(self, csr: str) -> Any:
         """The subject of the certificate."""
         return type("Wanted", (), {"id": ServiceID("11111111.consul", "dc1", "hush")})
 
@@ -288,7 +288,7 @@ class _Signing:
 class _Showing:
     """Peerings without a running state."""
 
-    def shown(self, peering: Peering) -> Peering:
+    def with_stream_status(self, peering: Peering) -> Peering:
         """Return the peering unchanged."""
         return peering
 

@@ -278,7 +278,7 @@ class DatacentersTests(SynchronousTestCase):
         found = [DatacenterMap(area_id="wan", datacenter="dc1", coordinates=())]
         server = near.served.context
         self.assertEqual(near.ask("Coordinate.ListDatacenters", DCSpecificRequest()), [])
-        pools: Any = SimpleNamespace(places=lambda: found, position=None)
+        pools: Any = SimpleNamespace(server_coordinates=lambda: found, position=None)
         server.agent = AgentContext(pools=pools)
         self.assertEqual(near.ask("Coordinate.ListDatacenters", DCSpecificRequest()), found)
         server.initial_position = None

@@ -47,7 +47,7 @@ def update(server: ServerContext, request: CoordinateUpdateRequest, authorizer: 
 @server("Coordinate.ListDatacenters", DCSpecificRequest, checks_token=False)
 def datacenters(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> list[DatacenterMap]:
     """The coordinates of the servers of each datacenter, as far as they are known."""
-    return [] if server.agent.pools is None or server.position is None else server.agent.pools.places()
+    return [] if server.agent.pools is None or server.position is None else server.agent.pools.server_coordinates()
 
 
 @read(

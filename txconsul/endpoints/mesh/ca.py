@@ -111,7 +111,7 @@ def set_configuration(server: ServerContext, request: CARequest, authorizer: Aut
 @server("ConnectCA.Sign", CASignRequest, Rule.WRITE, reply=IssuedCert)
 async def sign(server: ServerContext, request: CASignRequest, authorizer: Authorizer) -> IssuedCert:
     """Sign a leaf certificate for a service, an agent or a gateway."""
-    subject = await server.authority.wanted(request.csr)
+    subject = await server.authority.parse_request(request.csr)
     id = subject.id
     if isinstance(id, ServiceID):
         authorizer.require("write", "service", id.service)
