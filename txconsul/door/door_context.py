@@ -22,7 +22,6 @@ from txconsul.door.request_routing import AgentStatus
 from txconsul.door.retries import RequestForwarder
 from txconsul.driver import TimeSlicer
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.query import ITSELF, Context
 from txconsul.serf.coordinate import ORIGIN
@@ -32,7 +31,7 @@ from txconsul.state.store import Store
 SLICE_SECONDS = 0.004
 
 #: Calls a method of the door: C{(method, request, context)}; see L{ICaller.call<txconsul.interfaces.ICaller.call>}.
-Ask = Callable[[str, Record, Context], Any]
+Ask = Callable[[str, object, Context], Any]
 
 
 #: While ACLs are disabled and C{acl.default_policy} is C{deny}: all requests are permitted, but a connection in the
