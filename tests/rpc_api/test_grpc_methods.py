@@ -36,8 +36,6 @@ class Desk:
         """Return a peering with its current status."""
         return replace(peering, stream_status=StreamStatus(last_send=pack_time(1_700_000_000_000_000_000)))
 
-    shown = with_stream_status
-
 
 class AnsweringTests(SynchronousTestCase):
     """L{GRPCMethods} on a server with one peering and one exported service."""
