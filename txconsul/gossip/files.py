@@ -16,7 +16,7 @@ from twisted.logger import Logger
 from txconsul.serf.keyring_file import KEYRING_BYTES_MAX, read_keyring, write_keyring
 from txconsul.serf.outputs import MemberEvent, UserEventReceived
 from txconsul.serf.snapshot import LINE_BYTES_MAX, Snapshot
-from txconsul.storage.background_file_writer import Journal, ignore_duration
+from txconsul.storage.background_file_writer import Journal
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import Files
 from txconsul.swim.keyring import BadKey, Keyring
@@ -39,7 +39,7 @@ class SnapshotFile:
         *,
         rejoin_after_leave: bool,
         files: Files | None = None,
-        measured: Callable[[bool, float], object] = ignore_duration,
+        measured: Callable[[bool, float], object] = lambda is_whole, seconds: None,
     ) -> None:
         """
         @param worker: runs the file operations.

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 from twisted.internet.defer import CancelledError
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.internet.error import (
@@ -14,6 +12,8 @@ from twisted.internet.error import (
     TimeoutError,
 )
 from twisted.python.failure import Failure
+
+from txconsul.net.os_errors import system_error
 
 
 def as_cancelled(reason: Failure) -> Failure:
@@ -39,12 +39,7 @@ def dial_error(reason: Failure, target: str, host: str = "") -> str | None:
         why = f"lookup {host}: no such host"
     elif reason.check(ConnectError, OSError):
         number = getattr(reason.value, "osError", None) or getattr(reason.value, "errno", None)
-        why = f"connect: {_error_message(number)}" if isinstance(number, int) else reason.getErrorMessage()
+        why = f"connect: {system_error(OSError(number, ''))}" if isinstance(number, int) else reason.getErrorMessage()
     else:
         return None
     return f"dial {target}: {why}"
-
-
-def _error_message(number: int) -> str:
-    text = os.strerror(number)
-    return text[:1].lower() + text[1:]

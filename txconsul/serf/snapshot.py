@@ -16,6 +16,7 @@ from ipaddress import ip_address
 from txconsul.serf.lamport import LTIME_MAX
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import EventKind, MemberEvent, UserEventReceived
+from txconsul.serf.tags import decode_string
 from txconsul.swim.members import Address
 
 #: Smaller files are not compacted.
@@ -103,9 +104,9 @@ class Snapshot:
             address = _read_address(place)
             if not space or address is None:
                 return "no address"
-            self._members[_decode(name)] = address
+            self._members[decode_string(name)] = address
         elif line.startswith(_NOT_ALIVE):
-            self._members.pop(_decode(line[len(_NOT_ALIVE) :]), None)
+            self._members.pop(decode_string(line[len(_NOT_ALIVE) :]), None)
         elif line.startswith(_CLOCKS):
             name, _, digits = line.partition(b" ")
             time = _read_time(digits)
@@ -233,10 +234,6 @@ def _read_time(digits: bytes) -> int | None:
         return None
     time = int(digits)
     return time if time < LTIME_MAX else None
-
-
-def _decode(data: bytes) -> str:
-    return data.decode("utf-8", "surrogateescape")
 
 
 def _encode(text: str) -> bytes:

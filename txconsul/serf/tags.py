@@ -43,7 +43,7 @@ def read_tags(meta: bytes) -> Mapping[str, str]:
     @raise BadSerfMessage: malformed.
     """
     if meta[:1] != _MAGIC:
-        return {"role": meta.decode("utf-8", "surrogateescape")}
+        return {"role": decode_string(meta)}
     try:
         tags = gomsgpack.unpack(meta[1:])
     except gomsgpack.BadMessage as error:
@@ -52,8 +52,9 @@ def read_tags(meta: bytes) -> Mapping[str, str]:
         return {}
     if type(tags) is not dict or not all(type(text) is bytes for pair in tags.items() for text in pair):
         raise BadSerfMessage("tags are not a map of strings")
-    return {_decode(name): _decode(value) for name, value in tags.items()}
+    return {decode_string(name): decode_string(value) for name, value in tags.items()}
 
 
-def _decode(data: bytes) -> str:
+def decode_string(data: bytes) -> str:
+    """Decode a name or a tag, which need not be valid UTF-8."""
     return data.decode("utf-8", "surrogateescape")

@@ -27,10 +27,6 @@ RETRY_SECONDS = 30.0
 _log = Logger()
 
 
-def ignore_duration(is_whole: bool, seconds: float) -> None:
-    """The default C{measured} callback of a L{Journal}."""
-
-
 class Journal:
     """One file. Its directory must exist; the first write creates the file."""
 
@@ -42,7 +38,7 @@ class Journal:
         whole: Callable[[], bytes],
         *,
         files: Files | None = None,
-        measured: Callable[[bool, float], object] = ignore_duration,
+        measured: Callable[[bool, float], object] = lambda is_whole, seconds: None,
     ) -> None:
         """
         @param worker: does blocking work, one task after the other.

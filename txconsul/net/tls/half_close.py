@@ -16,10 +16,6 @@ from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.python.failure import Failure
 
 
-def _ignore(data: object) -> None:
-    """Data after the close_notify is dropped."""
-
-
 class WithoutFrames(TLSMemoryBIOProtocol):
     """
     A TLS transport that is freed as soon as its connection has ended. The traceback of the final error refers to the
@@ -49,7 +45,7 @@ class HalfClosableTLS(WithoutFrames):
         if self._write_over or self.disconnecting or not self.connected:
             return
         self._write_over = True
-        self.write = _ignore  # type: ignore[method-assign,assignment]
+        self.write = lambda data: None  # type: ignore[method-assign,assignment]  # later writes are dropped
         self._send_close_notify()
 
     def dataReceived(self, data: bytes) -> None:
