@@ -7,10 +7,10 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from txconsul.xds.envoy_protobuf import read, typed_message
+from txconsul.xds.envoy_protobuf import pack_any, read
 
 _TYPES = {
-    typed_message(name)["type_url"]: name
+    pack_any(name)["type_url"]: name
     for name in (
         "AggregateCluster",
         "Cluster",

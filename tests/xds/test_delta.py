@@ -12,7 +12,7 @@ from tests.xds.envoy import Envoy
 from tests.xds.reading import pieces
 from txconsul.errors import BadRequest
 from txconsul.xds.delta import NAMES_MAX, Deltas, Resources
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encode_message, read, typed_message
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encode_message, pack_any, read
 
 
 def configuration(clusters: dict[str, int], listeners: dict[str, int]) -> Resources:
@@ -33,9 +33,7 @@ def configuration(clusters: dict[str, int], listeners: dict[str, int]) -> Resour
 
 def listener(name: str, one: int) -> bytes:
     """Return a listener with routes."""
-    served = typed_message(
-        "HttpConnectionManager", stat_prefix=str(one), rds={"route_config_name": name.partition(":")[0]}
-    )
+    served = pack_any("HttpConnectionManager", stat_prefix=str(one), rds={"route_config_name": name.partition(":")[0]})
     return encode_message(
         "Listener", name=name, filter_chains=[{"filters": [{"name": "http", "typed_config": served}]}]
     )

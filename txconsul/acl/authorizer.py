@@ -96,9 +96,7 @@ class Authorizer:
             name: _Names(rules.get(name, ()), rules.get(f"{name}_prefix", ()), lambda rule: rule.policy)
             for name in NAMED
         }
-        self._named["intention"] = _Names(
-            rules.get("service", ()), rules.get("service_prefix", ()), _intention_permission
-        )
+        self._named["intention"] = _Names(rules.get("service", ()), rules.get("service_prefix", ()), _intention_access)
 
     def may(self, verb: str, resource: str, name: str = "") -> bool:
         """
@@ -150,7 +148,7 @@ class Authorizer:
         return verb in permission
 
 
-def _intention_permission(rule: Rule) -> str:
+def _intention_access(rule: Rule) -> str:
     """
     Return the permission of a service rule for the service's intentions. Without an explicit one, it is at most to read
     them.

@@ -22,7 +22,7 @@ def merge_policies(policies: Iterable[Policy]) -> Policy:
     rules: dict[str, dict[str, Rule]] = {}
     for policy in policies:
         for about, verb in policy.cluster.items():
-            stronger = _stronger_permission(cluster.get(about, ""), verb)
+            stronger = _stronger(cluster.get(about, ""), verb)
             if stronger:
                 cluster[about] = stronger
         for kind, some in policy.rules.items():
@@ -34,10 +34,8 @@ def merge_policies(policies: Iterable[Policy]) -> Policy:
 
 
 def _merge_rules(old: Rule, new: Rule) -> Rule:
-    return Rule(
-        old.name, _stronger_permission(old.policy, new.policy), _stronger_permission(old.intentions, new.intentions)
-    )
+    return Rule(old.name, _stronger(old.policy, new.policy), _stronger(old.intentions, new.intentions))
 
 
-def _stronger_permission(old: str, new: str) -> str:
+def _stronger(old: str, new: str) -> str:
     return new if _RANKS.get(new, 0) > _RANKS.get(old, 0) else old

@@ -11,23 +11,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from txconsul.records.acl.builtin_policies import NODE_TEMPLATE, SERVICE_TEMPLATE, TEMPLATES
-from txconsul.records.acl.objects import (
-    ACLPolicy,
-    ACLRole,
-    ACLTemplatedPolicy,
-    ACLTemplatedPolicyVariables,
-    ACLToken,
-)
+from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLTemplatedPolicy, ACLTemplatedPolicyVariables, ACLToken
 
 #: Consul names a policy from a template by its rules, followed by this: the FNV hash of no data.
 _HASH_OF_NOTHING = bytes.fromhex("6c62272e07bb014262b821756295c58d")
 
 
 def policies_of(
-    token: ACLToken,
-    role: Callable[[str], ACLRole | None],
-    policy: Callable[[str], ACLPolicy | None],
-    datacenter: str,
+    token: ACLToken, role: Callable[[str], ACLRole | None], policy: Callable[[str], ACLPolicy | None], datacenter: str
 ) -> list[ACLPolicy]:
     """
     Return all policies that apply to a token in a datacenter, without duplicates.

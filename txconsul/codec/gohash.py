@@ -83,9 +83,7 @@ def go_hash(entry: Record) -> int:
 def hashing(entry: Record) -> Generator[None, None, int]:
     """Compute Consul's hash of an entry in steps. Fields contribute independently; long lists are hashed in parts."""
     long = [
-        part
-        for part in _default_hash_and_fields(type(entry), True)[1]
-        if _is_long(part.field, getattr(entry, part.field.attribute))
+        part for part in _layout(type(entry), True)[1] if _is_long(part.field, getattr(entry, part.field.attribute))
     ]
     digest = go_hash(replace(entry, **{part.field.attribute: part.field.default for part in long}) if long else entry)
     for field, narrow, name, usual in long:
@@ -103,7 +101,7 @@ def _is_long(field: Field, value: Any) -> bool:
 
 def value_hash(value: object) -> int:
     """The hash of a value without a record class: strings, numbers, lists, maps and L{GoStruct}s."""
-    return _hash_untyped(value)
+    return _hash_any(value)
 
 
 def _fnv(data: bytes) -> int:
@@ -114,7 +112,7 @@ def _fnv(data: bytes) -> int:
 
 
 @lru_cache(4096)
-def _hash_string(text: str) -> int:
+def _hash_str(text: str) -> int:
     return _fnv(text.encode("utf-8", "surrogateescape"))
 
 
@@ -126,7 +124,7 @@ def _hash_pair(first: int, second: int) -> int:
 def _scalar_hash(label: int, value: str | int, narrow: bool) -> int:
     """The contribution of a string or number field, cached because the same few values are frequent."""
     return _hash_pair(
-        label, _fnv(value.encode("utf-8", "surrogateescape")) if type(value) is str else _hash_untyped(value, narrow)
+        label, _fnv(value.encode("utf-8", "surrogateescape")) if type(value) is str else _hash_any(value, narrow)
     )
 
 
@@ -135,31 +133,31 @@ _NOTHING = _fnv(bytes(8))
 
 
 @cache
-def _default_hash_and_fields(type_: type[Record], entry: bool) -> tuple[int, tuple[_Part, ...]]:
+def _layout(type_: type[Record], entry: bool) -> tuple[int, tuple[_Part, ...]]:
     """The hash of a record with default values in all fields, and its fields."""
     name = type_.__name__
-    digest = _hash_string(name)
+    digest = _hash_str(name)
     if entry or name in _TENANTED:
-        digest ^= _hash_pair(_hash_string("EnterpriseMeta"), _hash_string("EnterpriseMeta"))
+        digest ^= _hash_pair(_hash_str("EnterpriseMeta"), _hash_str("EnterpriseMeta"))
     parts = []
     for field in fields_of(type_):
         if not field.hide_wire and not (entry and field.wire in _IGNORED):
-            narrow, label = (name, field.wire) in _NARROW, _hash_string(field.wire)
-            usual = _hash_pair(label, _hash_field_value(field, field.shape, field.default, narrow))
+            narrow, label = (name, field.wire) in _NARROW, _hash_str(field.wire)
+            usual = _hash_pair(label, _hash_field(field, field.shape, field.default, narrow))
             digest ^= usual
             parts.append(_Part(field, narrow, label, usual))
     return digest, tuple(parts)
 
 
 def _hash_record(record: Record, entry: bool = False) -> int:
-    digest, parts = _default_hash_and_fields(type(record), entry)
+    digest, parts = _layout(type(record), entry)
     for field, narrow, label, usual in parts:
         value = getattr(record, field.attribute)
         if value is not field.default:  # most fields of most records have their defaults
             if type(value) is str or type(value) is int:
                 digest ^= usual ^ _scalar_hash(label, value, narrow)
             else:
-                digest ^= usual ^ _hash_pair(label, _hash_field_value(field, field.shape, value, narrow))
+                digest ^= usual ^ _hash_pair(label, _hash_field(field, field.shape, value, narrow))
     return digest
 
 
@@ -177,23 +175,23 @@ def _hash_sources(sources: Iterable[Record | None]) -> list[int]:
 def _hash_elements(field: Field, shape: Shape, values: Iterable[Any], narrow: bool) -> list[int]:
     if shape.of.of is SourceIntention:
         return _hash_sources(values)
-    return [_hash_field_value(field, shape.of, value, narrow) for value in values]
+    return [_hash_field(field, shape.of, value, narrow) for value in values]
 
 
-def _hash_field_value(field: Field, shape: Shape, value: Any, narrow: bool) -> int:
+def _hash_field(field: Field, shape: Shape, value: Any, narrow: bool) -> int:
     if shape.kind is Kind.LIST:
         return _hash_list(_hash_elements(field, shape, value or (), narrow))
     if shape.kind is Kind.MAP:
         return _hash_map(
-            {_hash_string(key): _hash_field_value(field, shape.of, item, narrow) for key, item in (value or {}).items()}
+            {_hash_str(key): _hash_field(field, shape.of, item, narrow) for key, item in (value or {}).items()}
         )
     if shape.kind is Kind.RECORD:
         return _NOTHING if value is None else _hash_record(value)
     if field.time:
-        return _NOTHING if value is None else _hash_string("Time")  # its fields are private in Go
+        return _NOTHING if value is None else _hash_str("Time")  # its fields are private in Go
     if shape.kind is Kind.BYTES:
         return _hash_list([_fnv(bytes((byte,))) for byte in value or b""])
-    return _hash_untyped(value, narrow)
+    return _hash_any(value, narrow)
 
 
 def _hash_list(hashes: list[int], previous: int = 0) -> int:
@@ -210,10 +208,10 @@ def _hash_map(hashes: dict[int, int]) -> int:
     return digest
 
 
-def _hash_untyped(value: Any, narrow: bool = False) -> int:
+def _hash_any(value: Any, narrow: bool = False) -> int:
     """Hash a value by its own type."""
     if isinstance(value, str):
-        return _hash_string(value)
+        return _hash_str(value)
     if value is None:
         return _NOTHING
     if isinstance(value, bool):
@@ -223,9 +221,9 @@ def _hash_untyped(value: Any, narrow: bool = False) -> int:
     if isinstance(value, float):
         return _fnv(struct.pack("<f" if narrow and abs(value) < 3e38 else "<d", value))
     if isinstance(value, dict):
-        return _hash_map({_hash_string(str(key)): _hash_untyped(item) for key, item in value.items()})
+        return _hash_map({_hash_str(str(key)): _hash_any(item) for key, item in value.items()})
     if isinstance(value, GoStruct):
-        return _hash_string(value.name) ^ _hash_map(
-            {_hash_string(name): _hash_untyped(item) for name, item in value.fields.items()}
+        return _hash_str(value.name) ^ _hash_map(
+            {_hash_str(name): _hash_any(item) for name, item in value.fields.items()}
         )
-    return _hash_list([_hash_untyped(item) for item in value])
+    return _hash_list([_hash_any(item) for item in value])

@@ -179,9 +179,7 @@ def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     names: dict[str, object] = {"_any": _encode_untyped}
     wire_fields = sorted([f for f in fields_of(record) if not f.hide_wire], key=lambda field: field.wire.encode())
     always = ", ".join(
-        f"{f.wire!r}: {_encoding_expression(f.shape, f'r.{f.attribute}', names)}"
-        for f in wire_fields
-        if not f.omit_wire
+        f"{f.wire!r}: {_encoder_source(f.shape, f'r.{f.attribute}', names)}" for f in wire_fields if not f.omit_wire
     )
     omitted = [f for f in wire_fields if f.omit_wire]
     if not omitted:
@@ -189,7 +187,7 @@ def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     any_is_set = " or ".join([f"r.{f.attribute}" for f in omitted])
     lines = ["def f(r):", f"    d = {{{always}}}", f"    if not ({any_is_set}): return d"]
     for f in omitted:
-        lines += [f"    if r.{f.attribute}: d[{f.wire!r}] = {_encoding_expression(f.shape, f'r.{f.attribute}', names)}"]
+        lines += [f"    if r.{f.attribute}: d[{f.wire!r}] = {_encoder_source(f.shape, f'r.{f.attribute}', names)}"]
     return _compile("\n".join([*lines, "    return dict(sorted(d.items()))"]), names)
 
 
@@ -201,7 +199,7 @@ def compiled_map(parts: Mapping[str, tuple[Shape, str]], arguments: str) -> Call
     @param arguments: the variables in those expressions, as in C{"r, o"}.
     """
     names: dict[str, object] = {"_any": _encode_untyped}
-    source = ", ".join(f"{key!r}: {_encoding_expression(*parts[key], names)}" for key in sorted(parts, key=str.encode))
+    source = ", ".join(f"{key!r}: {_encoder_source(*parts[key], names)}" for key in sorted(parts, key=str.encode))
     return _compile(f"def f({arguments}): return {{{source}}}", names)
 
 
@@ -212,7 +210,7 @@ def from_wire(record: type[R]) -> Callable[[object], R]:
     L{BadMessage}.
     """
     names = {"_Record": record, **_names_for_decoding()}
-    parts = [_field_decoding_expression(field, names) for field in fields_of(record)]
+    parts = [_field_decoder_source(field, names) for field in fields_of(record)]
     source = (
         "def f(d):\n"
         "    if type(d) is not dict: _bad('map', d)\n"
@@ -226,31 +224,21 @@ def from_wire(record: type[R]) -> Callable[[object], R]:
 def encoder(shape: Shape) -> Callable[[object], object]:
     """The function that converts a value of a declared type to plain values for msgpack."""
     names: dict[str, object] = {"_any": _encode_untyped}
-    return _compile(f"def f(v): return {_encoding_expression(shape, 'v', names)}", names)
+    return _compile(f"def f(v): return {_encoder_source(shape, 'v', names)}", names)
 
 
 @cache
 def decoder(shape: Shape) -> Callable[[object], Any]:
     """The function that converts plain msgpack values to a declared type. Nil becomes None or an empty value."""
     names = _names_for_decoding()
-    zero, decoding = _bind_constant(names, _zero_value(shape)), _decoding_expression(shape, "v", names)
+    zero, decoding = _bind_constant(names, _zero_value(shape)), _decoder_source(shape, "v", names)
     return _compile(f"def f(v): return {zero} if v is None else {decoding}", names)
 
 
 def _names_for_decoding() -> dict[str, object]:
-    names: dict[str, object] = {
-        "_bad": _raise_wrong_type,
-        "_any": _decode_untyped,
-        "_text": _read_string,
-        "_bytes": _read_bytes,
-    }
-    return names | {
-        "_number": _read_int,
-        "_list": _read_list,
-        "_map": _read_map,
-        "_float": _read_float,
-        "_flag": _read_bool,
-    }
+    names: dict[str, object] = {"_bad": _raise_wrong_type, "_any": _decode_untyped, "_list": _read_list}
+    names |= {"_text": _read_string, "_bytes": _read_bytes, "_map": _read_map}
+    return names | {"_number": _read_int, "_float": _read_float, "_flag": _read_bool}
 
 
 def _compile(source: str, names: dict[str, object]) -> Callable[..., Any]:
@@ -266,7 +254,7 @@ def _bind_constant(names: dict[str, object], value: object) -> str:
     return name
 
 
-def _encoding_expression(shape: Shape, expression: str, names: dict[str, object]) -> str:
+def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> str:
     """The expression that encodes the value of C{expression}."""
     if shape.kind is Kind.SCALAR or shape.kind is Kind.BYTES:
         return expression
@@ -278,16 +266,16 @@ def _encoding_expression(shape: Shape, expression: str, names: dict[str, object]
     elif shape.kind is Kind.LIST:
         if shape.of.kind in (Kind.SCALAR, Kind.BYTES):
             return expression
-        source = f"[{_encoding_expression(shape.of, 'x', names)} for x in {expression}]"
+        source = f"[{_encoder_source(shape.of, 'x', names)} for x in {expression}]"
     else:
-        source = f"{{k: {_encoding_expression(shape.of, 'x', names)} for k, x in sorted({expression}.items())}}"
+        source = f"{{k: {_encoder_source(shape.of, 'x', names)} for k, x in sorted({expression}.items())}}"
     return f"(None if {expression} is None else {source})" if shape.optional else source
 
 
-def _field_decoding_expression(field: Field, names: dict[str, object]) -> str:
+def _field_decoder_source(field: Field, names: dict[str, object]) -> str:
     default = _bind_constant(names, field.default)
     lookup = f"get({field.wire.encode()!r})"
-    decoding = _decoding_expression(field.shape, "v", names)
+    decoding = _decoder_source(field.shape, "v", names)
     return f"{field.attribute}=({decoding} if (v := {lookup}) is not None else {default})"
 
 
@@ -301,7 +289,7 @@ _READ = {
 }
 
 
-def _decoding_expression(shape: Shape, expression: str, names: dict[str, object]) -> str:
+def _decoder_source(shape: Shape, expression: str, names: dict[str, object]) -> str:
     """The expression that decodes the value of C{expression}, a variable that is not nil."""
     if shape.kind in (Kind.SCALAR, Kind.BYTES):
         # Almost every value has the expected type; a function call for each would take half of the time.
@@ -312,7 +300,7 @@ def _decoding_expression(shape: Shape, expression: str, names: dict[str, object]
     if shape.kind is Kind.RECORD:
         return f"{_bind_constant(names, Later(from_wire, shape.of))}({expression})"
     zero = _bind_constant(names, _zero_value(shape.of))
-    inner = f"({_decoding_expression(shape.of, 'x', names)} if x is not None else {zero})"
+    inner = f"({_decoder_source(shape.of, 'x', names)} if x is not None else {zero})"
     if shape.kind is Kind.LIST:
         return f"tuple([{inner} for x in _list({expression})])"
     return f"{{_text(k): {inner} for k, x in _map({expression}).items()}}"

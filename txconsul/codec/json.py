@@ -78,7 +78,7 @@ def to_fields(record: type[Record]) -> Callable[[Record], dict[str, object]]:
 def _compile_encoder(record: type[Record], nested: Callable[[object], object]) -> Callable[[Record], dict[str, object]]:
     names: dict[str, object] = {
         "_any": nested,
-        "_text": _bytes_to_string,
+        "_text": _to_string,
         "_time": lambda value: None if value is None else format_time(value),
         "_duration": format_duration,
         "_float": _encode_float,
@@ -159,9 +159,7 @@ def _encode_list(values: Iterable[object]) -> list[object]:
 
 def _encode_map(values: dict[object, object]) -> dict[object, object]:
     return {
-        _bytes_to_string(key) if type(key) is bytes else key: value
-        if type(value) is str
-        else _writers[type(value)](value)
+        _to_string(key) if type(key) is bytes else key: value if type(value) is str else _writers[type(value)](value)
         for key, value in values.items()
     }
 
@@ -195,7 +193,7 @@ def _encode_float(value: float | None) -> object:
     return msgspec.Raw(f"{mantissa}e{sign}{number}".encode())
 
 
-def _bytes_to_string(value: bytes | None) -> str | None:
+def _to_string(value: bytes | None) -> str | None:
     return None if value is None else value.decode("utf-8", "replace")
 
 

@@ -224,12 +224,12 @@ def writer(message: type[Message], record: type[Record]) -> Writer:
 
 def _writer(message: _Descriptor, record: type[Record]) -> Writer:
     record_fields = {field.wire: field for field in fields_of(record)}
-    plain_fields: list[tuple[str, str, Conversion | None]] = []
+    copies: list[tuple[str, str, Conversion | None]] = []
     extra_fields: list[tuple[str, Conversion]] = []
     for field in message.fields:
         if field.name in record_fields:
-            plain_fields.append(
-                (field.name, record_fields[field.name].attribute, _field_writer(field, record_fields[field.name]))
+            copies.append(
+                (field.name, record_fields[field.name].attribute, _writer_of(field, record_fields[field.name]))
             )
         elif field.name == "RaftIndex":
             extra_fields.append((field.name, _raft_index_fields))
@@ -237,18 +237,16 @@ def _writer(message: _Descriptor, record: type[Record]) -> Writer:
             extra_fields.append((field.name, lambda _: {}))
         else:
             raise TypeError(f"{record.__name__} has no {field.name}")
-    return partial(_write_fields, plain_fields, extra_fields)
+    return partial(_write_fields, copies, extra_fields)
 
 
 def _write_fields(
-    plain_fields: list[tuple[str, str, Conversion | None]], extra_fields: list[tuple[str, Conversion]], record: object
+    copies: list[tuple[str, str, Conversion | None]], extra_fields: list[tuple[str, Conversion]], record: object
 ) -> dict[str, object]:
     fields = {name: make(record) for name, make in extra_fields}
-    for name, attribute, make in plain_fields:
+    for name, attribute, make in copies:
         value = getattr(record, attribute)
-        if (
-            value or make is _duration_fields
-        ):  # empty values are not written, except for records and, as in Consul, durations
+        if value or make is _duration:  # empty values are not written, except for records and, as in Consul, durations
             fields[name] = value if make is None else make(value)
     return fields
 
@@ -257,13 +255,13 @@ def _raft_index_fields(record: Any) -> dict[str, int]:
     return {"CreateIndex": record.create_index, "ModifyIndex": record.modify_index}
 
 
-def _field_writer(message_field: _FieldDescriptor, record_fields: Field) -> Conversion | None:
+def _writer_of(message_field: _FieldDescriptor, record_fields: Field) -> Conversion | None:
     """The conversion of a field's value; None if it is not changed."""
     shape, message = record_fields.shape, message_field.message_type
     if message is None or message.name == "Struct":
         return None
     if message.name == "Duration":
-        return _duration_fields
+        return _duration
     if message.name == "Timestamp":
         return _timestamp_fields
     if shape.kind is Kind.RECORD:
@@ -281,7 +279,7 @@ def _field_writer(message_field: _FieldDescriptor, record_fields: Field) -> Conv
     return lambda values: {key: {only.name: value or ()} for key, value in values.items()}
 
 
-def _duration_fields(nanoseconds: int) -> dict[str, int]:
+def _duration(nanoseconds: int) -> dict[str, int]:
     seconds, nanos = divmod(abs(nanoseconds), SECOND)
     sign = -1 if nanoseconds < 0 else 1
     return {"seconds": sign * seconds, "nanos": sign * nanos}
@@ -344,7 +342,7 @@ def _map_value_reader(message: _Descriptor | None, record_fields: Shape) -> Conv
         return lambda value: value
     if record_fields.kind is Kind.RECORD:
         return _reader(message, record_fields.of)
-    (only,) = message.fields  # see L{_field_writer}
+    (only,) = message.fields  # see L{_writer_of}
     return lambda value: tuple(getattr(value, only.name))
 
 

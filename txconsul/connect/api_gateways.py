@@ -86,7 +86,7 @@ def _new_status(present: Status, conditions: Conditions, now: bytes) -> Status:
     return present if {*after} == {*before.values()} else Status(conditions=tuple(after))
 
 
-def _set_condition(conditions: Conditions, condition: Condition) -> None:
+def _put(conditions: Conditions, condition: Condition) -> None:
     conditions[condition.type, condition.resource] = condition
 
 
@@ -156,24 +156,22 @@ class _Gateway:
             here = ResourceReference(kind="api-gateway", name=self.entry.name, section_name=listener.name)
             missing = self._missing.get(listener.name)
             if missing is None:
-                _set_condition(conditions, _true_condition("ResolvedRefs", "ResolvedRefs", "resolved refs", here))
+                _put(conditions, _true_condition("ResolvedRefs", "ResolvedRefs", "resolved refs", here))
             else:
                 text = f"certificate {quote(missing)} not found"
-                _set_condition(conditions, _false_condition("ResolvedRefs", "InvalidCertificateRef", text, here))
+                _put(conditions, _false_condition("ResolvedRefs", "InvalidCertificateRef", text, here))
             if listener.protocol == "tcp" and len(self._routes[listener.name]) > 1:
                 text = "TCP-based listeners currently only support binding a single route"
-                _set_condition(conditions, _true_condition("Conflicted", "RouteConflict", text, here))
+                _put(conditions, _true_condition("Conflicted", "RouteConflict", text, here))
             else:
-                _set_condition(
-                    conditions, _false_condition("Conflicted", "NoConflict", "listener has no route conflicts", here)
-                )
+                _put(conditions, _false_condition("Conflicted", "NoConflict", "listener has no route conflicts", here))
         if self._missing:
-            _set_condition(
+            _put(
                 conditions,
                 _false_condition("Accepted", "InvalidCertificates", "gateway references invalid certificates", _ITSELF),
             )
         else:
-            _set_condition(conditions, _true_condition("Accepted", "Accepted", "gateway is valid", _ITSELF))
+            _put(conditions, _true_condition("Accepted", "Accepted", "gateway is valid", _ITSELF))
         return conditions
 
     def bound_entry(self) -> BoundAPIGatewayConfigEntry:
@@ -201,17 +199,17 @@ def _bind_route(route: Route, gateways: dict[str, _Gateway], protocol: Callable[
     """
     conditions: Conditions = {}
     judged = _accepted_condition(route, protocol)
-    _set_condition(conditions, judged)
+    _put(conditions, judged)
     for parent in route.parents or ():
         gateway = gateways.get(parent.name)
         if gateway is None:
-            _set_condition(conditions, _false_condition("Bound", "GatewayNotFound", "gateway was not found", parent))
+            _put(conditions, _false_condition("Bound", "GatewayNotFound", "gateway was not found", parent))
             continue
         problem = gateway.bind(route, parent, judged.status == "True")
         if problem:
-            _set_condition(conditions, _false_condition("Bound", "FailedToBind", problem, parent))
+            _put(conditions, _false_condition("Bound", "FailedToBind", problem, parent))
         else:
-            _set_condition(conditions, _true_condition("Bound", "Bound", "successfully bound route", parent))
+            _put(conditions, _true_condition("Bound", "Bound", "successfully bound route", parent))
     return conditions
 
 

@@ -88,27 +88,25 @@ def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
     if isinstance(entry, ServiceIntentionsConfigEntry):
         for at, source in enumerate(entry.sources or ()):
             if source is not None and source.permissions:
-                yield from (
-                    _with_prefix(f"Sources[{at}].", problem) for problem in _permission_problems(source.permissions)
-                )
+                yield from (_prefix(f"Sources[{at}].", problem) for problem in _permission_problems(source.permissions))
     elif isinstance(entry, ServiceRouterConfigEntry):
         for at, route in enumerate(entry.routes or ()):
-            yield from (_with_prefix(f"Route[{at}] ", problem) for problem in _route_problems(route))
-            yield _with_prefix(f"Route[{at}] ", modifiers_problem(route.destination))
+            yield from (_prefix(f"Route[{at}] ", problem) for problem in _route_problems(route))
+            yield _prefix(f"Route[{at}] ", modifiers_problem(route.destination))
     elif isinstance(entry, ServiceSplitterConfigEntry):
         for at, split in enumerate(entry.splits or ()):
-            yield _with_prefix(f"Splits[{at}].", modifiers_problem(split))
+            yield _prefix(f"Splits[{at}].", modifiers_problem(split))
     elif isinstance(entry, ServiceResolverConfigEntry):
         yield from _resolver_problems(entry)
     elif isinstance(entry, IngressGatewayConfigEntry):
         for at, listener in enumerate(entry.listeners or ()):
-            yield _with_prefix(f"Listeners[{at}].Port ", _port_problem(listener.port))
+            yield _prefix(f"Listeners[{at}].Port ", _port_problem(listener.port))
             for place, service in enumerate(listener.services or ()):
-                problem = _with_prefix("Name ", header_string_problem(service.name)) or modifiers_problem(service)
-                yield _with_prefix(f"Listeners[{at}].Services[{place}].", problem)
+                problem = _prefix("Name ", header_problem(service.name)) or modifiers_problem(service)
+                yield _prefix(f"Listeners[{at}].Services[{place}].", problem)
     elif isinstance(entry, TerminatingGatewayConfigEntry):
         for at, linked in enumerate(entry.services or ()):
-            yield _with_prefix(f"Services[{at}].SNI ", _name_problem(linked.sni, _SERVER_NAME_BYTES_MAX))
+            yield _prefix(f"Services[{at}].SNI ", _name_problem(linked.sni, _SERVER_NAME_BYTES_MAX))
     elif isinstance(entry, ServiceConfigEntry | ProxyConfigEntry):
         yield from _defaults_problems(entry)
     elif isinstance(entry, HTTPRouteConfigEntry):
@@ -117,10 +115,10 @@ def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
 
 def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator[str]:
     if isinstance(entry, ServiceConfigEntry):
-        yield _with_prefix("ExternalSNI ", _name_problem(entry.external_sni, _SERVER_NAME_BYTES_MAX))
+        yield _prefix("ExternalSNI ", _name_problem(entry.external_sni, _SERVER_NAME_BYTES_MAX))
     for at, path in enumerate(entry.expose.paths or ()):
-        yield _with_prefix(f"Expose.Paths[{at}].ListenerPort ", _port_problem(path.listener_port))
-        yield _with_prefix(f"Expose.Paths[{at}].LocalPathPort ", _port_problem(path.local_path_port))
+        yield _prefix(f"Expose.Paths[{at}].ListenerPort ", _port_problem(path.listener_port))
+        yield _prefix(f"Expose.Paths[{at}].LocalPathPort ", _port_problem(path.local_path_port))
 
 
 def _port_problem(port: int) -> str:
@@ -134,7 +132,7 @@ def _resolver_problems(entry: ServiceResolverConfigEntry) -> Iterator[str]:
         if ring is not None and 0 < ring.maximum_ring_size < ring.minimum_ring_size:
             yield "LoadBalancer.RingHashConfig.MinimumRingSize must not be greater than MaximumRingSize"
         for at, policy in enumerate(balancer.hash_policies or ()):
-            yield _with_prefix(f"LoadBalancer.HashPolicies[{at}].", hash_policy_problem(policy))
+            yield _prefix(f"LoadBalancer.HashPolicies[{at}].", hash_policy_problem(policy))
 
 
 def _http_route_problems(entry: HTTPRouteConfigEntry) -> Iterator[str]:
@@ -143,7 +141,7 @@ def _http_route_problems(entry: HTTPRouteConfigEntry) -> Iterator[str]:
             conditions: list[Any] = [match.path, *(match.headers or ()), *(match.query or ())]
             for condition in conditions:
                 if condition.match == "regex":
-                    yield _with_prefix(f"Rule[{at}], Match[{place}], regex ", regex_problem(condition.value))
+                    yield _prefix(f"Rule[{at}], Match[{place}], regex ", regex_problem(condition.value))
 
 
 # ---- matching requests ----
@@ -157,9 +155,7 @@ def permissions_problem(permissions: Iterable[IntentionPermission | None] | None
 def _permission_problems(permissions: Iterable[IntentionPermission | None]) -> Iterator[str]:
     for at, permission in enumerate(permissions):
         if permission is not None and permission.http is not None:
-            yield from (
-                _with_prefix(f"Permissions[{at}].HTTP.", problem) for problem in _match_problems(permission.http)
-            )
+            yield from (_prefix(f"Permissions[{at}].HTTP.", problem) for problem in _match_problems(permission.http))
 
 
 def route_problem(route: ServiceRoute) -> str:
@@ -172,10 +168,10 @@ def _route_problems(route: ServiceRoute) -> Iterator[str]:
     if http:
         yield from _match_problems(http)
         for at, parameter in enumerate(http.query_param or ()):
-            yield _with_prefix(f"QueryParam[{at}].Name ", _name_problem(parameter.name, _PARAMETER_BYTES_MAX))
-            yield _with_prefix(f"QueryParam[{at}].", _condition_problem(parameter))
+            yield _prefix(f"QueryParam[{at}].Name ", _name_problem(parameter.name, _PARAMETER_BYTES_MAX))
+            yield _prefix(f"QueryParam[{at}].", _condition_problem(parameter))
     if destination:
-        yield _with_prefix("PrefixRewrite ", header_string_problem(destination.prefix_rewrite))
+        yield _prefix("PrefixRewrite ", header_problem(destination.prefix_rewrite))
         if not 0 <= destination.num_retries <= UINT32_MAX:
             yield "NumRetries is out of range"
         if not all(0 <= code <= UINT32_MAX for code in destination.retry_on_status_codes or ()):
@@ -184,27 +180,27 @@ def _route_problems(route: ServiceRoute) -> Iterator[str]:
 
 def _match_problems(http: IntentionHTTPPermission | ServiceRouteHTTPMatch) -> Iterator[str]:
     """Yield the problems of the path, header and method conditions of an intention or a route."""
-    yield _with_prefix("PathExact ", _string_problem(http.path_exact))
-    yield _with_prefix("PathPrefix ", _string_problem(http.path_prefix))
-    yield _with_prefix("PathRegex ", regex_problem(http.path_regex))
+    yield _prefix("PathExact ", _string_problem(http.path_exact))
+    yield _prefix("PathPrefix ", _string_problem(http.path_prefix))
+    yield _prefix("PathRegex ", regex_problem(http.path_regex))
     headers: Iterable[IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader | None] = http.header or ()
     for at, header in enumerate(headers):
         if header is not None:
-            yield _with_prefix(f"Header[{at}].Name ", _name_problem(header.name, _HEADER_BYTES_MAX))
-            yield _with_prefix(f"Header[{at}].", _condition_problem(header))
-    yield _with_prefix("Methods ", regex_problem("|".join(http.methods or ())))
+            yield _prefix(f"Header[{at}].Name ", _name_problem(header.name, _HEADER_BYTES_MAX))
+            yield _prefix(f"Header[{at}].", _condition_problem(header))
+    yield _prefix("Methods ", regex_problem("|".join(http.methods or ())))
 
 
 def _condition_problem(
     condition: IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader | ServiceRouteHTTPMatchQueryParam,
 ) -> str:
     strings = "".join([getattr(condition, name, "") for name in ("exact", "prefix", "suffix", "contains")])
-    return _with_prefix("Regex ", regex_problem(condition.regex)) or _with_prefix("Value ", _string_problem(strings))
+    return _prefix("Regex ", regex_problem(condition.regex)) or _prefix("Value ", _string_problem(strings))
 
 
 def hash_policy_problem(policy: HashPolicy) -> str:
     """The problem with a hash policy of a load balancer."""
-    return _with_prefix("FieldValue ", header_string_problem(policy.field_value))
+    return _prefix("FieldValue ", header_problem(policy.field_value))
 
 
 # ---- changing headers ----
@@ -214,7 +210,7 @@ def modifiers_problem(owner: IngressService | ServiceRouteDestination | ServiceS
     """The problem with the C{RequestHeaders} and C{ResponseHeaders} of a record, which may be None."""
     if owner is None:
         return ""
-    return _with_prefix("RequestHeaders: ", _first_problem(_modifier_problems(owner.request_headers))) or _with_prefix(
+    return _prefix("RequestHeaders: ", _first_problem(_modifier_problems(owner.request_headers))) or _prefix(
         "ResponseHeaders: ", _first_problem(_modifier_problems(owner.response_headers))
     )
 
@@ -235,7 +231,7 @@ def changed_header_problem(name: str, value: str = "") -> str:
         return f"the name {quote(name)} {problem}"
     if name.startswith(":") or name.lower() == "host":
         return f"Envoy does not change the header {quote(name)}"
-    problem = header_string_problem(value) or _length_problem(value, _HEADER_BYTES_MAX)
+    problem = header_problem(value) or _length_problem(value, _HEADER_BYTES_MAX)
     if not problem and "%" in _VARIABLE.sub("", value):
         problem = "has a % that is not part of a variable of Envoy; write %% for the sign"
     return problem and f"the value of {quote(name)} {problem}"
@@ -245,14 +241,14 @@ def changed_header_problem(name: str, value: str = "") -> str:
 
 
 def _name_problem(name: str, bytes_max: int) -> str:
-    return header_string_problem(name) or _length_problem(name, bytes_max)
+    return header_problem(name) or _length_problem(name, bytes_max)
 
 
 def _length_problem(text: str, bytes_max: int) -> str:
     return f"is longer than {bytes_max} bytes" if len(text.encode()) > bytes_max else ""
 
 
-def header_string_problem(text: str) -> str:
+def header_problem(text: str) -> str:
     """The problem with a string that becomes a part of a header."""
     return "has a line break or a null byte" if _NOT_IN_HEADERS.search(text) else _string_problem(text)
 
@@ -261,7 +257,7 @@ def _string_problem(text: str) -> str:
     return "is not valid UTF-8" if _NOT_UTF8.search(text) else ""
 
 
-def _with_prefix(where: str, problem: str) -> str:
+def _prefix(where: str, problem: str) -> str:
     return problem and where + problem
 
 

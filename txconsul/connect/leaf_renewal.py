@@ -53,10 +53,7 @@ class Leaf:
             self._request_certificate()
 
     def root(self, signer: str, now: float) -> None:
-        """
-        Record the CA's active signing key. If it is new, renew after a random delay, because all agents learn it at
-        once.
-        """
+        """Record the CA's signing key. For a new one, renew after a random delay: all agents learn it at once."""
         self._active = signer
         if self._signer and signer != self._signer and not self._asking:
             soon = now + self._rng.random() * SPREAD_SECONDS

@@ -77,7 +77,7 @@ def root(key: PrivateKey, serial: int, name: str, id: AuthorityID, now: float, l
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     usage = _key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
     builder = (
-        _certificate_builder(subject, subject, public, serial, now, lifetime)
+        _builder(subject, subject, public, serial, now, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(x509.SubjectKeyIdentifier(key_id(public)), critical=False)
@@ -96,9 +96,7 @@ def cross_signed(
     @param issuer: the certificate of C{key}.
     """
     public: Any = certificate.public_key()
-    builder = _certificate_builder(
-        certificate.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, CROSS_SIGNED_SECONDS
-    )
+    builder = _builder(certificate.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, CROSS_SIGNED_SECONDS)
     for copied in certificate.extensions:
         if not isinstance(copied.value, x509.AuthorityKeyIdentifier):
             builder = builder.add_extension(copied.value, copied.critical)
@@ -124,7 +122,7 @@ def intermediate(
     public: Any = request.public_key()
     usage = _key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
     builder = (
-        _certificate_builder(request.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
+        _builder(request.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(x509.SubjectKeyIdentifier(key_id(public)), critical=False)
@@ -152,7 +150,7 @@ def leaf(
     """
     usage = _key_usage(digital_signature=True, key_encipherment=True, data_encipherment=True, key_agreement=True)
     builder = (
-        _certificate_builder(x509.Name([]), issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
+        _builder(x509.Name([]), issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH]), critical=False
@@ -197,7 +195,7 @@ def new_intermediate_request(id: AuthorityID, key: PrivateKey, name: str) -> str
 # ---- helpers ----
 
 
-def _certificate_builder(
+def _builder(
     subject: x509.Name, issuer: x509.Name, public: PublicKey, serial: int, start: float, lifetime: float
 ) -> x509.CertificateBuilder:
     valid_from = datetime.fromtimestamp(int(start), UTC)

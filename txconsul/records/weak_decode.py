@@ -12,7 +12,7 @@ Source: the documentation of mapstructure's weak decoding; Consul's of configura
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Generator, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from typing import Any, TypeVar
@@ -53,7 +53,7 @@ def from_mapping(record: type[R], raw: Mapping[str, object], weak: bool = True) 
 def mapping_steps(record: type[R], raw: Mapping[str, object]) -> Generator[None, None, tuple[R, list[str]]]:
     """Convert parsed JSON or HCL to a record in small steps: long lists are converted in parts."""
     reader, values = _Reader(weak=True), dict[str, object]()
-    for field, value in reader.fields_with_values(record, raw, ""):
+    for field, value in reader.match_fields(record, raw, ""):
         if field.shape.kind is Kind.LIST and isinstance(value, list) and len(value) > STEP_ELEMENTS:
             read: list[object] = []
             for start in range(0, len(value), STEP_ELEMENTS):
@@ -90,7 +90,7 @@ class _Reader:
         return record(
             **{
                 field.attribute: self.field(field, value, where)
-                for field, value in self.fields_with_values(record, raw, where)
+                for field, value in self.match_fields(record, raw, where)
             }
         )
 
@@ -100,17 +100,13 @@ class _Reader:
             errors = sorted(self.errors)
             raise BadValue(f"{len(errors)} error(s) decoding:\n\n" + "\n".join(f"* {error}" for error in errors))
 
-    def fields_with_values(
-        self, record: type[Record], raw: Mapping[str, object], where: str
-    ) -> list[tuple[Field, object]]:
+    def match_fields(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
         """The fields that are present, with their values."""
         names = _fields_by_name(record)
-        present = [(names.get(name) or names.get(name.lower()), value) for name, value in raw.items()]
-        if None in [field for field, _ in present] or len({field and field.attribute for field, _ in present}) < len(
-            raw
-        ):
-            present = self._present_fields(names, raw, where)
-        return [(field, value) for field, value in present if field is not None and value is not None]
+        pairs = [(names.get(name) or names.get(name.lower()), value) for name, value in raw.items()]
+        if None in [field for field, _ in pairs] or len({field and field.attribute for field, _ in pairs}) < len(raw):
+            pairs = self._present_fields(names, raw, where)
+        return [(field, value) for field, value in pairs if field is not None and value is not None]
 
     def field(self, field: Field, raw: object, where: str) -> object:
         """Convert the value of a field."""
@@ -215,12 +211,8 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 def _convert_number(expected: type, raw: str | float, unsigned: bool) -> object:
     """@raise ValueError: the text is not a number; C{OverflowError}: the number does not fit into 64 bits."""
     if isinstance(raw, str):
-        parsers: dict[type, Callable[[str], object]] = {
-            bool: parse_bool,
-            float: parse_float,
-            int: parse_uint if unsigned else parse_int,
-        }
-        return parsers[expected](raw or "0")
+        integer = parse_uint if unsigned else parse_int
+        return {bool: parse_bool, float: parse_float, int: integer}[expected](raw or "0")
     if expected is not int:
         return expected(raw)
     number = int(raw)

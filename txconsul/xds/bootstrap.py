@@ -54,11 +54,7 @@ def bootstrap(
     @param addresses: for metrics and readiness, by their settings in L{PAGES} and L{SINKS}.
     @param own_labels: for all metrics of this Envoy, as C{name=value}.
     """
-    default_labels = {
-        "local_cluster": service,
-        "consul.source.service": service,
-        "consul.source.datacenter": datacenter,
-    }
+    base_labels = {"local_cluster": service, "consul.source.service": service, "consul.source.datacenter": datacenter}
     listeners = [page_listener(page, addresses[name].to_envoy()) for name, page in PAGES.items() if name in addresses]
     options = {"@type": f"type.googleapis.com/{_HTTP2}", "explicit_http_config": {"http2_protocol_options": {}}}
     endpoints = [{"lb_endpoints": [{"endpoint": {"address": agent.to_envoy()}}]}]
@@ -68,7 +64,7 @@ def bootstrap(
         "layered_runtime": {
             "layers": [{"name": "base", "static_layer": {"re2.max_program_size.error_level": _PROGRAM_SIZE_MAX}}]
         },
-        "stats_config": {"stats_tags": labels(own_labels, default_labels)},
+        "stats_config": {"stats_tags": labels(own_labels, base_labels)},
         "stats_sinks": [sink(name, addresses[name].to_envoy()) for name in SINKS if name in addresses],
         "static_resources": {
             "clusters": [

@@ -18,13 +18,13 @@ from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, Upstream
 from txconsul.xds.endpoints import (
     Address,
     address,
-    connect_timeout_fields,
     discovery_fields,
     duration_fields,
     is_ip,
     load_assignment,
+    timeout_fields,
 )
-from txconsul.xds.envoy_protobuf import encode_message, typed_message
+from txconsul.xds.envoy_protobuf import encode_message, pack_any
 from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omit_on_error
 from txconsul.xds.proxy_config import UpstreamSettings, proxy_settings, upstream_settings
 from txconsul.xds.tls import common_tls, validation_context
@@ -36,30 +36,25 @@ _THIS_HOST = "127.0.0.1"
 _HTTP2 = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 
-def target_cluster_name(upstream_target: UpstreamTarget, target: str) -> str:
+def target_cluster_name(routing: UpstreamTarget, target: str) -> str:
     """The name of the cluster for a target. A customized chain has its own clusters."""
-    peer_service = upstream_target.peered.get(target)
-    name = upstream_target.targets[target].name if peer_service is None else peer_cluster_name(peer_service)
-    return (
-        name if not upstream_target.chain.customization_hash else f"{upstream_target.chain.customization_hash}~{name}"
-    )
+    peer_service = routing.peered.get(target)
+    name = routing.targets[target].name if peer_service is None else peer_cluster_name(peer_service)
+    return name if not routing.chain.customization_hash else f"{routing.chain.customization_hash}~{name}"
 
 
 def _tls_to_target(inputs: ConfigSnapshot, target: DiscoveryTarget) -> dict[str, object]:
     uri = str(ServiceID(inputs.roots.trust_domain, target.datacenter, target.service))
     roots = validation_context([root.root_cert for root in inputs.roots.roots])
     context = common_tls(roots, inputs.leaf, uri, limits=inputs.tls_outgoing)
-    return {
-        "name": _TLS,
-        "typed_config": typed_message("UpstreamTlsContext", common_tls_context=context, sni=target.sni),
-    }
+    return {"name": _TLS, "typed_config": pack_any("UpstreamTlsContext", common_tls_context=context, sni=target.sni)}
 
 
 def _tls_to_peer(inputs: ConfigSnapshot, peer_service: PeeredService, meta: PeeringServiceMeta) -> dict[str, object]:
     trust = validation_context(peer_service.trust.root_pems)
     context = common_tls(trust, inputs.leaf, *(meta.spiffe_id or ()), limits=inputs.tls_outgoing)
     sni = next(iter(meta.sni or ()), "")
-    return {"name": _TLS, "typed_config": typed_message("UpstreamTlsContext", common_tls_context=context, sni=sni)}
+    return {"name": _TLS, "typed_config": pack_any("UpstreamTlsContext", common_tls_context=context, sni=sni)}
 
 
 # ---- clusters ----
@@ -76,10 +71,10 @@ def local_clusters(proxy: ConnectProxyConfig) -> Iterator[Resource]:
 
 def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The clusters for upstreams, by name."""
-    for upstream_target in inputs.reached:
-        for node in (upstream_target.chain.nodes or {}).values():
+    for routing in inputs.reached:
+        for node in (routing.chain.nodes or {}).values():
             if node.resolver is not None:
-                yield from _resolver_clusters(inputs, upstream_target, node)
+                yield from _resolver_clusters(inputs, routing, node)
     for peer_service in inputs.peered:
         meta = peer_service.meta
         if meta is not None:
@@ -99,7 +94,7 @@ def _peer_cluster(inputs: ConfigSnapshot, peer_service: PeeredService, meta: Pee
     return encode_message(
         "Cluster",
         name=name,
-        connect_timeout=connect_timeout_fields(config.connect_timeout),
+        connect_timeout=timeout_fields(config.connect_timeout),
         common_lb_config={"healthy_panic_threshold": {}},
         transport_socket=_tls_to_peer(inputs, peer_service, meta),
         **discovery_fields(name, peer_service.instances, is_far=True),
@@ -115,28 +110,28 @@ def exposed_cluster_name(path: ExposePath, proxy: ConnectProxyConfig) -> str:
 
 def _local_app_cluster(proxy: ConnectProxyConfig) -> bytes | Omitted:
     if proxy.local_service_socket_path:
-        local_address: Address = {"pipe": {"path": proxy.local_service_socket_path}}
+        app_address: Address = {"pipe": {"path": proxy.local_service_socket_path}}
     else:
-        local_address = address(proxy.local_service_address or _THIS_HOST, proxy.local_service_port)
-    return _local_cluster(LOCAL, local_address, proxy_settings(proxy.config).protocol, proxy)
+        app_address = address(proxy.local_service_address or _THIS_HOST, proxy.local_service_port)
+    return _local_cluster(LOCAL, app_address, proxy_settings(proxy.config).protocol, proxy)
 
 
 @omit_on_error
-def _local_cluster(name: str, local_address: Address, protocol: str, proxy: ConnectProxyConfig) -> bytes:
+def _local_cluster(name: str, app_address: Address, protocol: str, proxy: ConnectProxyConfig) -> bytes:
     """The cluster for an application on the proxy's machine."""
     config = proxy_settings(proxy.config)
     max_connections = config.max_inbound_connections
-    socket = local_address.get("socket_address")
+    socket = app_address.get("socket_address")
     if socket and not 0 <= socket["port_value"] <= PORT_MAX:
         raise ValueError(f"there is no port {socket['port_value']}")
     return encode_message(
         "Cluster",
         name=name,
         type="STATIC" if socket is None or is_ip(socket["address"]) else "STRICT_DNS",
-        connect_timeout=connect_timeout_fields(config.local_connect_timeout),
+        connect_timeout=timeout_fields(config.local_connect_timeout),
         load_assignment={
             "cluster_name": name,
-            "endpoints": [{"lb_endpoints": [{"endpoint": {"address": local_address}}]}],
+            "endpoints": [{"lb_endpoints": [{"endpoint": {"address": app_address}}]}],
         },
         circuit_breakers={"thresholds": [{"max_connections": {"value": max_connections}}]} if max_connections else None,
         **_protocol_options(protocol),
@@ -146,13 +141,13 @@ def _local_cluster(name: str, local_address: Address, protocol: str, proxy: Conn
 def _protocol_options(protocol: str) -> dict[str, object]:
     if protocol not in ("http2", "grpc"):
         return {}
-    options = typed_message("HttpProtocolOptions", explicit_http_config={"http2_protocol_options": {}})
+    options = pack_any("HttpProtocolOptions", explicit_http_config={"http2_protocol_options": {}})
     return {"typed_extension_protocol_options": {_HTTP2: options}}
 
 
-def _cluster_targets(upstream_target: UpstreamTarget, resolver: DiscoveryResolver) -> list[tuple[str, str]]:
+def _cluster_targets(routing: UpstreamTarget, resolver: DiscoveryResolver) -> list[tuple[str, str]]:
     """The clusters of a resolver and their targets: one or, with failover targets, several."""
-    name = target_cluster_name(upstream_target, resolver.target)
+    name = target_cluster_name(routing, resolver.target)
     failover_targets = (resolver.failover and resolver.failover.targets) or ()
     if not failover_targets:
         return [(name, resolver.target)]
@@ -160,31 +155,26 @@ def _cluster_targets(upstream_target: UpstreamTarget, resolver: DiscoveryResolve
     return [(f"failover-target~{number}~{name}", target) for number, target in enumerate(targets)]
 
 
-def _resolver_clusters(
-    inputs: ConfigSnapshot, upstream_target: UpstreamTarget, node: DiscoveryGraphNode
-) -> Iterator[Resource]:
+def _resolver_clusters(inputs: ConfigSnapshot, routing: UpstreamTarget, node: DiscoveryGraphNode) -> Iterator[Resource]:
     """One cluster, or with failover targets an aggregate cluster and its parts."""
     resolver = node.resolver
     assert resolver is not None
-    parts = _cluster_targets(upstream_target, resolver)
+    parts = _cluster_targets(routing, resolver)
     if len(parts) > 1:
-        name = target_cluster_name(upstream_target, resolver.target)
+        name = target_cluster_name(routing, resolver.target)
         yield name, _aggregate_cluster(name, [cluster for cluster, _ in parts], resolver.connect_timeout)
     for cluster, target in parts:
-        yield cluster, _target_cluster(inputs, upstream_target, node, cluster, target)
+        yield cluster, _target_cluster(inputs, routing, node, cluster, target)
 
 
 @omit_on_error
 def _aggregate_cluster(name: str, clusters: list[str], connect_timeout: int) -> bytes:
-    cluster_type = {
-        "name": "envoy.clusters.aggregate",
-        "typed_config": typed_message("AggregateCluster", clusters=clusters),
-    }
+    cluster_type = {"name": "envoy.clusters.aggregate", "typed_config": pack_any("AggregateCluster", clusters=clusters)}
     return encode_message(
         "Cluster",
         name=name,
         alt_stat_name=name,
-        connect_timeout=connect_timeout_fields(connect_timeout),
+        connect_timeout=timeout_fields(connect_timeout),
         lb_policy="CLUSTER_PROVIDED",
         cluster_type=cluster_type,
     )
@@ -192,26 +182,24 @@ def _aggregate_cluster(name: str, clusters: list[str], connect_timeout: int) -> 
 
 @omit_on_error
 def _target_cluster(
-    inputs: ConfigSnapshot, upstream_target: UpstreamTarget, node: DiscoveryGraphNode, name: str, target: str
+    inputs: ConfigSnapshot, routing: UpstreamTarget, node: DiscoveryGraphNode, name: str, target: str
 ) -> bytes:
     assert node.resolver is not None
-    peer_service = upstream_target.peered.get(target)
+    peer_service = routing.peered.get(target)
     meta = None if peer_service is None else peer_service.meta
     return encode_message(
         "Cluster",
         name=name,
         alt_stat_name=name,
-        connect_timeout=connect_timeout_fields(node.resolver.connect_timeout),
+        connect_timeout=timeout_fields(node.resolver.connect_timeout),
         common_lb_config={"healthy_panic_threshold": {}},
-        transport_socket=_tls_to_target(inputs, upstream_target.targets[target])
+        transport_socket=_tls_to_target(inputs, routing.targets[target])
         if peer_service is None or meta is None
         else _tls_to_peer(inputs, peer_service, meta),
-        **discovery_fields(
-            name, upstream_target.instances.get(target, ()), is_far=_uses_wan(inputs, upstream_target, target)
-        ),
-        **_limit_fields(upstream_settings(upstream_target.upstream.config)),
+        **discovery_fields(name, routing.instances.get(target, ()), is_far=_uses_wan(inputs, routing, target)),
+        **_limit_fields(upstream_settings(routing.upstream.config)),
         **load_balancing_fields(node.load_balancer),
-        **_protocol_options(upstream_target.chain.protocol),
+        **_protocol_options(routing.chain.protocol),
     )
 
 
@@ -259,21 +247,19 @@ def load_balancing_fields(balancer: LoadBalancer | None) -> dict[str, object]:
 
 def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:
     """The instances of each cluster that does not contain them itself, by its name."""
-    for upstream_target in inputs.reached:
-        for node in (upstream_target.chain.nodes or {}).values():
+    for routing in inputs.reached:
+        for node in (routing.chain.nodes or {}).values():
             if node.resolver is None:
                 continue
-            for cluster, target in _cluster_targets(upstream_target, node.resolver):
-                is_far = _uses_wan(inputs, upstream_target, target)
-                yield from load_assignment(cluster, upstream_target.instances.get(target, ()), is_far=is_far)
+            for cluster, target in _cluster_targets(routing, node.resolver):
+                is_far = _uses_wan(inputs, routing, target)
+                yield from load_assignment(cluster, routing.instances.get(target, ()), is_far=is_far)
     for peer_service in inputs.peered:
         if peer_service.meta is not None:
             yield from load_assignment(peer_cluster_name(peer_service), peer_service.instances, is_far=True)
 
 
-def _uses_wan(inputs: ConfigSnapshot, upstream_target: UpstreamTarget, target: str) -> bool:
+def _uses_wan(inputs: ConfigSnapshot, routing: UpstreamTarget, target: str) -> bool:
     """Whether to use the instances' WAN addresses."""
-    end = upstream_target.targets[target]
-    return target in upstream_target.peered or (
-        end.datacenter != inputs.datacenter and end.mesh_gateway.mode != "local"
-    )
+    end = routing.targets[target]
+    return target in routing.peered or (end.datacenter != inputs.datacenter and end.mesh_gateway.mode != "local")

@@ -54,7 +54,7 @@ def duration_fields(time: int) -> dict[str, int]:
     return {"seconds": seconds, "nanos": nanos}
 
 
-def connect_timeout_fields(time: int = 0) -> dict[str, int]:
+def timeout_fields(time: int = 0) -> dict[str, int]:
     """
     A cluster's connect timeout, as the fields of protobuf's C{Duration}.
 
@@ -72,19 +72,17 @@ def discovery_fields(
     @param is_far: whether they are in another datacenter.
     @param all_names: whether Envoy resolves all host names, not only that of one healthy instance.
     """
-    dns_instances = _instances_with_host_names(nodes, is_far=is_far)
-    if not dns_instances:
+    by_dns = _instances_with_host_names(nodes, is_far=is_far)
+    if not by_dns:
         return {"type": "EDS", "eds_cluster_config": {"eds_config": ADS}}
     if not all_names:
-        healthy = [
-            instance for instance in dns_instances if CRITICAL not in {check.status for check in instance.checks or ()}
-        ]
-        dns_instances = (healthy or dns_instances)[:1]
+        healthy = [instance for instance in by_dns if CRITICAL not in {check.status for check in instance.checks or ()}]
+        by_dns = (healthy or by_dns)[:1]
     return {
         "type": "STRICT_DNS" if all_names else "LOGICAL_DNS",
         "dns_refresh_rate": duration_fields(_LOOKUP_SECONDS * SECOND),
         "dns_lookup_family": "V4_ONLY",
-        "load_assignment": {"cluster_name": name, "endpoints": [_endpoints(dns_instances, is_far=is_far)]},
+        "load_assignment": {"cluster_name": name, "endpoints": [_endpoints(by_dns, is_far=is_far)]},
     }
 
 
@@ -117,12 +115,12 @@ def _endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> dict[str, 
 
 def _instances_with_host_names(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> list[CheckServiceNode]:
     """The instances whose address is a host name."""
-    dns_instances = []
+    by_dns = []
     for instance in nodes:
         host, port = _host_and_port(instance, is_far=is_far)
         if not is_ip(host) and _is_usable(host, port):
-            dns_instances.append(instance)
-    return dns_instances
+            by_dns.append(instance)
+    return by_dns
 
 
 def _is_usable(host: str, port: int) -> bool:

@@ -171,14 +171,12 @@ _TYPES = {
 }
 
 
-def _type_url(name: str) -> str:
+def _url(name: str) -> str:
     return f"type.googleapis.com/envoy.{_TYPES[name]}"
 
 
 #: The type URLs of the resources.
-CLUSTER, ENDPOINT, LISTENER, ROUTE = map(
-    _type_url, ("Cluster", "ClusterLoadAssignment", "Listener", "RouteConfiguration")
-)
+CLUSTER, ENDPOINT, LISTENER, ROUTE = map(_url, ("Cluster", "ClusterLoadAssignment", "Listener", "RouteConfiguration"))
 
 
 def encode_message(message: str, **fields: object) -> bytes:
@@ -191,9 +189,9 @@ def encode_message(message: str, **fields: object) -> bytes:
     return data
 
 
-def typed_message(message: str, **fields: object) -> dict[str, object]:
+def pack_any(message: str, **fields: object) -> dict[str, object]:
     """A message as C{google.protobuf.Any}."""
-    return {"type_url": _type_url(message), "value": encode_message(message, **fields)}
+    return {"type_url": _url(message), "value": encode_message(message, **fields)}
 
 
 def read(message: str, data: bytes) -> Any:

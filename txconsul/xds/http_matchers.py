@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from txconsul.records.config_entry.intentions import IntentionHTTPHeaderPermission, IntentionHTTPPermission
-from txconsul.records.config_entry.router import (
-    ServiceRouteHTTPMatchHeader,
-)
+from txconsul.records.config_entry.router import ServiceRouteHTTPMatchHeader
 
 _MATCH_TYPES = ("exact", "regex", "prefix", "suffix", "contains")
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from txconsul.connect.envoy_validation import header_string_problem
+from txconsul.connect.envoy_validation import header_problem
 from txconsul.xds.bind_addresses import gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort
 from txconsul.xds.endpoints import address
@@ -44,10 +44,8 @@ def _listeners_at(host: str, entrance: IngressPort) -> Iterator[Resource]:
     if not host:  # an upstream would take this for the default address
         yield name, Omitted("the address is empty")
     elif protocol == "tcp":
-        for _, upstream_target in entrance.services:
-            yield upstream_listener(
-                replace(upstream_target, upstream=replace(upstream_target.upstream, local_bind_address=host))
-            )
+        for _, routing in entrance.services:
+            yield upstream_listener(replace(routing, upstream=replace(routing.upstream, local_bind_address=host)))
     else:
         proxy_filter = http_proxy_filter(str(port), f"ingress_upstream_{port}", protocol)
         yield name, listener(name, address(host, port), [{"filters": [proxy_filter]}], OUTBOUND)
@@ -59,29 +57,27 @@ def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:
         if entrance.listener.protocol != "tcp":
             yield str(entrance.listener.port), _route_configuration(entrance)
         else:
-            for _, upstream_target in entrance.services:
-                yield from upstream_routes(upstream_target)
+            for _, routing in entrance.services:
+                yield from upstream_routes(routing)
 
 
 @omit_on_error
 def _route_configuration(entrance: IngressPort) -> bytes:
-    return encode_message(
-        "RouteConfiguration", name=str(entrance.listener.port), virtual_hosts=[*_virtual_hosts(entrance)]
-    )
+    return encode_message("RouteConfiguration", name=str(entrance.listener.port), virtual_hosts=[*_hosts(entrance)])
 
 
-def _virtual_hosts(entrance: IngressPort) -> Iterator[dict[str, object]]:
+def _hosts(entrance: IngressPort) -> Iterator[dict[str, object]]:
     """
     Envoy's C{VirtualHost}s. Clients may include the port in the host name.
 
     Envoy refuses all routes if a domain occurs twice, in any letter case. It is assigned to the first service.
     """
     taken: set[str] = set()
-    for service, upstream_target in entrance.services:
+    for service, routing in entrance.services:
         names = [name.lower() for name in service.hosts or (f"{service.name}.ingress.*",)]
         all_names = [*names, *(f"{name}:{entrance.listener.port}" for name in names if name != "*")]
         domains = [name for name in dict.fromkeys(all_names) if name not in taken]
         taken.update(domains)
-        if domains and not header_string_problem(service.name):
+        if domains and not header_problem(service.name):
             changed = header_fields(service.request_headers, service.response_headers)
-            yield {"name": service.name, "domains": domains, "routes": routes_to(upstream_target), **changed}
+            yield {"name": service.name, "domains": domains, "routes": routes_to(routing), **changed}

@@ -20,11 +20,11 @@ from txconsul.xds.bind_addresses import default_host, format_bind_address, publi
 from txconsul.xds.clusters import LOCAL, exposed_cluster_name, peer_cluster_name, target_cluster_name
 from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, PeeredService, UpstreamTarget, upstream_name
 from txconsul.xds.endpoints import ADS, Address, address, duration_fields, is_ip
-from txconsul.xds.envoy_protobuf import encode_message, typed_message
+from txconsul.xds.envoy_protobuf import encode_message, pack_any
 from txconsul.xds.omitted import Omitted, Resource, omit_on_error
 from txconsul.xds.proxy_config import proxy_settings
 from txconsul.xds.rbac import rbac_rules
-from txconsul.xds.tls import common_tls, join_certificates, validation_context
+from txconsul.xds.tls import common_tls, pem_bundle, validation_context
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND, why_closed
 
 #: The prefix of the name of a sidecar's listener for the mesh.
@@ -54,7 +54,7 @@ _CLIENT_CERT_HEADERS = {
 
 def _filter(name: str, message: str, **fields: object) -> dict[str, object]:
     """One of Envoy's filters."""
-    return {"name": f"envoy.filters.{name}", "typed_config": typed_message(message, **fields)}
+    return {"name": f"envoy.filters.{name}", "typed_config": pack_any(message, **fields)}
 
 
 _ROUTER = _filter("http.router", "Router")
@@ -75,9 +75,9 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
             f"exposed_path_{_NOT_ALPHANUMERIC.sub('', path.path)}:{default_host(inputs.service)}:{path.listener_port}"
         )
         yield name, Omitted(DEFAULTS_UNKNOWN) if inputs.lacks_defaults else _exposed_path_listener(inputs, name, path)
-    for upstream_target in inputs.reached:
-        name, message = upstream_listener(upstream_target)
-        why = why_closed(proxy, OUTBOUND, upstream_target.chain.protocol)
+    for routing in inputs.reached:
+        name, message = upstream_listener(routing)
+        why = why_closed(proxy, OUTBOUND, routing.chain.protocol)
         yield name, Omitted(why) if why else message
     for peer_service in inputs.peered:
         if peer_service.meta is not None:
@@ -150,7 +150,7 @@ def inbound_filter_chain(
         filters = [_filter("network.rbac", "NetworkRBAC", rules=rbac, stat_prefix="connect_authz")]
         filters.append(tcp_proxy_filter(prefix, str(action["cluster"])))
         protocols = ()
-    context = typed_message(
+    context = pack_any(
         "DownstreamTlsContext",
         common_tls_context=common_tls(
             _validation_context(inputs.roots, peers), leaf, protocols=protocols, limits=inputs.tls_incoming
@@ -175,10 +175,8 @@ def _validation_context(roots: IndexedCARoots, peers: Sequence[PeerTrust]) -> di
     if not peers:
         return validation_context(own)
     bundles = {roots.trust_domain: own, **{peer.trust_domain: peer.root_pems for peer in peers}}
-    domains = [
-        {"name": name, "trust_bundle": {"inline_string": join_certificates(pems)}} for name, pems in bundles.items()
-    ]
-    validator = typed_message("SpiffeValidator", trust_domains=domains)
+    domains = [{"name": name, "trust_bundle": {"inline_string": pem_bundle(pems)}} for name, pems in bundles.items()]
+    validator = pack_any("SpiffeValidator", trust_domains=domains)
     return {"custom_validator_config": {"name": "envoy.tls.cert_validator.spiffe", "typed_config": validator}}
 
 
@@ -225,7 +223,7 @@ def listener(
         return Omitted(f"{socket['address']} is no IP address")
     if socket and not 0 < socket["port_value"] <= PORT_MAX:
         return Omitted(f"there is no port {socket['port_value']}")
-    inspector = {"name": "envoy.filters.listener.tls_inspector", "typed_config": typed_message("TlsInspector")}
+    inspector = {"name": "envoy.filters.listener.tls_inspector", "typed_config": pack_any("TlsInspector")}
     return encode_message(
         "Listener",
         name=name,
@@ -271,24 +269,24 @@ def _http_filters(protocol: str, *first: dict[str, object]) -> list[dict[str, ob
 # ---- outbound ----
 
 
-def upstream_listener(upstream_target: UpstreamTarget) -> Resource:
+def upstream_listener(routing: UpstreamTarget) -> Resource:
     """The listener for an upstream, with its name."""
-    name = f"{upstream_target.name}:{format_bind_address(upstream_target.upstream)}"
-    return name, _encode_upstream_listener(name, upstream_target)
+    name = f"{routing.name}:{format_bind_address(routing.upstream)}"
+    return name, _encode_upstream_listener(name, routing)
 
 
 @omit_on_error
-def _encode_upstream_listener(name: str, upstream_target: UpstreamTarget) -> bytes | Omitted:
-    chain = upstream_target.chain
+def _encode_upstream_listener(name: str, routing: UpstreamTarget) -> bytes | Omitted:
+    chain = routing.chain
     prefix = f"upstream.{chain.service_name}.{chain.namespace}.{chain.partition}.{chain.datacenter}"
     if chain.protocol in HTTP_LIKE:
-        proxy_filter = http_proxy_filter(upstream_target.name, prefix, chain.protocol)
+        proxy_filter = http_proxy_filter(routing.name, prefix, chain.protocol)
     else:
         resolver = (chain.nodes or {})[chain.start_node].resolver
         if resolver is None:
             return Omitted(f"the protocol {chain.protocol} cannot be routed or split")
-        proxy_filter = tcp_proxy_filter(prefix, target_cluster_name(upstream_target, resolver.target))
-    return listener(name, upstream_address(upstream_target.upstream), [{"filters": [proxy_filter]}], OUTBOUND)
+        proxy_filter = tcp_proxy_filter(prefix, target_cluster_name(routing, resolver.target))
+    return listener(name, upstream_address(routing.upstream), [{"filters": [proxy_filter]}], OUTBOUND)
 
 
 @omit_on_error

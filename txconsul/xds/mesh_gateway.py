@@ -13,7 +13,7 @@ from txconsul.connect.sni import exported_name, name_within
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.xds.bind_addresses import HostPort, gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.endpoints import address, connect_timeout_fields, discovery_fields, load_assignment
+from txconsul.xds.endpoints import address, discovery_fields, load_assignment, timeout_fields
 from txconsul.xds.envoy_protobuf import encode_message
 from txconsul.xds.listeners import listener, sni_proxy_filters, tcp_proxy_filter, usable_server_names
 from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omit_on_error
@@ -42,9 +42,7 @@ def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
 @omit_on_error
 def _cluster(name: str, nodes: Sequence[CheckServiceNode], is_far: bool, all_names: bool) -> bytes:
     discovery = discovery_fields(name, nodes, is_far=is_far, all_names=all_names)
-    return encode_message(
-        "Cluster", name=name, connect_timeout=connect_timeout_fields(), outlier_detection={}, **discovery
-    )
+    return encode_message("Cluster", name=name, connect_timeout=timeout_fields(), outlier_detection={}, **discovery)
 
 
 def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:

@@ -75,10 +75,8 @@ def denial_reason(intention: Intention) -> str:
 
 def _principal(name: str, others: Sequence[str], trust: str) -> dict[str, object]:
     """Matches a service's certificate, except for some other services."""
-    identity, exceptions = (
-        _service_principal(name, trust),
-        [{"not_id": _service_principal(other, trust)} for other in others],
-    )
+    identity = _service_principal(name, trust)
+    exceptions = [{"not_id": _service_principal(other, trust)} for other in others]
     return {"and_ids": {"ids": [identity, *exceptions]}} if exceptions else identity
 
 

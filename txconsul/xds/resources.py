@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
-from txconsul.connect.envoy_validation import (
-    hash_policy_problem,
-    header_string_problem,
-    modifiers_problem,
-    route_problem,
-)
+from txconsul.connect.envoy_validation import hash_policy_problem, header_problem, modifiers_problem, route_problem
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.balancing import LoadBalancer
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
@@ -137,7 +132,7 @@ def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:
         yield ""
         yield from (f"upstream {target.name}: {problem}" for problem in _chain_problems(target.chain))
     for service in [service for port in inputs.entrances for service, _ in port.services]:
-        if problem := header_string_problem(service.name):
+        if problem := header_problem(service.name):
             yield f"service {service.name!r} is left out: its name {problem}"
         if problem := modifiers_problem(service):
             yield f"service {service.name}: a header is not changed: {problem}"

@@ -27,38 +27,38 @@ _ANYTHING: dict[str, object] = {"prefix": "/"}
 
 def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The routes to each HTTP upstream, by its name."""
-    for upstream_target in inputs.reached:
-        yield from upstream_routes(upstream_target)
+    for routing in inputs.reached:
+        yield from upstream_routes(routing)
 
 
-def upstream_routes(upstream_target: UpstreamTarget) -> Iterator[Resource]:
+def upstream_routes(routing: UpstreamTarget) -> Iterator[Resource]:
     """The routes to one upstream, if it has an HTTP protocol."""
-    if upstream_target.chain.protocol in HTTP_LIKE:
-        yield upstream_target.name, _route_configuration(upstream_target)
+    if routing.chain.protocol in HTTP_LIKE:
+        yield routing.name, _route_configuration(routing)
 
 
 @omit_on_error
-def _route_configuration(upstream_target: UpstreamTarget) -> bytes:
-    host = {"name": upstream_target.name, "domains": ["*"], "routes": routes_to(upstream_target)}
-    return encode_message("RouteConfiguration", name=upstream_target.name, virtual_hosts=[host])
+def _route_configuration(routing: UpstreamTarget) -> bytes:
+    host = {"name": routing.name, "domains": ["*"], "routes": routes_to(routing)}
+    return encode_message("RouteConfiguration", name=routing.name, virtual_hosts=[host])
 
 
-def routes_to(upstream_target: UpstreamTarget) -> list[dict[str, object]]:
+def routes_to(routing: UpstreamTarget) -> list[dict[str, object]]:
     """Envoy's C{Route}s to an HTTP service, without those that Envoy would reject."""
-    nodes = upstream_target.chain.nodes or {}
-    start = nodes[upstream_target.chain.start_node]
+    nodes = routing.chain.nodes or {}
+    start = nodes[routing.chain.start_node]
     if start.routes is not None:
         valid = [route for route in start.routes if route.definition is None or not route_problem(route.definition)]
-        return [_route(upstream_target, route, nodes[route.next_node]) for route in valid]
-    action = _route_action(upstream_target, start)
+        return [_route(routing, route, nodes[route.next_node]) for route in valid]
+    action = _route_action(routing, start)
     if start.resolver is not None and start.resolver.request_timeout:
         action["timeout"] = duration_fields(start.resolver.request_timeout)
     return [{"match": _ANYTHING, "route": action}]
 
 
-def _route(upstream_target: UpstreamTarget, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> dict[str, object]:
+def _route(routing: UpstreamTarget, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> dict[str, object]:
     definition = route.definition
-    match, action = _route_match(definition.match if definition else None), _route_action(upstream_target, next_node)
+    match, action = _route_match(definition.match if definition else None), _route_action(routing, next_node)
     fields: dict[str, object] = {"match": match, "route": action}
     destination = definition and definition.destination
     if destination:
@@ -67,17 +67,17 @@ def _route(upstream_target: UpstreamTarget, route: DiscoveryRoute, next_node: Di
     return fields
 
 
-def _route_action(upstream_target: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, object]:
+def _route_action(routing: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, object]:
     """Envoy's C{RouteAction}: the destination of requests at a splitter or resolver node."""
     by_hash = hash_policy_fields(node.load_balancer)
     if node.resolver is not None:
-        return {"cluster": target_cluster_name(upstream_target, node.resolver.target), **by_hash}
-    nodes, shares = upstream_target.chain.nodes or {}, []
+        return {"cluster": target_cluster_name(routing, node.resolver.target), **by_hash}
+    nodes, shares = routing.chain.nodes or {}, []
     for split in node.splits or ():
         resolver = nodes[split.next_node].resolver
         weight = round(split.weight * _WHOLE / 100)
         if resolver is not None and weight:
-            share = {"name": target_cluster_name(upstream_target, resolver.target), "weight": {"value": weight}}
+            share = {"name": target_cluster_name(routing, resolver.target), "weight": {"value": weight}}
             definition = split.definition
             shares.append(
                 share | (header_fields(definition.request_headers, definition.response_headers) if definition else {})

@@ -13,8 +13,8 @@ from txconsul.connect.sni import name_within
 from txconsul.xds.bind_addresses import HostPort, gateway_addresses
 from txconsul.xds.clusters import load_balancing_fields
 from txconsul.xds.config_snapshot import ConfigSnapshot, LinkedService
-from txconsul.xds.endpoints import address, connect_timeout_fields, discovery_fields, load_assignment
-from txconsul.xds.envoy_protobuf import encode_message, typed_message
+from txconsul.xds.endpoints import address, discovery_fields, load_assignment, timeout_fields
+from txconsul.xds.envoy_protobuf import encode_message, pack_any
 from txconsul.xds.listeners import inbound_filter_chain, listener, tcp_proxy_filter, usable_server_names
 from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omit_on_error
 from txconsul.xds.routes import hash_policy_fields
@@ -37,7 +37,7 @@ def _cluster(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> byte
     return encode_message(
         "Cluster",
         name=name,
-        connect_timeout=connect_timeout_fields(linked.resolver.connect_timeout),
+        connect_timeout=timeout_fields(linked.resolver.connect_timeout),
         outlier_detection={},
         transport_socket=_upstream_tls(linked),
         **load_balancing_fields(linked.resolver.load_balancer),
@@ -56,10 +56,7 @@ def _upstream_tls(linked: LinkedService) -> dict[str, object] | None:
         trust["match_typed_subject_alt_names"] = [{"san_type": kind, "matcher": {"exact": link.sni}} for kind in kinds]
     certificates = [{"certificate_chain": {"filename": link.cert_file}, "private_key": {"filename": link.key_file}}]
     context = {"tls_certificates": certificates if link.cert_file else [], "validation_context": trust}
-    return {
-        "name": "tls",
-        "typed_config": typed_message("UpstreamTlsContext", common_tls_context=context, sni=link.sni),
-    }
+    return {"name": "tls", "typed_config": pack_any("UpstreamTlsContext", common_tls_context=context, sni=link.sni)}
 
 
 def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:

@@ -71,9 +71,9 @@ def cipher_name(suite: str) -> str:
 
 def validation_context(roots: Iterable[str]) -> dict[str, object]:
     """Envoy's C{ValidationContext} for all certificates signed by these roots."""
-    return {"trusted_ca": {"inline_string": join_certificates(roots)}}
+    return {"trusted_ca": {"inline_string": pem_bundle(roots)}}
 
 
-def join_certificates(roots: Iterable[str]) -> str:
+def pem_bundle(roots: Iterable[str]) -> str:
     """Concatenate certificates."""
     return "".join([f"{root.rstrip()}\n" for root in roots])

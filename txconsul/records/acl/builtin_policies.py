@@ -95,7 +95,7 @@ def schema(template: Template) -> str:
     return msgspec.json.encode(_SCHEMA).decode() if template.named else ""
 
 
-def _builtin_id(last: int) -> str:
+def _id(last: int) -> str:
     return f"00000000-0000-0000-0000-{last:012}"
 
 
@@ -109,34 +109,30 @@ NODE_TEMPLATE = "builtin/node"
 #: By name.
 TEMPLATES = {
     SERVICE_TEMPLATE: Template(
-        _builtin_id(3),
+        _id(3),
         _format_rules(_NAMED, _SIDECAR, _SERVICES, _NODES),
         "A service registers itself and its sidecar proxy, and finds others",
         named=True,
     ),
     NODE_TEMPLATE: Template(
-        _builtin_id(4),
+        _id(4),
         _format_rules(('node "{{.Name}}"', "write"), _SERVICES),
         "An agent registers its node, and finds services",
         named=True,
     ),
     "builtin/dns": Template(
-        _builtin_id(5),
-        _format_rules(_NODES, _SERVICES, ('query_prefix ""', "read")),
-        "DNS answers for all nodes and services",
+        _id(5), _format_rules(_NODES, _SERVICES, ('query_prefix ""', "read")), "DNS answers for all nodes and services"
     ),
     "builtin/nomad-server": Template(
-        _builtin_id(6), _format_rules(("acl", "write"), *_NOMAD, indent="  "), "What servers of Nomad need"
+        _id(6), _format_rules(("acl", "write"), *_NOMAD, indent="  "), "What servers of Nomad need"
     ),
     "builtin/api-gateway": Template(
-        _builtin_id(8),
+        _id(8),
         _format_rules(("mesh", "read"), _NODES, _SERVICES, _NAMED, prefix=""),
         "An API gateway registers itself, and finds services",
         named=True,
     ),
     "builtin/nomad-client": Template(
-        _builtin_id(9),
-        _format_rules(*_NOMAD, ('key_prefix ""', "read"), prefix="", indent="  "),
-        "What clients of Nomad need",
+        _id(9), _format_rules(*_NOMAD, ('key_prefix ""', "read"), prefix="", indent="  "), "What clients of Nomad need"
     ),
 }

@@ -8,21 +8,18 @@ again.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Generic, TypeVar
+from typing import Generic
 
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
+from txconsul.state.db.table import K, R
 from txconsul.state.schema.tables import Pair, Tables
 
 #: Instances built in one step: a few hundred microseconds of work.
 STEP_ROWS = 100
 #: How many instances can be looked up in the time that building one takes.
 LOOKS = 10
-
-
-K = TypeVar("K")
-R = TypeVar("R")
 
 
 class _Callback(Generic[K, R]):

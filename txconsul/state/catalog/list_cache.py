@@ -100,10 +100,7 @@ class Listing:
     """
 
     def __init__(
-        self,
-        kinds: Collection[str],
-        names: Callable[[], Iterable[str]],
-        rows_of: Callable[[str], list[Row]],
+        self, kinds: Collection[str], names: Callable[[], Iterable[str]], rows_of: Callable[[str], list[Row]]
     ) -> None:
         self._kinds = frozenset(kinds)
         self._names = names

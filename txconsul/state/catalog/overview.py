@@ -45,11 +45,7 @@ _Counts = defaultdict[str, Counter[str]]
 def _summaries(counts: _Counts) -> tuple[HealthSummary, ...] | None:
     summaries = [
         HealthSummary(
-            name=name,
-            total=sum(own.values()),
-            passing=own[PASSING],
-            warning=own[WARNING],
-            critical=own[CRITICAL],
+            name=name, total=sum(own.values()), passing=own[PASSING], warning=own[WARNING], critical=own[CRITICAL]
         )
         for name, own in sorted(counts.items())
     ]

@@ -284,10 +284,8 @@ class Registrations:
             return
         for key in tables.services_by_name.keys(gateway.lower()):
             service = tables.services.rows[key]
-            own_addresses = service.tagged_addresses or {}
-            addresses = {
-                tag: address for tag, address in own_addresses.items() if not tag.startswith(f"{TAG}:")
-            } | behind
+            tagged = service.tagged_addresses or {}
+            addresses = {tag: address for tag, address in tagged.items() if not tag.startswith(f"{TAG}:")} | behind
             if addresses != service.tagged_addresses:  # None and an empty map are different
                 # as in Consul, missing tags and metadata become empty ones here
                 changed = replace(service, tagged_addresses=addresses, meta=service.meta or {}, tags=service.tags or ())

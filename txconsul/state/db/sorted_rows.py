@@ -199,11 +199,7 @@ class OrderedRows(Generic[R]):
 
     __slots__ = ("_blocks", "_highest", "_weigh", "bytes_replaced", "index_of", "is_settled")
 
-    def __init__(
-        self,
-        index_of: Callable[[R], int] = lambda row: 0,
-        weigh: Callable[[R], int] = lambda row: 0,
-    ) -> None:
+    def __init__(self, index_of: Callable[[R], int] = lambda row: 0, weigh: Callable[[R], int] = lambda row: 0) -> None:
         self.index_of = index_of
         self.bytes_replaced = 0
         self.is_settled = True

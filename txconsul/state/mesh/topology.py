@@ -185,15 +185,15 @@ def _summaries(
     decisions: Mapping[str, IntentionDecision] | None,
 ) -> tuple[TopologySummary, ...]:
     """Summaries of services by name, each with the source of the relation. Names are case-insensitive."""
-    sources_by_name = {name.lower(): source for name, source in (sources or {}).items()}
-    decisions_by_name = {name.lower(): decision for name, decision in (decisions or {}).items()}
+    source_of = {name.lower(): source for name, source in (sources or {}).items()}
+    by_name = {name.lower(): decision for name, decision in (decisions or {}).items()}
     summaries = [
         summary.summary(
             TopologySummary,
-            intention=decisions_by_name.get(summary.name.lower(), _UNDECIDED),
-            source=sources_by_name[summary.name.lower()],
+            intention=by_name.get(summary.name.lower(), _UNDECIDED),
+            source=source_of[summary.name.lower()],
         )
         for summary in summarize(instances or ()).values()
-        if summary.kind in _TOPOLOGY_KINDS and summary.name.lower() in sources_by_name
+        if summary.kind in _TOPOLOGY_KINDS and summary.name.lower() in source_of
     ]
     return tuple(sorted(summaries, key=lambda summary: summary.name))  # type: ignore[arg-type]

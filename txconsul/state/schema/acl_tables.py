@@ -64,15 +64,12 @@ class ACLTables:
     def __init__(self, journal: Journal) -> None:
         self.policies_by_name: Index[str, ACLPolicy] = Index(lambda key, policy: (policy.name.lower(),))
         self.policies: Table[str, ACLPolicy] = Table(
-            "acl-policies", journal, indexes=(self.policies_by_name,), touches=_table_watch_keys("acl-policies")
+            "acl-policies", journal, indexes=(self.policies_by_name,), touches=_watch_keys("acl-policies")
         )
         self.roles_by_name: Index[str, ACLRole] = Index(lambda key, role: (role.name.lower(),))
         self.roles_by_policy: Index[str, ACLRole] = Index(lambda key, role: _link_ids(role.policies))
         self.roles: Table[str, ACLRole] = Table(
-            "acl-roles",
-            journal,
-            indexes=(self.roles_by_name, self.roles_by_policy),
-            touches=_table_watch_keys("acl-roles"),
+            "acl-roles", journal, indexes=(self.roles_by_name, self.roles_by_policy), touches=_watch_keys("acl-roles")
         )
         self.tokens_by_accessor: Index[str, ACLToken] = Index(lambda key, token: (digits(token.accessor_id),))
         self.tokens_by_policy: Index[str, ACLToken] = Index(lambda key, token: _link_ids(token.policies))
@@ -91,12 +88,12 @@ class ACLTables:
                 self.tokens_by_auth_method,
                 self.tokens_by_service,
             ),
-            touches=_table_watch_keys("acl-tokens"),
+            touches=_watch_keys("acl-tokens"),
         )
         self.expiring = Expiring()
         self.tokens.follow(self.expiring)
         self.auth_methods: Table[str, ACLAuthMethod] = Table(
-            "acl-auth-methods", journal, touches=_table_watch_keys("acl-auth-methods")
+            "acl-auth-methods", journal, touches=_watch_keys("acl-auth-methods")
         )
         self.binding_rules_by_auth_method: Index[str, ACLBindingRule] = Index(
             lambda key, rule: (rule.auth_method.lower(),)
@@ -105,7 +102,7 @@ class ACLTables:
             "acl-binding-rules",
             journal,
             indexes=(self.binding_rules_by_auth_method,),
-            touches=_table_watch_keys("acl-binding-rules"),
+            touches=_watch_keys("acl-binding-rules"),
         )
 
     def all(self) -> tuple[Table[str, Any], ...]:
@@ -113,7 +110,7 @@ class ACLTables:
         return (self.tokens, self.policies, self.roles, self.binding_rules, self.auth_methods)
 
 
-def _table_watch_keys(name: str) -> Callable[[str, object, object], tuple[Key, ...]]:
+def _watch_keys(name: str) -> Callable[[str, object, object], tuple[Key, ...]]:
     touched = (table(name),)
     return lambda key, before, after: touched
 

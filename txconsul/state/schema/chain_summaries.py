@@ -12,13 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from txconsul.connect.chain_config_entries import (
-    CHAIN_KINDS,
-    DEFAULTS,
-    PROXY_DEFAULTS,
-    Entries,
-    Read,
-)
+from txconsul.connect.chain_config_entries import CHAIN_KINDS, DEFAULTS, PROXY_DEFAULTS, Entries, Read
 from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
 from txconsul.errors import InvalidRequest
 from txconsul.records.config_entry.base import ConfigEntry

@@ -7,7 +7,7 @@ outside the mesh, or all inside.
 
 Source: Consul's documentation of both kinds of gateways and of C{/v1/catalog/gateway-services}. Departure: in Consul's
 table, the services of a gateway can depend on whether they or the gateway's entry were written first; here they do not.
-Only the service kind does, which is derived from the indexes, see L{Gateways._service_kind}.
+Only the service kind does, which is derived from the indexes, see L{Gateways._kind_of}.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class Gateways:
         """Whether any running gateway has a service, by its name in lower case."""
         return any(self.instances(kind, service) for kind in (INGRESS, TERMINATING))
 
-    def names_changed_by_entry(self, entry: ConfigEntry | None) -> Iterator[str]:
+    def names_for_entry(self, entry: ConfigEntry | None) -> Iterator[str]:
         """The gateways and services, in lower case, whose lists change with an entry."""
         if isinstance(entry, (IngressGatewayConfigEntry, TerminatingGatewayConfigEntry)):
             yield entry.name.lower()
@@ -105,12 +105,10 @@ class Gateways:
         elif isinstance(entry, (ServiceConfigEntry, ProxyConfigEntry)):
             yield from self._wildcard_gateways()
 
-    def names_changed_by_instance(self, service: NodeService) -> Iterator[str]:
+    def names_for_instance(self, service: NodeService) -> Iterator[str]:
         """The gateways and services, in lower case, whose lists change when an instance is added or removed."""
         for kind in (INGRESS, TERMINATING):
-            yield from self.names_changed_by_entry(
-                self._tables.config_entries.rows.get((kind, service.service.lower()))
-            )
+            yield from self.names_for_entry(self._tables.config_entries.rows.get((kind, service.service.lower())))
         yield from self._wildcard_gateways()
 
     def _wildcard_gateways(self) -> list[str]:
@@ -142,7 +140,7 @@ class Gateways:
                 name = row.service.name.lower()
                 yield replace(
                     row,
-                    service_kind=self._service_kind(row, name),
+                    service_kind=self._kind_of(row, name),
                     modify_index=max(row.modify_index, self._first_index(name)),
                 )
                 continue
@@ -152,7 +150,7 @@ class Gateways:
                 index = max(row.modify_index, self._first_index(name))
                 expanded = replace(row, service=ServiceName(name=spelling), from_wildcard=True)
                 yield replace(
-                    expanded, service_kind=self._service_kind(expanded, name), create_index=index, modify_index=index
+                    expanded, service_kind=self._kind_of(expanded, name), create_index=index, modify_index=index
                 )
 
     def protocol(self, service: str) -> str:
@@ -197,7 +195,7 @@ class Gateways:
         entry = self._tables.config_entries.rows.get(("service-defaults", service))
         return isinstance(entry, ServiceConfigEntry) and entry.destination is not None
 
-    def _service_kind(self, row: GatewayService, service: str) -> str:
+    def _kind_of(self, row: GatewayService, service: str) -> str:
         """
         The service kind in Consul's table: C{service}, C{destination} or empty. Consul determines it when the service
         or its entry is written, and, if a terminating gateway lists the service by name, when the gateway's entry is
@@ -229,7 +227,7 @@ class Gateways:
             return False
         entry = self._tables.config_entries.rows[row.gateway_kind, own]
         return row.port == min(
-            [entry_row.port for entry_row in _entry_rows(entry) if entry_row.service.name.lower() in (service, ANY)]
+            [other.port for other in _entry_rows(entry) if other.service.name.lower() in (service, ANY)]
         )
 
     def _first_index(self, service: str) -> int:

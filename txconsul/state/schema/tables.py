@@ -204,7 +204,7 @@ class Tables:
                 self.intentions_by_source,
                 self.intentions_by_id,
             ),
-            touches=self._config_entry_watch_keys,
+            touches=self._entry_watch_keys,
         )
         self.chain_summaries = ChainSummaries(self.config_entries.rows)
         self.config_entries.follow(self.chain_summaries)
@@ -373,7 +373,7 @@ class Tables:
                     yield from (
                         []
                         if service is None
-                        else [("listed", name) for name in self.gateways.names_changed_by_instance(service)]
+                        else [("listed", name) for name in self.gateways.names_for_instance(service)]
                     )
         for service in (before, after):
             if service is not None:
@@ -401,14 +401,12 @@ class Tables:
             yield ("mesh", reachable)
             yield ("mesh-instances", reachable)
 
-    def _config_entry_watch_keys(
-        self, key: Pair, before: ConfigEntry | None, after: ConfigEntry | None
-    ) -> Iterator[Key]:
+    def _entry_watch_keys(self, key: Pair, before: ConfigEntry | None, after: ConfigEntry | None) -> Iterator[Key]:
         yield ("table", "config-entries")
         yield ("config-entries", key[0])
         yield ("config-entry", key)
         for entry in (before, after):
-            yield from [("listed", name) for name in self.gateways.names_changed_by_entry(entry)]
+            yield from [("listed", name) for name in self.gateways.names_for_entry(entry)]
 
     # ---- the mesh ----
 
