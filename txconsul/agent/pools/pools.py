@@ -244,8 +244,6 @@ class Pools(MultiService):
         """Return the coordinates of the servers in the WAN pool, by datacenter."""
         return server_coordinates(self.wan)
 
-    places = server_coordinates
-
     def stats(self) -> dict[str, dict[str, str]]:
         """Return the statistics of each open pool, by its name in C{/v1/agent/self}."""
         named = {"serf_lan": self.lan, "serf_wan": self.wan}

@@ -318,8 +318,6 @@ class CertificateAuthority(Service):
         async with self._parsing:
             return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, self._trust_domain())
 
-    wanted = parse_request
-
     async def sign(self, subject: LeafSubject) -> IssuedCert:
         """Sign a leaf certificate, within the rate limit."""
         await self._wait_for_rate_limit(AuthoritySettings.read(self._require_configuration().config).csr_max_per_second)

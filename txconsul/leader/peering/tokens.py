@@ -81,7 +81,7 @@ class PeeringTokens:
         self._has_port = has_port
         #: Concurrent requests could create two peerings with one name.
         self._lock = DeferredLock()
-        self.shown = self.with_stream_status = peers.with_stream_status
+        self.with_stream_status = peers.with_stream_status
 
     async def _own_identity(self) -> tuple[str, tuple[str, ...]]:
         """The server name of this cluster's certificates, and the CA certificates."""
