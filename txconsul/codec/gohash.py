@@ -82,9 +82,8 @@ def go_hash(entry: Record) -> int:
 
 def hashing(entry: Record) -> Generator[None, None, int]:
     """Compute Consul's hash of an entry in steps. Fields contribute independently; long lists are hashed in parts."""
-    long = [
-        part for part in _layout(type(entry), True)[1] if _is_long(part.field, getattr(entry, part.field.attribute))
-    ]
+    _, parts = _layout(type(entry), True)
+    long = [part for part in parts if _is_long(part.field, getattr(entry, part.field.attribute))]
     digest = go_hash(replace(entry, **{part.field.attribute: part.field.default for part in long}) if long else entry)
     for field, narrow, name, usual in long:
         rows, hashed = getattr(entry, field.attribute), 0
@@ -97,11 +96,6 @@ def hashing(entry: Record) -> Generator[None, None, int]:
 
 def _is_long(field: Field, value: Any) -> bool:
     return field.shape.kind is Kind.LIST and value is not None and len(value) > STEP_ELEMENTS
-
-
-def value_hash(value: object) -> int:
-    """The hash of a value without a record class: strings, numbers, lists, maps and L{GoStruct}s."""
-    return _hash_any(value)
 
 
 def _fnv(data: bytes) -> int:
@@ -124,7 +118,7 @@ def _hash_pair(first: int, second: int) -> int:
 def _scalar_hash(label: int, value: str | int, narrow: bool) -> int:
     """The contribution of a string or number field, cached because the same few values are frequent."""
     return _hash_pair(
-        label, _fnv(value.encode("utf-8", "surrogateescape")) if type(value) is str else _hash_any(value, narrow)
+        label, _fnv(value.encode("utf-8", "surrogateescape")) if type(value) is str else value_hash(value, narrow)
     )
 
 
@@ -182,16 +176,15 @@ def _hash_field(field: Field, shape: Shape, value: Any, narrow: bool) -> int:
     if shape.kind is Kind.LIST:
         return _hash_list(_hash_elements(field, shape, value or (), narrow))
     if shape.kind is Kind.MAP:
-        return _hash_map(
-            {_hash_str(key): _hash_field(field, shape.of, item, narrow) for key, item in (value or {}).items()}
-        )
+        items = (value or {}).items()
+        return _hash_map({_hash_str(key): _hash_field(field, shape.of, item, narrow) for key, item in items})
     if shape.kind is Kind.RECORD:
         return _NOTHING if value is None else _hash_record(value)
     if field.time:
         return _NOTHING if value is None else _hash_str("Time")  # its fields are private in Go
     if shape.kind is Kind.BYTES:
         return _hash_list([_fnv(bytes((byte,))) for byte in value or b""])
-    return _hash_any(value, narrow)
+    return value_hash(value, narrow)
 
 
 def _hash_list(hashes: list[int], previous: int = 0) -> int:
@@ -208,10 +201,10 @@ def _hash_map(hashes: dict[int, int]) -> int:
     return digest
 
 
-def _hash_any(value: Any, narrow: bool = False) -> int:
-    """Hash a value by its own type."""
-    if isinstance(value, str):
-        return _hash_str(value)
+def value_hash(value: Any, narrow: bool = False) -> int:
+    """The hash of a value without a record class: strings, numbers, lists, maps and L{GoStruct}s."""
+    if isinstance(value, str):  # long strings from requests must not stay in the cache
+        return _hash_str(value) if len(value) <= 256 else _hash_str.__wrapped__(value)
     if value is None:
         return _NOTHING
     if isinstance(value, bool):
@@ -221,9 +214,7 @@ def _hash_any(value: Any, narrow: bool = False) -> int:
     if isinstance(value, float):
         return _fnv(struct.pack("<f" if narrow and abs(value) < 3e38 else "<d", value))
     if isinstance(value, dict):
-        return _hash_map({_hash_str(str(key)): _hash_any(item) for key, item in value.items()})
+        return _hash_map({_hash_str(str(key)): value_hash(item) for key, item in value.items()})
     if isinstance(value, GoStruct):
-        return _hash_str(value.name) ^ _hash_map(
-            {_hash_str(name): _hash_any(item) for name, item in value.fields.items()}
-        )
-    return _hash_list([_hash_any(item) for item in value])
+        return _hash_str(value.name) ^ value_hash(value.fields)
+    return _hash_list([value_hash(item) for item in value])

@@ -228,9 +228,8 @@ def _writer(message: _Descriptor, record: type[Record]) -> Writer:
     extra_fields: list[tuple[str, Conversion]] = []
     for field in message.fields:
         if field.name in record_fields:
-            copies.append(
-                (field.name, record_fields[field.name].attribute, _writer_of(field, record_fields[field.name]))
-            )
+            declared = record_fields[field.name]
+            copies.append((field.name, declared.attribute, _writer_of(field, declared)))
         elif field.name == "RaftIndex":
             extra_fields.append((field.name, _raft_index_fields))
         elif field.name == "EnterpriseMeta":

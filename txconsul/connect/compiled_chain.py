@@ -6,10 +6,9 @@ Source: Consul's documentation of the discovery chain.
 
 from __future__ import annotations
 
-import struct
-
 from msgspec.structs import replace
 
+from txconsul.codec.gohash import GoStruct, value_hash
 from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, Read
 from txconsul.connect.chain_targets import Setting
 from txconsul.connect.discovery_chain import Chain
@@ -19,6 +18,8 @@ from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplit, combine_weights
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoverySplit
+
+_HASH_DIGITS = 8
 
 
 def compile_chain(service: str, read: Read, setting: Setting) -> CompiledDiscoveryChain:
@@ -34,12 +35,8 @@ def compile_chain(service: str, read: Read, setting: Setting) -> CompiledDiscove
         customized.add("protocol")
     defaults = as_kind(chain.entries.get((DEFAULTS, service)), ServiceConfigEntry)
     proxy_defaults = as_kind(chain.entries.get(PROXY_DEFAULTS), ProxyConfigEntry)
-    extensions = [
-        extension
-        for entry in (proxy_defaults, defaults)
-        if entry is not None
-        for extension in entry.envoy_extensions or ()
-    ]
+    sources = [entry for entry in (proxy_defaults, defaults) if entry is not None]
+    extensions = [extension for entry in sources for extension in entry.envoy_extensions or ()]
     start = chain.nodes[chain.start]
     return CompiledDiscoveryChain(
         customization_hash=_customization_hash(setting, customized) if customized else "",
@@ -94,9 +91,8 @@ def _combine_splits(outer: DiscoverySplit, inner: DiscoverySplit) -> DiscoverySp
         # responses pass the splitters in reverse order, so the first one is applied last
         response_headers=_merge_header_modifiers(definition.response_headers, around.response_headers),
     )
-    return DiscoverySplit(
-        definition=definition, next_node=inner.next_node, weight=combine_weights(outer.weight, inner.weight)
-    )
+    weight = combine_weights(outer.weight, inner.weight)
+    return DiscoverySplit(definition=definition, next_node=inner.next_node, weight=weight)
 
 
 def _merge_header_modifiers(
@@ -117,38 +113,11 @@ def _merge_header_modifiers(
     )
 
 
-# ---- the hash of customizations ----
-
-_OFFSET, _PRIME = 0xCBF29CE484222325, 0x100000001B3
-_PAIR, _NUMBER = struct.Struct("<QQ"), struct.Struct("<q")
-_HASH_DIGITS = 8
-
-
-def _fnv(data: bytes) -> int:
-    """FNV-1 with 64 bits; see its authors' description."""
-    value = _OFFSET
-    for byte in data:
-        value = value * _PRIME % 2**64 ^ byte
-    return value
-
-
-def _hash_fields(fields: dict[str, int]) -> int:
-    """The hash of an unnamed structure, from the hashes of its fields."""
-    value = _fnv(b"")
-    for name, field_hash in fields.items():
-        value ^= _fnv(_PAIR.pack(_fnv(name.encode()), field_hash))
-    return value
-
-
 def _customization_hash(setting: Setting, customized: set[str]) -> str:
     """The hash of a proxy's overrides. It equals Consul's, because Consul and txconsul may serve the same proxy."""
     mode = setting.mesh_gateway if "mesh_gateway" in customized else ""
     protocol = setting.protocol if "protocol" in customized else ""
     timeout = setting.connect_timeout if "connect_timeout" in customized else 0
-    gateway = _fnv(b"MeshGatewayConfig") ^ _fnv(_PAIR.pack(_fnv(b"Mode"), _fnv(mode.encode())))
-    fields = {
-        "OverrideMeshGateway": gateway,
-        "OverrideProtocol": _fnv(protocol.encode("utf-8", "surrogateescape")),
-        "OverrideConnectTimeout": _fnv(_NUMBER.pack(timeout)),
-    }
-    return f"{_hash_fields(fields):x}"[:_HASH_DIGITS]
+    gateway = GoStruct("MeshGatewayConfig", Mode=mode)
+    overrides = GoStruct("", OverrideMeshGateway=gateway, OverrideProtocol=protocol, OverrideConnectTimeout=timeout)
+    return f"{value_hash(overrides):x}"[:_HASH_DIGITS]

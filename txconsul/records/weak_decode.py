@@ -87,12 +87,8 @@ class _Reader:
         if not isinstance(raw, dict):
             self.errors.append(f"'{where}' expected a map, got '{go_kind(raw)}'")
             return record()
-        return record(
-            **{
-                field.attribute: self.field(field, value, where)
-                for field, value in self.match_fields(record, raw, where)
-            }
-        )
+        pairs = self.match_fields(record, raw, where)
+        return record(**{field.attribute: self.field(field, value, where) for field, value in pairs})
 
     def refuse(self) -> None:
         """@raise BadValue: there were errors; the message has all of them."""

@@ -158,12 +158,9 @@ def freeze(store: Store) -> Iterator[bytes]:
         }
         for peer, peer_tables in sorted(tables.imported.items())
     }
-    return _encode_pieces(
-        store.index,
-        _values_by_type(
-            copies, entries, tombstones, tables.reaped, tables.chunks.snapshot_record(), preserved, imported
-        ),
-    )
+    chunks = tables.chunks.snapshot_record()
+    values = _values_by_type(copies, entries, tombstones, tables.reaped, chunks, preserved, imported)
+    return _encode_pieces(store.index, values)
 
 
 #: The rows of all tables, by the names of the tables. Each has its own types of keys and rows.

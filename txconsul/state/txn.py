@@ -120,15 +120,13 @@ def _run_kv(store: Store, index: int, operation: TxnKVOp) -> Found:
         case "set":
             return _without_value(kv.set(index, entry))
         case "cas":
-            return _without_value(
-                _entry_or_fail(kv.cas(index, entry), f"failed to set key {quote(key)}, index is stale")
-            )
+            return _without_value(_require(kv.cas(index, entry), f"failed to set key {quote(key)}, index is stale"))
         case "lock":
             failure = f"failed to lock key {quote(key)}, lock is already held"
-            return _without_value(_entry_or_fail(kv.lock(index, entry), failure))
+            return _without_value(_require(kv.lock(index, entry), failure))
         case "unlock":
             failure = f"failed to unlock key {quote(key)}, lock isn't held, or is held by another session"
-            return _without_value(_entry_or_fail(kv.unlock(index, entry), failure))
+            return _without_value(_require(kv.unlock(index, entry), failure))
         case "delete":
             kv.delete(index, key)
         case "delete-cas":
@@ -148,7 +146,7 @@ def _run_kv_read(present: DirEntry | None, entry: DirEntry, verb: str) -> Found:
     key = quote(entry.key)
     match verb:
         case "get":
-            return [TxnResult(kv=_entry_or_fail(present, f"key {key} doesn't exist"))]
+            return [TxnResult(kv=_require(present, f"key {key} doesn't exist"))]
         case "get-or-empty":
             return [TxnResult(kv=replace(entry, value=None) if present is None else present)]
         case "check-not-exists":
@@ -156,13 +154,13 @@ def _run_kv_read(present: DirEntry | None, entry: DirEntry, verb: str) -> Found:
                 raise InvalidRequest(f"key {key} exists")
             return []
         case "check-session":
-            present = _entry_or_fail(present, f"failed to check session, key {key} doesn't exist")
+            present = _require(present, f"failed to check session, key {key} doesn't exist")
             if present.session != entry.session:
                 both = f"{quote(present.session)} != {quote(entry.session)}"
                 raise InvalidRequest(f"failed session check for key {key}, current session {both}")
             return _without_value(present)
         case "check-index":
-            present = _entry_or_fail(present, f"failed to check index, key {key} doesn't exist")
+            present = _require(present, f"failed to check index, key {key} doesn't exist")
             if present.modify_index != entry.modify_index:
                 both = f"{present.modify_index} != {entry.modify_index}"
                 raise InvalidRequest(f"failed index check for key {key}, current modify index {both}")
@@ -170,7 +168,7 @@ def _run_kv_read(present: DirEntry | None, entry: DirEntry, verb: str) -> Found:
     raise UnknownVerb(f"unknown KV verb {quote(verb)}")
 
 
-def _entry_or_fail(entry: DirEntry | None, failure: str) -> DirEntry:
+def _require(entry: DirEntry | None, failure: str) -> DirEntry:
     if entry is None:
         raise InvalidRequest(failure)
     return entry

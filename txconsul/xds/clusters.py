@@ -110,18 +110,18 @@ def exposed_cluster_name(path: ExposePath, proxy: ConnectProxyConfig) -> str:
 
 def _local_app_cluster(proxy: ConnectProxyConfig) -> bytes | Omitted:
     if proxy.local_service_socket_path:
-        app_address: Address = {"pipe": {"path": proxy.local_service_socket_path}}
+        target: Address = {"pipe": {"path": proxy.local_service_socket_path}}
     else:
-        app_address = address(proxy.local_service_address or _THIS_HOST, proxy.local_service_port)
-    return _local_cluster(LOCAL, app_address, proxy_settings(proxy.config).protocol, proxy)
+        target = address(proxy.local_service_address or _THIS_HOST, proxy.local_service_port)
+    return _local_cluster(LOCAL, target, proxy_settings(proxy.config).protocol, proxy)
 
 
 @omit_on_error
-def _local_cluster(name: str, app_address: Address, protocol: str, proxy: ConnectProxyConfig) -> bytes:
+def _local_cluster(name: str, target: Address, protocol: str, proxy: ConnectProxyConfig) -> bytes:
     """The cluster for an application on the proxy's machine."""
     config = proxy_settings(proxy.config)
     max_connections = config.max_inbound_connections
-    socket = app_address.get("socket_address")
+    socket = target.get("socket_address")
     if socket and not 0 <= socket["port_value"] <= PORT_MAX:
         raise ValueError(f"there is no port {socket['port_value']}")
     return encode_message(
@@ -129,10 +129,7 @@ def _local_cluster(name: str, app_address: Address, protocol: str, proxy: Connec
         name=name,
         type="STATIC" if socket is None or is_ip(socket["address"]) else "STRICT_DNS",
         connect_timeout=timeout_fields(config.local_connect_timeout),
-        load_assignment={
-            "cluster_name": name,
-            "endpoints": [{"lb_endpoints": [{"endpoint": {"address": app_address}}]}],
-        },
+        load_assignment={"cluster_name": name, "endpoints": [{"lb_endpoints": [{"endpoint": {"address": target}}]}]},
         circuit_breakers={"thresholds": [{"max_connections": {"value": max_connections}}]} if max_connections else None,
         **_protocol_options(protocol),
     )

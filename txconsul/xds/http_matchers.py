@@ -16,13 +16,11 @@ _MATCH_TYPES = ("exact", "regex", "prefix", "suffix", "contains")
 
 def string_matcher(condition: object) -> dict[str, object] | None:
     """The matcher for a string, from a record with alternative conditions; None if it has none."""
-    for match_type in _MATCH_TYPES:
-        value = getattr(condition, match_type, "")
+    for kind in _MATCH_TYPES:
+        value = getattr(condition, kind, "")
         if value:
-            fields: dict[str, object] = (
-                {"safe_regex": {"regex": value}} if match_type == "regex" else {match_type: value}
-            )
-            if match_type != "regex" and getattr(condition, "ignore_case", False):
+            fields: dict[str, object] = {"safe_regex": {"regex": value}} if kind == "regex" else {kind: value}
+            if kind != "regex" and getattr(condition, "ignore_case", False):
                 fields["ignore_case"] = True
             return fields
     return None

@@ -148,10 +148,8 @@ class Gateways:
                 if (name, row.port) in named or (kind == INGRESS and self.protocol(spelling) != row.protocol):
                     continue
                 index = max(row.modify_index, self._first_index(name))
-                expanded = replace(row, service=ServiceName(name=spelling), from_wildcard=True)
-                yield replace(
-                    expanded, service_kind=self._kind_of(expanded, name), create_index=index, modify_index=index
-                )
+                match = replace(row, service=ServiceName(name=spelling), from_wildcard=True)
+                yield replace(match, service_kind=self._kind_of(match, name), create_index=index, modify_index=index)
 
     def protocol(self, service: str) -> str:
         """The protocol of a service; empty if its entries are inconsistent."""
@@ -226,9 +224,8 @@ class Gateways:
         if min([*self.names(INGRESS, service), *self.names(TERMINATING, service)], default=own) != own:
             return False
         entry = self._tables.config_entries.rows[row.gateway_kind, own]
-        return row.port == min(
-            [other.port for other in _entry_rows(entry) if other.service.name.lower() in (service, ANY)]
-        )
+        ports = [other.port for other in _entry_rows(entry) if other.service.name.lower() in (service, ANY)]
+        return row.port == min(ports)
 
     def _first_index(self, service: str) -> int:
         """The index at which a service was first registered; 0 if it is not registered."""
