@@ -32,7 +32,7 @@ from txconsul.agent.agent import Agent as ClientAgent
 from txconsul.agent.configuration.flags import agent_flags
 from txconsul.agent.environment import this_process
 from txconsul.agent.server.stores import on_disk
-from txconsul.agent.startup_validation import configured
+from txconsul.agent.startup_validation import load_and_validate
 from txconsul.net.direct import DirectNetwork
 from txconsul.process import monotonic
 
@@ -61,7 +61,7 @@ def serve(addresses: list[str], servers: list[str], directory: Path, profile: st
         service = 'service { name = "web" port = 80 }'
         flags = [f"-bind={host}", f"-client={host}", f"-node=client-{host.replace('.', '-')}", f"-data-dir={data}"]
         join_flags = [f"-retry-join={server}" for server in servers]
-        configuration = configured(agent_flags([*flags, *join_flags, f"-hcl={service}"]), reactor)
+        configuration = load_and_validate(agent_flags([*flags, *join_flags, f"-hcl={service}"]), reactor)
         stores = on_disk(configuration.data_dir, reactor, configuration.node_id)
         ClientAgent(configuration, stores, network, environment, _exit_on_failure).startService()
 

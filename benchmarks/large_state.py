@@ -68,12 +68,12 @@ def tokens(count: int) -> Commands:
 def intentions(count: int) -> Commands:
     """Intentions with HTTP permissions, each for a service of its own."""
     defaults = ProxyConfigEntry(kind="proxy-defaults", name="global", config={"protocol": "http"})
-    yield Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=defaults.normalized())
+    yield Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=defaults.normalize())
     permission = IntentionPermission(action="allow", http=IntentionHTTPPermission(path_prefix="/"))
     sources = (SourceIntention(name="web", permissions=(permission,)),)
     for number in range(count):
         entry = ServiceIntentionsConfigEntry(kind="service-intentions", name=f"api-{number}", sources=sources)
-        yield Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry.normalized())
+        yield Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry.normalize())
 
 
 def _session(node: str, id: str) -> tuple[Command, Any]:

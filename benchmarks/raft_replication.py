@@ -70,7 +70,7 @@ async def start_servers(reactor: Any, directory: Path) -> list[Consensus]:
             transport=transport,
             clock=reactor,
             rng=Random(server.id),
-            timing=Timing.multiplied(1),
+            timing=Timing.for_multiplier(1),
             policy=SnapshotPolicy(threshold=1 << 40),
         )
         transport.consensus = consensus

@@ -64,7 +64,7 @@ def build(path: Path, keys: int, log: int = 0, commands: Iterable[tuple[Command,
     machine.store.tables.indexes.put("kvs", last)
     for command, record in commands:
         last += 1
-        result = machine.carry_out(last, command, record)
+        result = machine.apply_decoded(last, command, record)
         if isinstance(result, Exception):
             raise result
         machine.applied(last)

@@ -12,7 +12,7 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul import children
-from txconsul.children import CannotStart, group_runs, input_file, open_process, signal_group, start_program
+from txconsul.children import CannotStart, input_file, is_group_running, open_process, signal_group, start_program
 
 
 class ProgramTests(SynchronousTestCase):
@@ -60,11 +60,11 @@ class ProgramTests(SynchronousTestCase):
         process = start_program(["sh", "-c", "sleep 600 & echo begun; wait"], stdout=subprocess.PIPE)
         assert process.stdout is not None
         self.assertEqual(process.stdout.readline(), b"begun\n")
-        self.assertTrue(group_runs(process))
+        self.assertTrue(is_group_running(process))
         signal_group(process, signal.SIGKILL)
         self.assertEqual(process.stdout.read(), b"")  # no process has it open
         process.stdout.close()
-        while group_runs(process):  # ends although the program's exit status was not collected
+        while is_group_running(process):  # ends although the program's exit status was not collected
             select.select([], [], [], 0.01)
         process.wait()
         signal_group(process, signal.SIGKILL)

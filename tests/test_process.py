@@ -23,7 +23,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.introspection.agent_self import AgentInfo, Introspection
 from txconsul.agent.logs.file import CannotLog, LogFile
-from txconsul.agent.logs.formatting import LEVELS, at_level, json_line, text_line
+from txconsul.agent.logs.formatting import LEVELS, filter_by_level, json_line, text_line
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.errors import DiskFull
 from txconsul.metrics.metrics import Metrics
@@ -35,7 +35,7 @@ def observer(out: io.StringIO, *, level: str, json: bool) -> Any:
     """An observer that writes lines at once."""
     line = json_line if json else text_line
     write: Any = lambda event: out.write(line(event))  # noqa: E731
-    return at_level(write, level)
+    return filter_by_level(write, level)
 
 
 def written(level: str, as_json: bool) -> str:

@@ -113,7 +113,7 @@ def signal_group(process: subprocess.Popen[bytes], number: int) -> None:
         os.killpg(process.pid, number)
 
 
-def group_runs(process: subprocess.Popen[bytes]) -> bool:
+def is_group_running(process: subprocess.Popen[bytes]) -> bool:
     """Return whether the program or a child process in its group is still running."""
     try:
         os.killpg(process.pid, 0)

@@ -20,12 +20,12 @@ from twisted.python.usage import UsageError
 
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
-from txconsul.agent.logs.formatting import BackgroundLines, at_level, json_line, text_line
+from txconsul.agent.logs.formatting import BackgroundLines, filter_by_level, json_line, text_line
 from txconsul.agent.logs.thread import Out
-from txconsul.agent.startup import assemble, default_data_dir, explained, log_file, syslog
-from txconsul.agent.startup_validation import configured
+from txconsul.agent.startup import assemble, default_data_dir, explain_error, log_file, syslog
+from txconsul.agent.startup_validation import load_and_validate
 from txconsul.errors import TxconsulError
-from txconsul.language.go.flags import FlagError, HelpWanted, defaults_text
+from txconsul.language.go.flags import FlagError, HelpRequested, defaults_text
 from txconsul.net.interfaces import global_reactor
 from txconsul.process import handle_signals, monotonic, stop_failed
 
@@ -59,8 +59,8 @@ class Options(dict[str, object]):
         try:
             flags = agent_flags(list(options or ()))
             flags = _with_data_dir(flags)
-            configuration = configured(flags, reactor)
-        except HelpWanted:
+            configuration = load_and_validate(flags, reactor)
+        except HelpRequested:
             print(self.getUsage())
             raise SystemExit(0) from None
         except FlagError as error:
@@ -69,7 +69,7 @@ class Options(dict[str, object]):
         except TxconsulError as error:
             raise SystemExit(f"txconsul: {error}") from None
         self.configuration = _with_bootstrap(configuration)
-        self.reread = lambda: _with_bootstrap(configured(flags, reactor))
+        self.reread = lambda: _with_bootstrap(load_and_validate(flags, reactor))
 
     def getUsage(self, width: int | None = None) -> str:
         """
@@ -145,14 +145,14 @@ def makeService(options: Options) -> IService:
         file = log_file(configuration)
         if file is not None:  # in addition to the log of twist's own options
             lines = open_log(file, json_line if configuration.log.json else text_line)
-            globalLogPublisher.addObserver(at_level(lines, configuration.log.level))
+            globalLogPublisher.addObserver(filter_by_level(lines, configuration.log.level))
         to_syslog = syslog(configuration)
         if to_syslog is not None:
-            globalLogPublisher.addObserver(at_level(to_syslog, configuration.log.level))
+            globalLogPublisher.addObserver(filter_by_level(to_syslog, configuration.log.level))
         agent = assemble(configuration, reactor, fail, options.reread)
         agent.setServiceParent(parent)
     except (TxconsulError, OSError) as error:
-        raise SystemExit(f"txconsul: {explained(error)}") from None
+        raise SystemExit(f"txconsul: {explain_error(error)}") from None
     # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
     reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)
     return parent

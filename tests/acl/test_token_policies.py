@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.acl.authorizer import authorizer
-from txconsul.acl.token_policies import policies_of, synthetic
+from txconsul.acl.token_policies import policies_of, synthetic_policy
 from txconsul.records.acl.objects import (
     ACLLink,
     ACLNodeIdentity,
@@ -74,12 +74,12 @@ class GrantedTests(SynchronousTestCase):
 
     def test_madeInVain(self) -> None:
         """A missing template, or one without its variable, gives no policy."""
-        self.assertIsNone(synthetic(templated("none")))
-        self.assertIsNone(synthetic(templated("service")))
+        self.assertIsNone(synthetic_policy(templated("none")))
+        self.assertIsNone(synthetic_policy(templated("service")))
 
     def test_names(self) -> None:
         """The policy of a template has the same name as in Consul."""
-        made = synthetic(templated("dns"))
+        made = synthetic_policy(templated("dns"))
         assert made is not None
         self.assertEqual(made.name, f"synthetic-policy-{made.id}")
         self.assertTrue(made.id.endswith("6c62272e07bb014262b821756295c58d"))

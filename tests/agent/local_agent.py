@@ -72,7 +72,7 @@ class NoPrograms:
         self.started: list[NoProgram] = []
 
     def start(self, arguments: Sequence[str], output: OutputTail, /, **more: Any) -> Any:
-        """See L{txconsul.agent.checks.programs.starter}."""
+        """See L{txconsul.agent.checks.programs.program_starter}."""
         if arguments[0].startswith("no-"):
             raise CannotStart(f"no {arguments[0]}")
         self.started.append(NoProgram(arguments, output))

@@ -15,7 +15,7 @@ from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.endpoints.serving import Served
-from txconsul.agent.checks.programs import starter
+from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.remote_exec import (
     BUFFER_BYTES_MAX,
     COMMANDS_MAX,
@@ -202,7 +202,7 @@ class ProgramTests(TestCase):
         """A program with much output is paused while the output is not read. All of it arrives in the end."""
         real: Any = reactor
         pieces = Pieces(real)
-        program = starter(real)(["/bin/sh", "-c", "head -c 1000000 /dev/zero; echo err >&2; exit 5"], pieces)
+        program = program_starter(real)(["/bin/sh", "-c", "head -c 1000000 /dev/zero; echo err >&2; exit 5"], pieces)
         pieces.hold = program.hold
         program.ended.addCallback(pieces.end)
         while pieces.size <= BUFFER_BYTES_MAX:

@@ -81,7 +81,7 @@ def exact(value: Any) -> Any:
 
 def picture(store: Store) -> dict[str, Any]:
     """Everything in a store."""
-    shown: dict[str, Any] = {"kept": exact(store.tables.kept)}
+    shown: dict[str, Any] = {"kept": exact(store.tables.preserved)}
     for table in store.tables.all():
         shown[table.name] = exact(table.rows)
         if isinstance(table, OrderedTable):

@@ -8,7 +8,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.configuration import ConfigurationError, agent_flags
-from txconsul.agent.startup_validation import configured
+from txconsul.agent.startup_validation import load_and_validate
 
 CHECK = '{ id = "c" name = "c" ttl = "1s" }'
 
@@ -27,7 +27,7 @@ class VettingTests(SynchronousTestCase):
         path = self.folder / "agent.hcl"
         path.write_text(f'data_dir = "{self.folder}/data"\nbind_addr = "127.0.0.1"\n{text}\n')
         try:
-            configured(agent_flags([f"-config-file={path}"]), Clock())
+            load_and_validate(agent_flags([f"-config-file={path}"]), Clock())
         except ConfigurationError as error:
             self.assertIn(str(path), str(error), "the file is named")
             return str(error)
@@ -69,7 +69,7 @@ class VettingTests(SynchronousTestCase):
             ('acl { default_policy = "maybe" }', "acl.default_policy: 'maybe' is not one of"),
         ):
             path.write_text(f'data_dir = "{self.folder}/data"\nbind_addr = "127.0.0.1"\n{text}\n')
-            found = configured(agent_flags([f"-config-file={path}"]), Clock(), here=False)
+            found = load_and_validate(agent_flags([f"-config-file={path}"]), Clock(), here=False)
             self.assertIn(words, "\n".join(found.warnings), text)
 
     def test_filesInNewDataDirectory(self) -> None:
@@ -77,9 +77,11 @@ class VettingTests(SynchronousTestCase):
         data = self.folder / "new" / "data"
         hcl = f'pid_file = "{data}/pid"\nlog_file = "{data.parent}/"\nserver = true\nbind_addr = "127.0.0.1"'
         flags = [f"-data-dir={data}", f"-hcl={hcl}"]
-        self.assertEqual(configured(agent_flags(flags), Clock(), here=False).warnings, ())
+        self.assertEqual(load_and_validate(agent_flags(flags), Clock(), here=False).warnings, ())
         self.assertFalse(data.parent.exists())
-        configured(agent_flags([*flags, f'-hcl=snapshot_agent {{ local_storage {{ path = "{data}" }} }}']), Clock())
+        load_and_validate(
+            agent_flags([*flags, f'-hcl=snapshot_agent {{ local_storage {{ path = "{data}" }} }}']), Clock()
+        )
         self.assertEqual(data.stat().st_mode & 0o777, 0o700)
 
     def test_snapshotAgent(self) -> None:
@@ -89,7 +91,7 @@ class VettingTests(SynchronousTestCase):
             f'data_dir = "{self.folder}/data"\nserver = true\nbind_addr = "127.0.0.1"\n'
             'snapshot_agent { token = "t" log { level = "INFO" } snapshot { retain = 3 stale = false } }'
         )
-        warnings = configured(agent_flags([f"-config-file={path}"]), Clock()).warnings
+        warnings = load_and_validate(agent_flags([f"-config-file={path}"]), Clock()).warnings
         ignored = "snapshot_agent.token, snapshot_agent.log, snapshot_agent.snapshot.stale"
         self.assertIn(f"{path}: without effect in this release of txconsul: {ignored}", warnings)
         self.assertIn(

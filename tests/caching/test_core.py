@@ -12,7 +12,7 @@ from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverE
 from txconsul.caching.entry import (
     BACKOFF_SECONDS_MAX,
     CONNECTED_SECONDS,
-    KEPT_SECONDS,
+    RETENTION_SECONDS,
     CachedResponse,
     CachedType,
     CacheOptions,
@@ -381,10 +381,10 @@ class LimitTests(SynchronousTestCase):
         source.ask(0.0)
         source.answer(0.0, 7, "a")
         source.ask(100.0)
-        self.assertEqual(source.cache.next_deadline(), 100.0 + KEPT_SECONDS)
-        source.wake(KEPT_SECONDS + 1)
+        self.assertEqual(source.cache.next_deadline(), 100.0 + RETENTION_SECONDS)
+        source.wake(RETENTION_SECONDS + 1)
         self.assertEqual(len(source.cache), 1)
-        source.wake(KEPT_SECONDS + 100)
+        source.wake(RETENTION_SECONDS + 100)
         self.assertEqual((len(source.cache), source.fetches, source.cache.next_deadline()), (0, [], None))
         self.assertEqual(source.cache.counts["evict_expired", ""], 1)
 

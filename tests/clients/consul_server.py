@@ -45,7 +45,7 @@ LARGE = bytes(range(256)) * 5000
 class Ours(RaftPeer):
     """A server of ours, as fast as Consul's fastest."""
 
-    timing = Timing.multiplied(1)
+    timing = Timing.for_multiplier(1)
     policy = SnapshotPolicy(threshold=1000, interval=0.5, trailing=10)
     make_machine = StateMachine
 

@@ -15,7 +15,7 @@ from tests.records.strategies import records
 from tests.vectors import data, load
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_from, entry_steps, read_request, request_content
-from txconsul.codec.gohash import STEP_ELEMENTS, go_hash, hashing
+from txconsul.codec.gohash import STEP_ELEMENTS, go_hash, hash_in_steps
 from txconsul.codec.gomsgpack import unpack
 from txconsul.driver import finish
 from txconsul.errors import Corrupt, InvalidRequest
@@ -204,7 +204,7 @@ class WrittenTests(SynchronousTestCase):
             @given(st.fixed_dictionaries({"Kind": st.just(record.KIND)}, optional=dict.fromkeys(names, _VALUES)))
             def decided(said: dict[str, Any]) -> None:
                 with contextlib.suppress(BadValue, InvalidRequest):
-                    entry = entry_from(said).normalized()
+                    entry = entry_from(said).normalize()
                     request_content(ConfigEntryRequest(entry=entry))
                     entry.validate()
 
@@ -297,7 +297,7 @@ class HashTests(SynchronousTestCase):
     def test_known(self) -> None:
         """Kinds with 32-bit numbers, intentions and gateways, from Consul's HTTP API."""
         for said, known in HASHES:
-            self.assertEqual(go_hash(entry_from(said).normalized()), known)
+            self.assertEqual(go_hash(entry_from(said).normalize()), known)
 
     def test_steps(self) -> None:
         """A long list is hashed in steps, for any elements, with the same result."""
@@ -308,8 +308,8 @@ class HashTests(SynchronousTestCase):
             ("exported-services", "default", "Services"),
             ("terminating-gateway", "out", "Services"),
         ):
-            entry = entry_from({"Kind": kind, "Name": name, "Meta": {"a": "b"}, field: named}).normalized()
-            steps = hashing(entry)
+            entry = entry_from({"Kind": kind, "Name": name, "Meta": {"a": "b"}, field: named}).normalize()
+            steps = hash_in_steps(entry)
             for _ in range(3):
                 next(steps)
             self.assertEqual(finish(steps), go_hash(entry), kind)

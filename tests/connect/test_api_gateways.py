@@ -65,7 +65,7 @@ class State:
     def write(self, *raw: dict[str, Any]) -> None:
         """Write entries, and then the computed ones, which must be complete after one step."""
         for one in raw:
-            entry = entry_from(one).normalized()
+            entry = entry_from(one).normalize()
             entry.validate()
             present = self.get(entry.KIND, entry.entry_name)
             if present is not None and hasattr(entry, "status"):

@@ -26,7 +26,7 @@ def compiled(service: str, *said: dict[str, Any], setting: Setting = HERE) -> Co
     """Return the chain for some entries, in the users' format."""
     entries: dict[tuple[str, str], ConfigEntry] = {}
     for one in said:
-        entry = entry_from(one).normalized()
+        entry = entry_from(one).normalize()
         entry.validate()
         entries[entry.KIND, entry.entry_name.lower()] = entry
     return compile_chain(service, lambda kind, name: entries.get((kind, name.lower())), setting)
@@ -173,7 +173,7 @@ ENTRIES = st.one_of(
 
 def _valid(said: dict[str, Any]) -> bool:
     try:
-        entry_from(said).normalized().validate()
+        entry_from(said).normalize().validate()
     except InvalidRequest:
         return False
     return True

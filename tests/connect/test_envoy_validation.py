@@ -36,7 +36,7 @@ def ingress(port: int = 80, **service: Any) -> dict[str, Any]:
 def problem_of(fields: dict[str, Any]) -> str:
     """Return why an entry is refused; empty if it is not."""
     try:
-        list(validate_entry(entry_from({"Name": "api", **fields}).normalized()))
+        list(validate_entry(entry_from({"Name": "api", **fields}).normalize()))
     except InvalidRequest as error:
         return str(error)
     return ""

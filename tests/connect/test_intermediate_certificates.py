@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.connect.making import NOW, TRUST, authority, key, request
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import BadCertificate, extension, read_certificate
-from txconsul.connect.intermediate_certificates import check_intermediate, half_over, read_intermediate_request
+from txconsul.connect.intermediate_certificates import check_intermediate, is_past_half_life, read_intermediate_request
 from txconsul.connect.spiffe import AuthorityID, ServiceID
 from txconsul.errors import InvalidRequest
 
@@ -56,7 +56,7 @@ class RequestTests(SynchronousTestCase):
 
 
 class CertificateTests(SynchronousTestCase):
-    """L{check_intermediate} and L{half_over}."""
+    """L{check_intermediate} and L{is_past_half_life}."""
 
     def test_good(self) -> None:
         """A requested certificate is accepted. It can only sign leaf certificates."""
@@ -85,5 +85,5 @@ class CertificateTests(SynchronousTestCase):
         """It is renewed after half its lifetime."""
         made = read_certificate(signed())
         self.assertEqual(
-            [half_over(made, NOW + minutes * 60) for minutes in (0, 28, 29, 60)], [False, False, True, True]
+            [is_past_half_life(made, NOW + minutes * 60) for minutes in (0, 28, 29, 60)], [False, False, True, True]
         )

@@ -78,7 +78,7 @@ class CertificateTests(SynchronousTestCase):
     def test_crossSigned(self) -> None:
         """A client that trusts only the old root can verify a leaf certificate of the new one."""
         (old_key, old), (new_key, new) = authority(1), authority(2, bits=384)
-        crossed = read_certificate(signing.cross_signed(new, old, old_key, 9, NOW))
+        crossed = read_certificate(signing.cross_sign(new, old, old_key, 9, NOW))
         crossed.verify_directly_issued_by(old)
         leaf(request(ServiceID(TRUST, "dc1", "web")), new_key, new).verify_directly_issued_by(crossed)
         self.assertEqual((crossed.subject, crossed.public_key()), (new.subject, new.public_key()))

@@ -59,12 +59,12 @@ def declared(method: str, **changes: Any) -> Any:
 
 @mistake("the health of a service is not touched by its checks: a wake-up is lost", rare=True)
 def deaf_to_checks() -> Any:
-    touched = Tables._check_touched
+    touched = Tables._check_watch_keys
 
     def without(self: Any, key: Any, before: Any, after: Any) -> Iterator[Any]:
         return (one for one in touched(self, key, before, after) if one[0] != "service")
 
-    return patch.object(Tables, "_check_touched", without)
+    return patch.object(Tables, "_check_watch_keys", without)
 
 
 @mistake("who waits for a node by the beginning of its id is not woken", rare=True)
@@ -157,12 +157,12 @@ def renamed_unnoticed() -> Any:
 
 @mistake("a check that moves to another service is not missed by the old one", rare=True)
 def moved_check_unnoticed() -> Any:
-    return patch.object(Registrations, "_lost_check", lambda self, index, check: None)
+    return patch.object(Registrations, "_on_check_moved", lambda self, index, check: None)
 
 
 @mistake("of the last proxy of a service nothing is remembered: the index goes back", rare=True)
 def no_mesh_extinction() -> Any:
-    return patch.object(Registrations, "_left_mesh", lambda self, index, service: None)
+    return patch.object(Registrations, "_on_mesh_instance_removed", lambda self, index, service: None)
 
 
 @mistake("a change of a node does not change what its services show")
@@ -200,7 +200,7 @@ def locks_survive_sessions() -> Any:
 
 @mistake("a session ends, and its prepared queries stay")
 def queries_survive_sessions() -> Any:
-    return patch.object(PreparedQueries, "end_with", lambda self, index, session: None)
+    return patch.object(PreparedQueries, "delete_of_session", lambda self, index, session: None)
 
 
 @mistake("a node's coordinates stay when it goes", rare=True)

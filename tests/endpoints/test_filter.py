@@ -21,7 +21,7 @@ from txconsul.records.catalog.requests import (
     ServiceSpecificRequest,
 )
 from txconsul.records.catalog.services import NodeService
-from txconsul.records.filter import select_seen
+from txconsul.records.filter import select_untyped
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions
 
@@ -181,13 +181,13 @@ class HTTPTests(SynchronousTestCase):
     def test_seen(self) -> None:
         """For maps without declared fields, an unknown selector is an error only if there is a value."""
         check = HealthCheck(check_id="c", name="beat", status="passing")
-        self.assertEqual(select_seen("Nope == 1", HealthCheck, {}), {})
-        self.assertEqual(select_seen("Name == beat", HealthCheck, {"c": check}), {"c": check})
+        self.assertEqual(select_untyped("Nope == 1", HealthCheck, {}), {})
+        self.assertEqual(select_untyped("Name == beat", HealthCheck, {"c": check}), {"c": check})
         for text, checks, wanted in (
             ("Nope == 1", {"c": check}, 'Selector "Nope" is not valid'),
             ("Name", {}, "Failed to create boolean expression evaluator: 1:5 (4): no match found"),
         ):
-            error = self.assertRaises(BadExpression, select_seen, text, HealthCheck, checks)
+            error = self.assertRaises(BadExpression, select_untyped, text, HealthCheck, checks)
             self.assertTrue(str(error).startswith(wanted), str(error))
 
     def test_peers(self) -> None:

@@ -6,20 +6,20 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.door.long_reads import gather, ordered
+from txconsul.door.long_reads import gather, sort_rows
 from txconsul.driver import finish
 
 
 class StepTests(SynchronousTestCase):
-    """L{ordered} and L{gather}."""
+    """L{sort_rows} and L{gather}."""
 
     def test_ordered(self) -> None:
         """As C{sorted}, rows with equal keys keep their order. Only a long list needs steps."""
         for count, steps in ((0, 0), (1000, 0), (3500, 39)):
             random = Random(count)
             rows = [(random.randrange(50), random.random()) for _ in range(count)]
-            self.assertEqual(finish(ordered(rows, lambda row: row[0])), sorted(rows, key=lambda row: row[0]))
-            self.assertEqual(len([*ordered(rows, lambda row: row[0])]), steps)
+            self.assertEqual(finish(sort_rows(rows, lambda row: row[0])), sorted(rows, key=lambda row: row[0]))
+            self.assertEqual(len([*sort_rows(rows, lambda row: row[0])]), steps)
 
     def test_gather(self) -> None:
         """A step takes only some rows."""

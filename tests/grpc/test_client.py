@@ -13,8 +13,8 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import CallLost, NoLeader
-from txconsul.grpc.client import Call, CallFailed, Question
-from txconsul.grpc.framing import framed
+from txconsul.grpc.client import Call, CallFailed, UnaryConversation
+from txconsul.grpc.framing import frame_message
 from txconsul.grpc.server import GRPCServer, Misplaced, Status, Stream
 from txconsul.net.throttled_log import ThrottledLog
 
@@ -163,7 +163,7 @@ class TalkTests(SynchronousTestCase):
         exchange()
         for number, is_failed in ((1, True), (3, False), (5, True), (7, False)):
             client.send_headers(number, headers)
-            left = framed(bytes(40_000)) + b"more"
+            left = frame_message(bytes(40_000)) + b"more"
             while left:
                 client.send_data(number, left[:16_000])
                 left = left[16_000:]
@@ -220,7 +220,7 @@ class TalkTests(SynchronousTestCase):
 
     def test_tooLong(self) -> None:
         """A message that is too long or compressed ends the call before it is complete."""
-        for message in (b"\0" + (2 << 20).to_bytes(4) + b"x", b"\1" + framed(b"x")[1:]):
+        for message in (b"\0" + (2 << 20).to_bytes(4) + b"x", b"\1" + frame_message(b"x")[1:]):
             talk = Talk()
             talk.call.http.send_data(talk.call._number, message)
             talk.call.flush()
@@ -239,7 +239,7 @@ class TalkTests(SynchronousTestCase):
 
     def test_question(self) -> None:
         """One request gets one response."""
-        question = Question(b"hello")
+        question = UnaryConversation(b"hello")
         talk = Talk(speak=question.begin, stays=True)
         self.assertEqual(talk.there.heard, [b"hello"])
         talk.there.say(b"HELLO")

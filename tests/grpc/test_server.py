@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc.grpc_client import Client, framed
 from txconsul.errors import BadRequest, NoLeader
-from txconsul.grpc.server import REQUEST_BYTES_MAX, SILENCE_SECONDS, WRITE_TIMEOUT, Answers, Status, Stream
+from txconsul.grpc.server import REQUEST_BYTES_MAX, SILENCE_SECONDS, WRITE_TIMEOUT, ResponseSource, Status, Stream
 
 
 class Listed:
@@ -23,11 +23,11 @@ class Listed:
         self.stopped = 0
 
     def next(self) -> bytes | None:
-        """See L{Answers}."""
+        """See L{ResponseSource}."""
         return self.waiting.pop(0) if self.waiting else None
 
     def stop(self) -> None:
-        """See L{Answers}."""
+        """See L{ResponseSource}."""
         self.stopped += 1
 
 
@@ -39,7 +39,7 @@ class CallTests(SynchronousTestCase):
         self.served: list[Listed] = []
         self.client = Client({"/test/List": self.serve})
 
-    def serve(self, request: bytes, stream: Stream) -> Answers:
+    def serve(self, request: bytes, stream: Stream) -> ResponseSource:
         """See L{txconsul.grpc.server.Serve}."""
         if request == b"refuse":
             raise BadRequest("why: 100 % näh")

@@ -138,9 +138,9 @@ class IntervalTests(SynchronousTestCase):
         self.assertEqual(self.rows(metrics.roll(10.0), "Counters"), [("consul.asked", 5)])
         self.assertEqual(self.rows(metrics.roll(20.0), "Counters"), [])
         count[0] = 7
-        self.assertEqual([one.value for one in metrics.exposed()], [7])
+        self.assertEqual([one.value for one in metrics.prometheus_metrics()], [7])
         self.assertEqual(self.rows(metrics.roll(30.0), "Counters"), [("consul.asked", 2)])
-        self.assertEqual([one.value for one in metrics.exposed()], [7])
+        self.assertEqual([one.value for one in metrics.prometheus_metrics()], [7])
 
     def test_together(self) -> None:
         """Several samples can be reported as one, per interval and in total."""
@@ -152,7 +152,7 @@ class IntervalTests(SynchronousTestCase):
         row = metrics.roll(10.0)["Samples"][-1]
         self.assertEqual((row["Name"], row["Count"], row["Min"], row["Max"]), ("consul.both", 2, 1.0, 5.0))
         second.add(2.0)
-        (both,) = [one for one in metrics.exposed() if one.name == "consul.both"]
+        (both,) = [one for one in metrics.prometheus_metrics() if one.name == "consul.both"]
         self.assertEqual((both.count, both.value), (3, 8.0))
 
     def test_hostname(self) -> None:
@@ -180,7 +180,7 @@ class IntervalTests(SynchronousTestCase):
         metrics.counter("asked").add()
         metrics.gauges(lambda: [Gauge("up", 1)])
         self.assertEqual(
-            (metrics.document()["Counters"], metrics.document()["Gauges"], metrics.exposed()), ([], [], [])
+            (metrics.document()["Counters"], metrics.document()["Gauges"], metrics.prometheus_metrics()), ([], [], [])
         )
         metrics.rules = rules
         self.assertEqual(self.rows(metrics.document(), "Counters"), [("consul.asked", 1)])
@@ -208,11 +208,11 @@ class FamilyTests(SynchronousTestCase):
             asked.add(f"s{number}")
         for _ in range(IDLE_INTERVALS_MIN):
             metrics.roll(0.0)
-            self.assertEqual(len(metrics.exposed()), 1 + LABELS_MAX)
+            self.assertEqual(len(metrics.prometheus_metrics()), 1 + LABELS_MAX)
         metrics.roll(0.0)
-        self.assertEqual(len(metrics.exposed()), LABELS_MAX)
+        self.assertEqual(len(metrics.prometheus_metrics()), LABELS_MAX)
         asked.add("new")
-        self.assertIn((("service", "new"),), [one.labels for one in metrics.exposed()])
+        self.assertIn((("service", "new"),), [one.labels for one in metrics.prometheus_metrics()])
 
     def test_retention(self) -> None:
         """Series exist from the start, and do not vanish."""
@@ -221,10 +221,10 @@ class FamilyTests(SynchronousTestCase):
         metrics.sample("times", op="set").add(2.0)
         metrics.counters("asked", "service").add("web")
         names = ["consul.plain", "consul.times", "consul.asked", "consul.asked"]
-        self.assertEqual([one.name for one in metrics.exposed()], names)
+        self.assertEqual([one.name for one in metrics.prometheus_metrics()], names)
         for _ in range(100):
             metrics.roll(0.0)
-        self.assertEqual([one.name for one in metrics.exposed()], names)
+        self.assertEqual([one.name for one in metrics.prometheus_metrics()], names)
 
     def test_levels(self) -> None:
         """A level is a gauge; a gauge without a value is only for Prometheus."""
@@ -233,4 +233,4 @@ class FamilyTests(SynchronousTestCase):
         metrics.level("open", kind="x").value -= 1
         metrics.gauges(lambda: [Gauge("unknown", nan)])
         self.assertEqual(metrics.document()["Gauges"], [{"Name": "consul.open", "Value": 1, "Labels": {"kind": "x"}}])
-        self.assertEqual([one.name for one in metrics.exposed()], ["consul.unknown", "consul.open"])
+        self.assertEqual([one.name for one in metrics.prometheus_metrics()], ["consul.unknown", "consul.open"])

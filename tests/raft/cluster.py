@@ -32,7 +32,7 @@ from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 
 #: Consul's fast setting.
-TIMING = Timing.multiplied(1)
+TIMING = Timing.for_multiplier(1)
 
 
 def configuration(*ids: str) -> Configuration:

@@ -93,7 +93,7 @@ class TimingTests(SynchronousTestCase):
 
     def test_multiplied(self) -> None:
         """Heartbeat, election and lease times grow with it, but not the commit timeout; 5 is the default."""
-        fast, slow = Timing.multiplied(1), Timing.multiplied(10)
+        fast, slow = Timing.for_multiplier(1), Timing.for_multiplier(10)
         self.assertEqual((fast.heartbeat, fast.election, fast.lease, fast.commit), (1.0, 1.0, 0.5, 0.05))
         self.assertEqual((slow.heartbeat, slow.election, slow.lease, slow.commit), (10.0, 10.0, 5.0, 0.05))
-        self.assertEqual(Timing.multiplied(), Timing())
+        self.assertEqual(Timing.for_multiplier(), Timing())

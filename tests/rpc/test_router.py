@@ -91,12 +91,12 @@ class DistantTests(SynchronousTestCase):
     def test_unknown(self) -> None:
         """For a datacenter without known servers, there is no path."""
         router = knowing(A)
-        self.assertRaises(NoPathToDatacenter, router.distant, "dc2")
+        self.assertRaises(NoPathToDatacenter, router.remote_server, "dc2")
         router.wan_changed(FAR, True, 0.0)
-        self.assertIs(router.distant("dc2"), FAR)
+        self.assertIs(router.remote_server("dc2"), FAR)
         self.assertEqual(router.datacenters(), ["dc1", "dc2"])
         router.wan_changed(FAR, False, 1.0)
-        self.assertRaises(NoPathToDatacenter, router.distant, "dc2")
+        self.assertRaises(NoPathToDatacenter, router.remote_server, "dc2")
         self.assertEqual(router.datacenters(), ["dc1"])
 
     def test_unreachable(self) -> None:
@@ -108,12 +108,12 @@ class DistantTests(SynchronousTestCase):
         for _ in range(2):
             (ping,) = router.take_output()
             router.pinged(ping.number, False, REBALANCE_SECONDS)
-        self.assertRaises(DatacenterUnreachable, router.distant, "dc2")
+        self.assertRaises(DatacenterUnreachable, router.remote_server, "dc2")
         self.assertEqual(router.next_deadline(), REBALANCE_SECONDS + RETRY_SECONDS)
         router.wake(REBALANCE_SECONDS + RETRY_SECONDS)
         (ping,) = router.take_output()
         router.pinged(ping.number, True, 122.0)
-        self.assertEqual(router.distant("dc2"), ping.server)
+        self.assertEqual(router.remote_server("dc2"), ping.server)
 
     def test_reachableByGossip(self) -> None:
         """Gossip, too, can say that a server of such a datacenter is back."""
@@ -121,9 +121,9 @@ class DistantTests(SynchronousTestCase):
         router.wan_changed(FAR, True, 0.0)
         router.wake(REBALANCE_SECONDS)
         router.pinged(router.take_output()[0].number, False, REBALANCE_SECONDS)
-        self.assertRaises(DatacenterUnreachable, router.distant, "dc2")
+        self.assertRaises(DatacenterUnreachable, router.remote_server, "dc2")
         router.wan_changed(FAR, True, 200.0)
-        self.assertIs(router.distant("dc2"), FAR)
+        self.assertIs(router.remote_server("dc2"), FAR)
 
     def test_distance(self) -> None:
         """The nearest datacenter is first, by the median of its servers; those without a distance are last, by name."""

@@ -198,7 +198,7 @@ class ServerPortTests(SynchronousTestCase):
         known[1].certificate = object()
         for protocol, _ in (known, anonymous):
             protocol.dataReceived(b"\x01")
-        self.port.insist()
+        self.port.close_anonymous_connections()
         self.assertEqual(
             [one[1].disconnected for one in (served, silent, known, anonymous)], [True, False, False, True]
         )

@@ -26,7 +26,7 @@ from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import QueryOptions
 from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.rpc_api.methods import SERVED
-from txconsul.rpc_api.remote_errors import HOP, refusal
+from txconsul.rpc_api.remote_errors import HOP, error_from_message
 
 
 class Calling:
@@ -143,6 +143,6 @@ class RefusalTests(SynchronousTestCase):
             (RetryLater.text, RetryLater, 503),
             ("something new", InvalidRequest, 500),
         ):
-            error = refusal(HOP + HOP + text)
+            error = error_from_message(HOP + HOP + text)
             self.assertIs(type(error), kind, text)
             self.assertEqual((str(error), error.status), (HOP + HOP + text, status))

@@ -344,10 +344,10 @@ class DatacenterTests(SynchronousTestCase):
 
     def test_gone(self) -> None:
         """A failure is returned immediately, and the next request goes to another server."""
-        first = self.here[0].router.distant("dc2")
+        first = self.here[0].router.remote_server("dc2")
         self.agents[first.address].gone(self.agents)
         self.failureResultOf(self.here[0].call("KVS.Get", get(datacenter="dc2")), Unreachable)
-        self.assertNotEqual(self.here[0].router.distant("dc2"), first)
+        self.assertNotEqual(self.here[0].router.remote_server("dc2"), first)
         self.assertEqual(len(self.here[0].calls.made), 1)
 
     def test_fromClient(self) -> None:

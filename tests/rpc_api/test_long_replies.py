@@ -23,7 +23,7 @@ from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
 from txconsul.rpc_api import config_entry_bodies, replies
 from txconsul.rpc_api.bodies import EmptyReply, LongReplyForm, RawReply, ValueReply
 from txconsul.rpc_api.endpoint import RPCEndpoint
-from txconsul.rpc_api.methods import ASKED, SERVED
+from txconsul.rpc_api.methods import CALLED, SERVED
 
 NAMES = [f"name-{number:030}" for number in range(4000)]
 NODE = Node(node="one")
@@ -98,7 +98,7 @@ class LongReplyTests(SynchronousTestCase):
     def test_everyMethod(self) -> None:
         """Only replies without a list, or with one that grows with the servers or the request, have no steps."""
         at_once = {
-            name for name, row in ASKED.items() if not isinstance(row.reply, LongReplyForm | EmptyReply | ValueReply)
+            name for name, row in CALLED.items() if not isinstance(row.reply, LongReplyForm | EmptyReply | ValueReply)
         }
         self.assertEqual(at_once, {"ConfigEntry.Get", "ConfigEntry.ResolveServiceConfig"})
 

@@ -24,7 +24,7 @@ from txconsul.records.operator.autopilot import AutopilotSetConfigRequest
 from txconsul.records.query import QueryOptions
 from txconsul.records.txn import TxnReadRequest, TxnResponse
 from txconsul.rpc_api.bodies import RequestForm
-from txconsul.rpc_api.methods import ASKED, METHODS, SERVED
+from txconsul.rpc_api.methods import CALLED, METHODS, SERVED
 
 #: Methods that only the agent or the leader itself calls, or that do not use calls.
 _OWN = {"SystemMetadata.Apply", "Tombstone.Reap", "Snapshot.Save", "Snapshot.Restore"}
@@ -157,7 +157,7 @@ class TableTests(SynchronousTestCase):
     def test_everyMethodCanBeAsked(self) -> None:
         """Every method that can be forwarded is in the table."""
         distant = {name for name, one in ENDPOINTS.items() if one.rule is not Rule.AGENT}
-        self.assertEqual(distant - set(ASKED) - _OWN, set())
+        self.assertEqual(distant - set(CALLED) - _OWN, set())
 
     def test_everyRowIsServed(self) -> None:
         """Every row belongs to an endpoint, and uses its request type."""

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import vectors
 from txconsul.codec.gomsgpack import decode, encode
 from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
-from txconsul.serf.coordinate import DIMENSIONS, FARTHEST, ORIGIN, closest_segment, compatible, distance
+from txconsul.serf.coordinate import DIMENSIONS, FARTHEST, ORIGIN, closest_segment, distance, have_same_dimensions
 
 SECONDS = st.floats(-10, 10)
 POSITIONS = st.builds(
@@ -77,9 +77,9 @@ class DistanceTests(SynchronousTestCase):
 
     def test_compatible(self) -> None:
         """Only coordinates with the same number of dimensions can be compared."""
-        self.assertTrue(compatible(ORIGIN, ORIGIN))
-        self.assertFalse(compatible(ORIGIN, Position(vec=(1.0,))))
-        self.assertTrue(compatible(Position(), Position(vec=())))
+        self.assertTrue(have_same_dimensions(ORIGIN, ORIGIN))
+        self.assertFalse(have_same_dimensions(ORIGIN, Position(vec=(1.0,))))
+        self.assertTrue(have_same_dimensions(Position(), Position(vec=())))
 
     def test_sound(self) -> None:
         """A coordinate with a value that is not finite is invalid."""

@@ -38,8 +38,8 @@ class NodesTests(SynchronousTestCase):
     @long_search
     def test_reservedName(self) -> None:
         """A leader that does not fail the check of a rebuilt node's predecessor."""
-        alive = member_registration.alive
-        self.patch(member_registration, "alive", lambda *arguments: alive(*arguments)[-1:])
+        alive = member_registration.writes_for_alive
+        self.patch(member_registration, "writes_for_alive", lambda *arguments: alive(*arguments)[-1:])
         self.assertIn("catalog_equals_agents", self.first_report())
 
     @long_search

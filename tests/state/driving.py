@@ -100,4 +100,4 @@ def rows(store: Any) -> dict[str, Any]:
     tables = store.tables
     imported = {name: {table.name: dict(table.rows) for table in one.all()} for name, one in tables.imported.items()}
     own = {table.name: dict(table.rows) for table in tables.all()}
-    return own | {"kept": tables.kept, "imported": imported}
+    return own | {"kept": tables.preserved, "imported": imported}

@@ -29,7 +29,7 @@ from txconsul.records.peering import (
     PromotePendingSecret,
     SecretsWriteRequest,
 )
-from txconsul.state.db.watches import imported, service, table
+from txconsul.state.db.watches import peer_key, service, table
 
 ONE, TWO = "11111111-aaaa-4aaa-8aaa-000000000001", "11111111-aaaa-4aaa-8aaa-000000000002"
 THEN = pack_time(1_700_000_000_000_000_000)
@@ -65,7 +65,7 @@ class PeeringTests(SynchronousTestCase):
         it, peerings = self.it, self.it.store.peerings
         woken = it.watch(table("peering"))
         self.assertIsNone(it.peering(meta={"a": "b"}))
-        found: Any = peerings.named("EAST")
+        found: Any = peerings.by_name("EAST")
         self.assertEqual((found.state, found.create_index, found.modify_index), (PENDING, 1, 1))
         it.peering(state=ESTABLISHING)
         it.peering(meta={"c": "d"})
@@ -105,7 +105,7 @@ class PeeringTests(SynchronousTestCase):
         self.assertEqual(peerings.all(), [])
         it.peering()
         it.apply(Command.PEERING_TERMINATE_BY_ID, PeeringTerminateByIDRequest(id=ONE))
-        found: Any = peerings.named("east")
+        found: Any = peerings.by_name("east")
         self.assertEqual((found.state, found.is_active), (TERMINATED, False))
 
     def test_trust(self) -> None:
@@ -116,7 +116,7 @@ class PeeringTests(SynchronousTestCase):
         self.refused(it.apply(Command.PEERING_TRUST_BUNDLE_WRITE, request), "unknown peering east")
         it.peering()
         it.apply(Command.PEERING_TRUST_BUNDLE_WRITE, request)
-        found: Any = peerings.named("east")
+        found: Any = peerings.by_name("east")
         self.assertEqual(found.peer_ca_pems, ("PEM\n", "PEM\n"))
         known: Any = peerings.trust_bundle("East")
         self.assertEqual((known.trust_domain, known.create_index), ("t", 3))
@@ -160,7 +160,7 @@ class ImportedTests(SynchronousTestCase):
         """Nodes and services with the same name are separate, and so are their watches."""
         it = Driven()
         it.switch_virtual_ips_on()
-        ours, theirs = it.watch(service("web")), it.watch(imported("east", service("web")))
+        ours, theirs = it.watch(service("web")), it.watch(peer_key("east", service("web")))
         here = NodeService(id="web1", service="web", port=80, connect=ServiceConnect(native=True))
         there = NodeService(id="web1", service="web", port=81, connect=ServiceConnect(native=True), peer_name="East")
         it.register("n1", service=here)

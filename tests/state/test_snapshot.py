@@ -153,7 +153,7 @@ class RoundTripTests(SynchronousTestCase):
         it = full()
         for type_ in ORDER:
             if type_ in PRESERVED:
-                it.store.tables.kept[int(type_)] = [{b"ID": b"%d" % type_}]
+                it.store.tables.preserved[int(type_)] = [{b"ID": b"%d" % type_}]
         values = stream(io.BytesIO(b"".join(it.machine.freeze())).read)
         self.assertEqual(next(values), {b"LastIndex": 30})
         seen = list(dict.fromkeys(type_ for type_, _ in zip(values, values, strict=True)))

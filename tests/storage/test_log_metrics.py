@@ -40,7 +40,7 @@ class LogCountsTests(SynchronousTestCase):
 
     def value(self, name: str) -> float:
         """The published value."""
-        (found,) = [one.value for one in self.metrics.exposed() if one.name == f"consul.raft.wal.{name}"]
+        (found,) = [one.value for one in self.metrics.prometheus_metrics() if one.name == f"consul.raft.wal.{name}"]
         return found
 
     def write(self, first: int, count: int) -> None:
@@ -50,7 +50,7 @@ class LogCountsTests(SynchronousTestCase):
 
     def test_documented(self) -> None:
         """All of them are in the table of metrics."""
-        names = {one.name.removeprefix("consul.") for one in self.metrics.exposed()}
+        names = {one.name.removeprefix("consul.") for one in self.metrics.prometheus_metrics()}
         self.assertEqual(names, {name for name in METRICS if name.startswith("raft.wal.")})
 
     def test_written(self) -> None:

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.watches.change_detection import BadAnswer, Cursor, Progress
+from txconsul.watches.change_detection import BadResponse, Cursor, Progress
 from txconsul.watches.plan import parse
 from txconsul.watches.result_json import render
 
@@ -103,7 +103,7 @@ class ProgressTests(SynchronousTestCase):
         self.assertEqual(
             list(change.data), ["Key", "CreateIndex", "ModifyIndex", "LockIndex", "Flags", "Value", "Session"]
         )
-        self.assertRaises(BadAnswer, progress.response_received, 200, 7, b"[]")
+        self.assertRaises(BadResponse, progress.response_received, 200, 7, b"[]")
 
     def test_datacenter(self) -> None:
         """The request has the plan's datacenter."""
@@ -116,13 +116,13 @@ class ProgressTests(SynchronousTestCase):
         assert change is not None
         self.assertEqual((change.index, progress.next_params()), (0, {"hash": "abc"}))
         self.assertIsNone(progress.response_received(200, 0, b'{"ID": "w", "ContentHash": "abc"}'))
-        self.assertRaises(BadAnswer, progress.response_received, 200, 0, b'{"ID": "w"}')
+        self.assertRaises(BadResponse, progress.response_received, 200, 0, b'{"ID": "w"}')
 
     def test_statuses(self) -> None:
         """Another status is an error with the agent's text."""
-        error = self.assertRaises(BadAnswer, Progress(SERVICES).response_received, 501, 0, b"not served\n")
+        error = self.assertRaises(BadResponse, Progress(SERVICES).response_received, 501, 0, b"not served\n")
         self.assertEqual(str(error), "Unexpected response code: 501 (not served)")
-        self.assertRaises(BadAnswer, Progress(SERVICES).response_received, 404, 0, b"")
+        self.assertRaises(BadResponse, Progress(SERVICES).response_received, 404, 0, b"")
 
     @given(
         st.binary(max_size=30)
@@ -138,11 +138,11 @@ class ProgressTests(SynchronousTestCase):
         ).map(lambda value: json.dumps(value).encode())
     )
     def test_anyAnswer(self, body: bytes) -> None:
-        """Any body is a result or a L{BadAnswer}, and the result can be rendered."""
+        """Any body is a result or a L{BadResponse}, and the result can be rendered."""
         for values in ({"type": "service", "service": "a"}, {"type": "nodes"}, {"type": "event"}, {"type": "checks"}):
             try:
                 change = Progress(parse(values)).response_received(200, 5, body)
-            except BadAnswer:
+            except BadResponse:
                 continue
             assert change is not None
             render(change.data)

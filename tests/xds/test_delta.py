@@ -41,7 +41,7 @@ def listener(name: str, one: int) -> bytes:
 
 def talking(deltas: Deltas) -> Envoy:
     """Return an Envoy that is connected to this."""
-    return Envoy(lambda request: deltas.requested(read("DeltaDiscoveryRequest", request)))
+    return Envoy(lambda request: deltas.handle_request(read("DeltaDiscoveryRequest", request)))
 
 
 def listen(envoy: Envoy, deltas: Deltas, patience: int = 1000) -> None:
@@ -80,7 +80,7 @@ class DeltasTests(SynchronousTestCase):
 
     def ask(self, url: str, **fields: Any) -> str:
         """Send another request. @return: the error that it reports."""
-        return self.deltas.requested(
+        return self.deltas.handle_request(
             read("DeltaDiscoveryRequest", encode_message("DeltaDiscoveryRequest", type_url=url, **fields))
         )
 
@@ -276,4 +276,4 @@ class DeltasTests(SynchronousTestCase):
             request = read("DeltaDiscoveryRequest", data)
         except BadRequest:
             return
-        Deltas().requested(request)
+        Deltas().handle_request(request)

@@ -43,7 +43,7 @@ from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
-from txconsul.xds.resources import Configuration, configuring
+from txconsul.xds.resources import Configuration, configure_in_steps
 
 GRPC = {"protocol": "grpc", "max_inbound_connections": 5}
 DB = "db.default.dc1.internal.t.consul"
@@ -93,7 +93,7 @@ def reach(chain: CompiledDiscoveryChain, *instances: CheckServiceNode, **upstrea
 
 def configuration(inputs: ConfigSnapshot) -> Configuration:
     """Return the result of all steps."""
-    return finish(configuring(inputs))
+    return finish(configure_in_steps(inputs))
 
 
 def generated(inputs: ConfigSnapshot) -> dict[str, dict[str, Any]]:

@@ -108,7 +108,7 @@ ANYTHING = st.recursive(
 
 
 class AnyValueTests(SynchronousTestCase):
-    """See L{txconsul.xds.resources.configuring}."""
+    """See L{txconsul.xds.resources.configure_in_steps}."""
 
     @given(POLICY, HASHES, ONE_ROUTE)
     def test_entries(self, policy: dict[str, Any], hashes: dict[str, Any], route: dict[str, Any]) -> None:

@@ -132,7 +132,7 @@ class Authorizer:
         """Return whether the token has a permission for at least one resource of a type."""
         return self._or_default(self._named[resource].any(verb))
 
-    def ruled(self, resource: str) -> tuple[Iterable[str], Iterable[str]]:
+    def names_with_rules(self, resource: str) -> tuple[Iterable[str], Iterable[str]]:
         """The names of this type that have a rule of their own, and the prefixes with a rule."""
         return self._named[resource].names()
 

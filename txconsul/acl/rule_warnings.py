@@ -22,12 +22,12 @@ _ELSEWHERE = frozenset({"namespace", "namespace_prefix", "partition", "partition
 _FORMER = frozenset({"identity", "identity_prefix"})
 
 
-def remarks(text: str) -> list[str]:
+def warnings_for_rules(text: str) -> list[str]:
     """
     Return one line for each part of the rules that has no effect. For rules that cannot be parsed, return none: the
     server reports the error.
 
-    >>> remarks('key_prefx "secret/" { policy = "deny" }')
+    >>> warnings_for_rules('key_prefx "secret/" { policy = "deny" }')
     ['line 1: unknown rule "key_prefx" has no effect; did you mean "key_prefix"?']
     """
     try:

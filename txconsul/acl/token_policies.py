@@ -29,7 +29,7 @@ def policies_of(
     roles = [role(link.id) for link in token.roles or ()]
     holders: list[ACLToken | ACLRole] = [token, *(role for role in roles if role is not None)]
     ids = {link.id for holder in holders for link in holder.policies or ()}
-    policies = [*map(policy, sorted(ids)), *map(synthetic, templated(holders))]
+    policies = [*map(policy, sorted(ids)), *map(synthetic_policy, templated_policies(holders))]
     return [
         policy
         for policy in dict.fromkeys(policies)
@@ -37,7 +37,7 @@ def policies_of(
     ]
 
 
-def synthetic(applied: ACLTemplatedPolicy) -> ACLPolicy | None:
+def synthetic_policy(applied: ACLTemplatedPolicy) -> ACLPolicy | None:
     """Return the policy of a template; None if the template does not exist, or its variable is missing."""
     template = TEMPLATES.get(applied.template_name)
     if template is None or (template.named and applied.template_variables is None):
@@ -54,7 +54,7 @@ def synthetic(applied: ACLTemplatedPolicy) -> ACLPolicy | None:
     )
 
 
-def templated(holders: Iterable[ACLToken | ACLRole]) -> Iterator[ACLTemplatedPolicy]:
+def templated_policies(holders: Iterable[ACLToken | ACLRole]) -> Iterator[ACLTemplatedPolicy]:
     """Yield the templated policies of tokens and roles, including those for their identities."""
     by_identity: dict[object, ACLTemplatedPolicy] = {}
     for holder in holders:

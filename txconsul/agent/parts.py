@@ -25,7 +25,7 @@ from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.client_delegate import ClientDelegate
-from txconsul.agent.configuration.addresses import is_any
+from txconsul.agent.configuration.addresses import is_wildcard
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
@@ -143,7 +143,7 @@ class AgentParts(MultiService, ABC):
         self.tls = InternalTLS(configuration)
         self._grpc_tls = GRPCTLSPort(configuration, network)
         self._watch_expiry()
-        self._dialer = Dialer(network, self.tls.outgoing, bind_address="" if is_any(host) else host)
+        self._dialer = Dialer(network, self.tls.outgoing, bind_address="" if is_wildcard(host) else host)
         self.routing = self._make_routing()
         self.routing.setServiceParent(self)
         self._coalescer = QueryCoalescer(

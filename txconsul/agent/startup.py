@@ -116,7 +116,7 @@ def assemble(
         if len(failures) > 1:  # one cause often has several effects, and the process is already stopping
             return
         if isinstance(reason.value, TxconsulError | OSError | CannotListenError):
-            _log.error("The agent cannot continue: error={error}", error=explained(reason.value))
+            _log.error("The agent cannot continue: error={error}", error=explain_error(reason.value))
         else:
             _log.failure("The agent cannot continue", failure=reason)
         stop()
@@ -130,7 +130,7 @@ def assemble(
     return agent
 
 
-def explained(error: BaseException) -> str:
+def explain_error(error: BaseException) -> str:
     """The text of an error that ends the agent, with a remedy if there is one."""
     if not isinstance(error, Corrupt):
         return str(error)

@@ -1,7 +1,8 @@
 """
 Checks of a configuration before an agent starts with it. They find everything that the agent would refuse.
 
-C{txconsul agent}, C{twist txconsul}, a reload and C{txconsul validate} all read their configuration by L{configured}.
+C{txconsul agent}, C{twist txconsul}, a reload and C{txconsul validate} all read their configuration by
+L{load_and_validate}.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.start_validation import validate_tls
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.local.check_settings import check_environment, check_limits
-from txconsul.agent.local.config_file_definitions import configured as configured_definitions
+from txconsul.agent.local.config_file_definitions import convert_definitions as configured_definitions
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.running_checks import validate_check
 from txconsul.agent.logs.file import log_path
@@ -40,7 +41,7 @@ from txconsul.net.reactor import ReactorNetwork
 Rules = tuple[tuple[tuple[str, ...], Callable[[Configuration, INetwork, Callable[[str], object]], object]], ...]
 
 
-def configured(flags: AgentFlags, reactor: Any, *, here: bool = True) -> Configuration:
+def load_and_validate(flags: AgentFlags, reactor: Any, *, here: bool = True) -> Configuration:
     """
     Load the configuration for these flags, and check that an agent can run with it.
 
@@ -49,11 +50,11 @@ def configured(flags: AgentFlags, reactor: Any, *, here: bool = True) -> Configu
         warning.
     @raise ConfigurationError: it cannot be used; the text names the key, the file and the reason.
     """
-    return approved(load(flags, for_start=True), reactor, here=here)
+    return validate_configuration(load(flags, for_start=True), reactor, here=here)
 
 
-def approved(configuration: Configuration, reactor: Any, *, here: bool = True) -> Configuration:
-    """Check a loaded configuration; see L{configured}. With C{here}, create the data directory."""
+def validate_configuration(configuration: Configuration, reactor: Any, *, here: bool = True) -> Configuration:
+    """Check a loaded configuration; see L{load_and_validate}. With C{here}, create the data directory."""
     configuration, network = check(configuration), ReactorNetwork(reactor)
     warnings = [*configuration.warnings]
     apply_rules(configuration, network, _RULES, warnings.append)

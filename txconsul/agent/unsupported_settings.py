@@ -34,12 +34,12 @@ def check(configuration: Configuration) -> Configuration:
         " use consul, the servers' own certificate authority",
         "connect.ca_provider",
     )
-    ignored = set_without_effect(configuration.origins, configuration.raw)
+    ignored = keys_without_effect(configuration.origins, configuration.raw)
     values.warn_if(ignored, f"without effect in this release of txconsul: {', '.join(ignored)}")
     return msgspec.structs.replace(configuration, warnings=(*configuration.warnings, *values.warnings))
 
 
-def set_without_effect(origins: Mapping[str, str], values: Mapping[str, object]) -> list[str]:
+def keys_without_effect(origins: Mapping[str, str], values: Mapping[str, object]) -> list[str]:
     """
     The keys that were set to ask for something that does not happen. What is empty asks for nothing.
 

@@ -34,7 +34,7 @@ from txconsul.api.route_definition import (
     reads,
     required_name,
 )
-from txconsul.codec.json_pieces import each
+from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints import ui
 from txconsul.endpoints.ui import behind_gateway
@@ -84,7 +84,7 @@ def _render_rows(api: API, call: Call, result: ReadResponse[Sequence[Row]]) -> R
 
 
 def _rows_json(rows: Sequence[Row]) -> Iterable[object]:
-    return _without_none(each(lambda row: row.shown(), rows))
+    return _without_none(map_rows(lambda row: row.json_value(), rows))
 
 
 def _without_none(rows: Iterable[object]) -> Iterable[object]:
@@ -102,11 +102,11 @@ def _render_nodes(api: API, call: Call, result: ReadResponse[Sequence[Row]]) -> 
     def node_json(row: Row) -> object:
         node = row.record
         with_version = None if node is None else _with_version(node, versions)
-        return row.shown() if with_version is node else with_version
+        return row.json_value() if with_version is node else with_version
 
     rows = result.value
     return responses.cached_json_response(
-        api, call, (rows, versions), lambda: _without_none(each(node_json, rows)), responses.meta_head(result)
+        api, call, (rows, versions), lambda: _without_none(map_rows(node_json, rows)), responses.meta_head(result)
     )
 
 

@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from txconsul.api.settings import HTTPSettings
-from txconsul.codec.json_pieces import each
-from txconsul.endpoints.catalog.translate_addresses import reached_address, reached_port
+from txconsul.codec.json_pieces import map_rows
+from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_port
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.services import NodeService, ServiceAddress
 
@@ -39,7 +39,7 @@ def translating_converter(settings: HTTPSettings, datacenter: str, to_json: Conv
 
 @cache
 def _with_translation(to_json: Converter[V]) -> Converter[V]:
-    return lambda rows: to_json(each(with_wan_address, rows))
+    return lambda rows: to_json(map_rows(with_wan_address, rows))
 
 
 def with_wan_address(row: V) -> V:
@@ -49,7 +49,7 @@ def with_wan_address(row: V) -> V:
 
 
 def _translate_node(node: Node) -> Node:
-    return replace(node, address=reached_address(node.address, node.tagged_addresses, True))
+    return replace(node, address=reachable_address(node.address, node.tagged_addresses, True))
 
 
 def _translate_service(service: NodeService) -> NodeService:
@@ -62,12 +62,12 @@ def _translate_service(service: NodeService) -> NodeService:
 
 def _service_address(plain: str, port: int, tagged: dict[str, ServiceAddress] | None) -> tuple[str, int]:
     addresses = {tag: address.address for tag, address in (tagged or {}).items()}
-    return reached_address(plain, addresses, True), reached_port(port, tagged, True)
+    return reachable_address(plain, addresses, True), reachable_port(port, tagged, True)
 
 
 def _translate_instance(row: ServiceNode) -> ServiceNode:
     address, port = _service_address(row.service_address, row.service_port, row.service_tagged_addresses)
-    node_address = reached_address(row.address, row.tagged_addresses, True)
+    node_address = reachable_address(row.address, row.tagged_addresses, True)
     return replace(row, address=node_address, service_address=address, service_port=port)
 
 

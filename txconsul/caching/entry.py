@@ -15,7 +15,7 @@ from msgspec import Struct
 
 #: The default retention after the last use, in seconds: an agent without contact to the servers for a weekend still
 #: responds.
-KEPT_SECONDS = 72 * 3600.0
+RETENTION_SECONDS = 72 * 3600.0
 #: A fetch that has waited this long counts as a blocking query that has reached its server: yamux detects a dead
 #: connection within 30 s.
 CONNECTED_SECONDS = 31.0
@@ -41,7 +41,7 @@ class CachedType(Struct, frozen=True):
     refreshes: bool = True
     blocks: bool = True
     by_token: bool = True
-    retention_seconds: float = KEPT_SECONDS
+    retention_seconds: float = RETENTION_SECONDS
 
 
 class CacheOptions(Struct, frozen=True):

@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from txconsul.children import CannotStart, group_runs, input_file, signal_group, start_program
+from txconsul.children import CannotStart, input_file, is_group_running, signal_group, start_program
 from txconsul.cli.interrupts import Interrupted, Interruptions
 
 #: Seconds between the signal to end and SIGKILL, and seconds to wait after that.
@@ -110,7 +110,7 @@ class Child:
         deadline = time.monotonic() + seconds
         while True:
             self._process.poll()
-            if not group_runs(self._process):
+            if not is_group_running(self._process):
                 return True
             if time.monotonic() > deadline:
                 return False

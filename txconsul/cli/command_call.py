@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.errors import TxconsulError
-from txconsul.language.go.flags import Flag, FlagError, HelpWanted, Parsed, defaults_text, parse
+from txconsul.language.go.flags import Flag, FlagError, HelpRequested, Parsed, defaults_text, parse
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import Client
@@ -225,7 +225,7 @@ class CommandFunction:
         """
         try:
             parsed = parse(self.flags, arguments)
-        except (FlagError, HelpWanted) as error:
+        except (FlagError, HelpRequested) as error:
             if isinstance(error, FlagError):
                 write_line(stderr, str(error))
             stderr.write(to_bytes(defaults_text(self.flags)))

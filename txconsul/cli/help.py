@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from txconsul.language.go.flags import Flag, unquoted
+from txconsul.language.go.flags import Flag, unquote_usage
 
 _COLUMNS = 72
 _INDENT = 5
@@ -60,7 +60,7 @@ def _align_rows(rows: Iterable[Row]) -> list[str]:
 
 
 def _flag_help(flag: Flag) -> str:
-    word, usage = unquoted(flag)
+    word, usage = unquote_usage(flag)
     head = f"  -{flag.name}" + (f"=<{word}>" if word else "")
     return "\n".join([head, *(" " * _INDENT + line for line in _wrap(usage))])
 

@@ -14,7 +14,7 @@ from txconsul.client.async_results import Result, starts
 from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, InvalidValue, is_temporary
 from txconsul.net.http.http1 import Response
-from txconsul.watches.change_detection import BadAnswer, Change, Progress
+from txconsul.watches.change_detection import BadResponse, Change, Progress
 from txconsul.watches.plan import Plan
 
 #: Seconds after the first failure; each further one doubles them.
@@ -63,7 +63,7 @@ class Watch(Generic[T]):
         while True:
             try:
                 change = await self._poll()
-            except (ClientError, BadAnswer) as error:
+            except (ClientError, BadResponse) as error:
                 self._progress.failed()
                 if isinstance(error, ClientError) and not is_temporary(error):
                     raise

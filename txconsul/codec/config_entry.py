@@ -27,7 +27,7 @@ _BY_SERVICE = "bound-api-gateway"
 _SINGLE = "service-splitter"
 
 
-def packing(kind: str) -> Callable[[object], bytes]:
+def packer_for(kind: str) -> Callable[[object], bytes]:
     """The function that encodes the plain values of a kind's entries."""
     return pack_single if kind == _SINGLE else pack
 
@@ -65,7 +65,7 @@ def request_content(request: ConfigEntryRequest) -> bytes:
     """Encode the kind and the request, which are inside one byte string."""
     fields = {"Datacenter": request.datacenter, "Entry": write_entry(request.entry)}
     kind = request.entry.KIND
-    return pack(kind) + packing(kind)(fields | {"Op": request.op, "Token": request.token})
+    return pack(kind) + packer_for(kind)(fields | {"Op": request.op, "Token": request.token})
 
 
 def read_request(content: object) -> ConfigEntryRequest:

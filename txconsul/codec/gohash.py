@@ -80,7 +80,7 @@ def go_hash(entry: Record) -> int:
     return _hash_record(entry, entry=True)
 
 
-def hashing(entry: Record) -> Generator[None, None, int]:
+def hash_in_steps(entry: Record) -> Generator[None, None, int]:
     """Compute Consul's hash of an entry in steps. Fields contribute independently; long lists are hashed in parts."""
     _, parts = _layout(type(entry), True)
     long = [part for part in parts if _is_long(part.field, getattr(entry, part.field.attribute))]

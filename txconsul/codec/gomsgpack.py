@@ -151,7 +151,7 @@ def encode(record: Record) -> bytes:
     return pack(to_wire(type(record))(record))
 
 
-def encode_apart(record: Record) -> bytes:
+def encode_new_spec(record: Record) -> bytes:
     """Encode a record with the present specification, which distinguishes text and bytes: Go's C{WriteExt}."""
     packed: bytes = _packer_new_spec.pack(to_wire(type(record))(record))
     return packed
@@ -191,7 +191,7 @@ def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     return _compile("\n".join([*lines, "    return dict(sorted(d.items()))"]), names)
 
 
-def compiled_map(parts: Mapping[str, tuple[Shape, str]], arguments: str) -> Callable[..., dict[str, object]]:
+def compile_map_encoder(parts: Mapping[str, tuple[Shape, str]], arguments: str) -> Callable[..., dict[str, object]]:
     """
     The function that creates a map of plain values, with sorted keys, from several records.
 
@@ -261,7 +261,7 @@ def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
     if shape.kind is Kind.ANY:
         return f"_any({expression})"
     if shape.kind is Kind.RECORD:
-        inner = _bind_constant(names, Later(to_wire, shape.of))
+        inner = _bind_constant(names, LazyConverter(to_wire, shape.of))
         source = f"{inner}({expression})"
     elif shape.kind is Kind.LIST:
         if shape.of.kind in (Kind.SCALAR, Kind.BYTES):
@@ -298,7 +298,7 @@ def _decoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
     if shape.kind is Kind.ANY:
         return f"_any({expression})"
     if shape.kind is Kind.RECORD:
-        return f"{_bind_constant(names, Later(from_wire, shape.of))}({expression})"
+        return f"{_bind_constant(names, LazyConverter(from_wire, shape.of))}({expression})"
     zero = _bind_constant(names, _zero_value(shape.of))
     inner = f"({_decoder_source(shape.of, 'x', names)} if x is not None else {zero})"
     if shape.kind is Kind.LIST:
@@ -317,7 +317,7 @@ def _zero_value(shape: Shape) -> object:
     return shape.of()
 
 
-class Later(Generic[T, U]):
+class LazyConverter(Generic[T, U]):
     """
     Compiles the function for a record when it is first used: a nested record may be recursive, and a program does not
     use all records.

@@ -39,7 +39,7 @@ _ITEM_BYTES = 40
 _INDENT = b"    "
 
 
-def each(make: Callable[[T], U], rows: Iterable[T]) -> Iterable[U]:
+def map_rows(make: Callable[[T], U], rows: Iterable[T]) -> Iterable[U]:
     """Convert each row: a few rows to a list, many lazily."""
     try:
         if len(rows) <= _FEW_ROWS:  # type: ignore[arg-type]

@@ -75,7 +75,7 @@ def check_intermediate(pem: str, root: str, key: PrivateKey, id: AuthorityID) ->
         raise BadCertificate("intermediate cert is for a different private key")
 
 
-def half_over(certificate: x509.Certificate, now: float) -> bool:
+def is_past_half_life(certificate: x509.Certificate, now: float) -> bool:
     """
     Whether half of its lifetime has passed, so that it must be renewed.
 

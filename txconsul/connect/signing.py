@@ -87,7 +87,7 @@ def root(key: PrivateKey, serial: int, name: str, id: AuthorityID, now: float, l
     return _sign(builder, key)
 
 
-def cross_signed(
+def cross_sign(
     certificate: x509.Certificate, issuer: x509.Certificate, key: PrivateKey, serial: int, now: float
 ) -> str:
     """

@@ -7,7 +7,7 @@ Source: Consul's documentation of mesh gateways and cluster peering.
 from __future__ import annotations
 
 
-def name_within(trust: str, datacenter: str, service: str, subset: str = "") -> str:
+def internal_server_name(trust: str, datacenter: str, service: str, subset: str = "") -> str:
     """The TLS server name (SNI) of a service, or of a subset, in the same trust domain."""
     place = f"{service}.default.{datacenter}.internal.{trust}"
     return f"{subset}.{place}" if subset else place

@@ -46,7 +46,7 @@ class Stored(NamedTuple):
     meta: SnapshotMeta
 
 
-def last_known(log_store: ILogStore, meta: SnapshotMeta) -> tuple[RaftLog, Configuration]:
+def read_log_and_configuration(log_store: ILogStore, meta: SnapshotMeta) -> tuple[RaftLog, Configuration]:
     """
     Return the log of a server's data directory, and its last configuration.
 
@@ -121,7 +121,7 @@ class Startup:
 
         Source: hashicorp/raft's recovery of a cluster.
         """
-        log, latest = last_known(self._log_store, meta)
+        log, latest = read_log_and_configuration(self._log_store, meta)
         if not log.last:
             self._log.warn("Nothing to recover: this server has no data. It waits to be added to a group")
             recovery.used()

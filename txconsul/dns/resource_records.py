@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from txconsul.dns.message import AAAA, ANY, NS, SRV, TXT, A, BadName, Name, Record, make_name, txt_data
 from txconsul.dns.settings import DNSSettings
-from txconsul.endpoints.catalog.translate_addresses import reached_address, reached_port
+from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_port
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService, Weights
@@ -54,7 +54,7 @@ def _uses_wan(settings: DNSSettings, datacenter: str) -> bool:
 def node_address(settings: DNSSettings, node: Node, kind: int) -> str:
     """The address of a node for a query type."""
     wan = _uses_wan(settings, node.datacenter)
-    return reached_address(node.address, node.tagged_addresses, wan, kind != AAAA, kind != A)
+    return reachable_address(node.address, node.tagged_addresses, wan, kind != AAAA, kind != A)
 
 
 def service_address(settings: DNSSettings, service: NodeService, datacenter: str, kind: int) -> str:
@@ -63,12 +63,12 @@ def service_address(settings: DNSSettings, service: NodeService, datacenter: str
     if not tagged:
         return service.address
     addresses = {tag: address.address for tag, address in tagged.items()}
-    return reached_address(service.address, addresses, _uses_wan(settings, datacenter), kind != AAAA, kind != A)
+    return reachable_address(service.address, addresses, _uses_wan(settings, datacenter), kind != AAAA, kind != A)
 
 
 def service_port(settings: DNSSettings, service: NodeService, datacenter: str) -> int:
     """The port of an instance, which can differ for other datacenters."""
-    return reached_port(service.port, service.tagged_addresses, _uses_wan(settings, datacenter))
+    return reachable_port(service.port, service.tagged_addresses, _uses_wan(settings, datacenter))
 
 
 def at_port(instances: Iterable[CheckServiceNode], name: str) -> Iterator[CheckServiceNode]:

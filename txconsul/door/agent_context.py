@@ -193,7 +193,7 @@ class LocalServices(Protocol):
     def checks(self) -> dict[str, HealthCheck]:
         """All checks, by id."""
 
-    def unmerged(self, service_id: str) -> NodeService | None:
+    def unmerged_service(self, service_id: str) -> NodeService | None:
         """A proxy as it was registered, without the values of config entries; None if no entries apply to it."""
 
     def watch(self, service_id: str, on_change: Callable[[], object]) -> Callable[[], None]:

@@ -61,7 +61,7 @@ def gather(rows: Iterable[R]) -> Steps[list[R]]:
     return collected
 
 
-def make(convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
+def map_rows(convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
     """Apply a function to each row, in steps, and return the results."""
     if isinstance(rows, list) and len(rows) <= STEP_ROWS:
         return [*map(convert, rows)]
@@ -72,7 +72,7 @@ def make(convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
     return results
 
 
-def ordered(rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Steps[list[R]]:
+def sort_rows(rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Steps[list[R]]:
     """Return a sorted copy of the rows; long lists are sorted in steps."""
     if len(rows) <= _SORTED_ROWS:
         return sorted(rows, key=key)
@@ -138,7 +138,7 @@ def apply_filter(row_filter: Filter | None, rows: Iterable[R]) -> Steps[list[R]]
             return rows
         return rows.rows() if isinstance(rows, Range) else [*rows]
     matches: list[R] = []
-    for batch in row_filter.selecting(in_steps(rows), lambda row: row):
+    for batch in row_filter.select_in_groups(in_steps(rows), lambda row: row):
         matches += batch
         yield
     return matches
@@ -149,7 +149,7 @@ def apply_filter_to_values(row_filter: Filter | None, rows: dict[str, R]) -> Ste
     if row_filter is None:
         return rows
     matches: dict[str, R] = {}
-    for batch in row_filter.selecting(in_steps(rows.items()), itemgetter(1)):
+    for batch in row_filter.select_in_groups(in_steps(rows.items()), itemgetter(1)):
         matches.update(batch)
         yield
     return matches
@@ -174,5 +174,5 @@ def by_distance(distance: Callable[[str], float] | None, rows: list[R], node: Ca
     """
     if distance is None:
         return rows
-    with_distances = yield from make(lambda row: (distance(node(row)), row), rows)
-    return [row for _, row in (yield from ordered(with_distances, itemgetter(0)))]
+    with_distances = yield from map_rows(lambda row: (distance(node(row)), row), rows)
+    return [row for _, row in (yield from sort_rows(with_distances, itemgetter(0)))]

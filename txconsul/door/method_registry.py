@@ -22,7 +22,7 @@ from txconsul.errors import TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import ReadRequest
-from txconsul.state.db.watches import imported
+from txconsul.state.db.watches import peer_key
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -301,7 +301,7 @@ class Read(Declaration[Query]):
 
     def source(self, store: Store, request: Any) -> Store:
         """The store that is read: that of the peer, if the request names one."""
-        return store.seen_of_peer(request.peer_name) if self.of_peer else store
+        return store.of_peer_for_reading(request.peer_name) if self.of_peer else store
 
     def watch_keys(self, store: Store, request: Query) -> Iterable[Key]:
         """The watch keys of all state that the response to a request depends on now."""
@@ -310,7 +310,7 @@ class Read(Declaration[Query]):
         if self.watch_state is not None:
             keys = (*keys, *self.watch_state(store, request))
         peer = store.tables.peer
-        return [imported(peer, key) for key in keys] if peer else keys
+        return [peer_key(peer, key) for key in keys] if peer else keys
 
 
 @dataclass(frozen=True, slots=True)
@@ -391,7 +391,7 @@ METHODS: dict[str, Endpoint] = {}
 read, write, server = Read, Write, ServerMethod
 
 
-def without(methods: dict[str, Endpoint], feature: str, error: type[TxconsulError]) -> dict[str, Endpoint]:
+def disable_feature(methods: dict[str, Endpoint], feature: str, error: type[TxconsulError]) -> dict[str, Endpoint]:
     """Copy a table of methods, and make those of a disabled feature raise an error."""
 
     def refuse(server: object, request: object, authorizer: Authorizer) -> NoReturn:

@@ -19,7 +19,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QuerySource
-from txconsul.serf.coordinate import closest_segment, compatible, distance
+from txconsul.serf.coordinate import closest_segment, distance, have_same_dimensions
 from txconsul.state.catalog.coordinates import Coordinates
 from txconsul.state.db.watches import Key, table
 from txconsul.state.store import Store
@@ -40,7 +40,7 @@ class _Distances(dict[str, float]):
 
     def __missing__(self, node: str) -> float:
         here, there = closest_segment(self._source, self._coordinates.positions(node))
-        comparable = here is not None and there is not None and compatible(here, there)
+        comparable = here is not None and there is not None and have_same_dimensions(here, there)
         self[node] = rtt = distance(here, there) if comparable else inf  # type: ignore[arg-type]
         return rtt
 

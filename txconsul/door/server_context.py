@@ -152,7 +152,7 @@ class PeeringTokens(Protocol):
         """A peering with the state of its stream."""
 
 
-class Saved(msgspec.Struct, frozen=True):
+class SnapshotDownload(msgspec.Struct, frozen=True):
     """
     A snapshot archive that is being sent.
 
@@ -171,7 +171,7 @@ class Saved(msgspec.Struct, frozen=True):
 class SnapshotArchives(Protocol):
     """Saves and restores the state as Consul's snapshot archives."""
 
-    def save(self) -> Deferred[Saved]:
+    def save(self) -> Deferred[SnapshotDownload]:
         """Take a snapshot now."""
 
     def restore(self, archive: BinaryIO) -> Deferred[None]:

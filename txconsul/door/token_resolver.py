@@ -140,7 +140,7 @@ class StateTokenResolver:
                 raise NotYetWritten()
             if secret in ROOT_SECRETS:
                 raise RootDenied()
-            needs_bootstrap = self._is_primary and not self._store.acl_tokens.bootstrapped
+            needs_bootstrap = self._is_primary and not self._store.acl_tokens.bootstrap_index
             refusal = ACLNotFound(_NOT_BOOTSTRAPPED if needs_bootstrap else None)
             arrival = self._arrival(secret)
             if arrival is None:

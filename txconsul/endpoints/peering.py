@@ -34,7 +34,7 @@ from txconsul.records.peering import (
 from txconsul.records.query import ITSELF
 from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.db.watches import table
-from txconsul.state.mesh.exported_services import EXPORTED, exported
+from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
 from txconsul.state.store import Store
 
 Peerings = ReadResponse[list[Peering]]
@@ -88,7 +88,7 @@ def delete(
 ) -> PeeringWriteRequest | NoCommit:
     """Mark a peering as deleted. The leader then removes its imported data."""
     authorizer.require("write", "peering")
-    existing = store.peerings.named(request.name)
+    existing = store.peerings.by_name(request.name)
     if existing is None or existing.state == DELETING:
         return NoCommit(None)
     deleted = Peering(
@@ -109,12 +109,12 @@ def delete(
     absent=lambda peerings: not peerings,
     rule=Rule.AGENT,
 )
-def stored(store: Store, request: PeeringQuery, authorizer: Authorizer) -> tuple[int, list[Peering]]:
+def stored_peerings(store: Store, request: PeeringQuery, authorizer: Authorizer) -> tuple[int, list[Peering]]:
     """One peering or all, from the state and without the status of their streams; L{list_} adds that."""
     authorizer.require("read", "peering")
     if not request.name:
         return store.peerings.index, store.peerings.all()
-    existing = store.peerings.named(request.name)
+    existing = store.peerings.by_name(request.name)
     return store.peerings.index, [] if existing is None else [existing]
 
 
@@ -124,12 +124,12 @@ def stored(store: Store, request: PeeringQuery, authorizer: Authorizer) -> tuple
     lambda request: (table("peering-trust-bundles"), *EXPORTED),
     reply=Rows("Peers", PeerTrust),
 )
-def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[PeerTrust]]:
+def trust_bundles(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[PeerTrust]]:
     """
     The trust bundles of all peers, and the services that are exported to each, for tokens that may read imported
     services. Consul has no such method.
     """
-    bundles, exports = store.tables.trust_bundles.rows, exported(store)
+    bundles, exports = store.tables.trust_bundles.rows, peers_by_service(store)
     if not authorizer.for_imported().may("read", "service"):
         bundles = {}
     bundles_by_peer = [
@@ -153,7 +153,7 @@ def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) ->
 def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Peerings | Deferred[Peerings]:
     """One peering or all, with the status of their streams. Changes of that status wake no blocking query."""
     authorizer.require("read", "peering")
-    response: Peerings | Deferred[Peerings] = server.ask(stored.name, request, ITSELF)
+    response: Peerings | Deferred[Peerings] = server.ask(stored_peerings.name, request, ITSELF)
     if isinstance(response, Deferred):
         return response.addCallback(_with_stream_status, server)
     return _with_stream_status(response, server)

@@ -38,10 +38,10 @@ from txconsul.records.ui import (
     ServiceTopology,
 )
 from txconsul.state.catalog.list_cache import Row
-from txconsul.state.catalog.service_summaries import STEP_CHECKS, Gathered, Summaries, listed, summarize
+from txconsul.state.catalog.service_summaries import STEP_CHECKS, ServiceTotals, Summaries, listing_summary, summarize
 from txconsul.state.db.watches import Key, table
 from txconsul.state.db.watches import node as node_key
-from txconsul.state.mesh.exported_services import EXPORTED, exported_to
+from txconsul.state.mesh.exported_services import EXPORTED, services_of_peer
 from txconsul.state.mesh.topology import service_neighbours, service_topology
 from txconsul.state.store import Store
 
@@ -87,13 +87,13 @@ class ServiceRows(Summaries):
 
         def summary(name: str) -> ServiceSummary:
             # A row is made once. So the sums are freed one by one, and not all with the last row.
-            return listed(by_name.pop(name), name in linked, service_counts[name])
+            return listing_summary(by_name.pop(name), name in linked, service_counts[name])
 
-        rows = yield from long_reads.make(lambda name: Row(name, summary), sorted(by_name))
+        rows = yield from long_reads.map_rows(lambda name: Row(name, summary), sorted(by_name))
         for batch in long_reads.in_steps(rows):
             for row in batch:
                 if by_name[row.name].size > STEP_CHECKS:  # rendering makes many rows in one step
-                    yield from row.making()
+                    yield from row.build_in_steps()
                     yield
             yield
         return rows
@@ -117,7 +117,7 @@ def _readable_gateway_services(store: Store, authorizer: Authorizer) -> list[Gat
 def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
     """Rows of all nodes, each with its services and checks."""
     row_filter = long_reads.filter_of(request, NodeInfo)
-    yield from store.listings.nodes.making()
+    yield from store.listings.nodes.build_in_steps()
     index, rows = store.catalog.everything_index(), store.listings.nodes.rows()
     if not authorizer.reads_all:
         records = [row.record for row in rows if row.record is not None]
@@ -150,13 +150,13 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     """Rows of all services, each a summary; a filter selects their instances."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
     if row_filter is None and authorizer.reads_all:
-        yield from store.listings.services.making()
+        yield from store.listings.services.build_in_steps()
         return store.catalog.everything_index(), store.listings.services.rows()
     instances = yield from store.listings.instances()
     index, behind = store.catalog.everything_index(), _readable_gateway_services(store, authorizer)
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
-    yield from summaries.adding((yield from long_reads.apply_filter(row_filter, readable)))
+    yield from summaries.add_in_steps((yield from long_reads.apply_filter(row_filter, readable)))
     return index, (yield from summaries.rows(behind))
 
 
@@ -260,7 +260,9 @@ def behind_gateway(infos: Iterable[ServiceInfo], datacenter: str, domains: Seque
             endpoints = [f"{host.rstrip('.')}:{link.port}" for host in hosts] if link.port else []
             addresses.setdefault(name, {}).update(dict.fromkeys(endpoints))
     return [
-        gathered.get(name, Gathered(name)).summary(gateway_config=GatewayConfig(addresses=tuple(endpoints) or None))
+        gathered.get(name, ServiceTotals(name)).summary(
+            gateway_config=GatewayConfig(addresses=tuple(endpoints) or None)
+        )
         for name, endpoints in sorted(addresses.items())
     ]
 
@@ -276,7 +278,7 @@ def gateway_intentions(
     intentions = {
         (str(intention), intention.id): intention
         for name in names
-        for intention in store.intentions.about_destination(name)
+        for intention in store.intentions.for_destination(name)
     }
     return max(store.catalog.everything_index(), store.config_entries.index), readable_intentions(
         intentions.values(), authorizer
@@ -290,9 +292,9 @@ def exported_services(
     """The names of the services that are exported to a peer."""
     if not request.peer_name:
         raise InvalidRequest("must provide PeerName")
-    if store.peerings.named(request.peer_name) is None:
+    if store.peerings.by_name(request.peer_name) is None:
         return store.peerings.index, []
-    names = [ServiceName(name=name) for name in exported_to(store, request.peer_name)]
+    names = [ServiceName(name=name) for name in services_of_peer(store, request.peer_name)]
     index = max(store.peerings.index, store.config_entries.index, store.catalog.services_index())
     return index, authorizer.filter_readable(
         names, lambda authorizer, service: authorizer.may("read", "service", service.name)

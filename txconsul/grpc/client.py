@@ -25,7 +25,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import CallLost, TxconsulError
-from txconsul.grpc.framing import Conversation, Incoming, ending, framed
+from txconsul.grpc.framing import Conversation, Incoming, frame_message, status_and_message
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Status
 from txconsul.net.http.http2 import HTTP2Connection
 from txconsul.net.http.http2_state import GoingAway
@@ -149,7 +149,7 @@ class Call(HTTP2Connection):
             self.flush()
 
     def _all_received(self) -> None:
-        number, text = ending(self.headers)
+        number, text = status_and_message(self.headers)
         if number == Status.OK:
             self._finish(None)
         else:
@@ -187,7 +187,7 @@ class Call(HTTP2Connection):
                         self._is_whole = True
                         http.end_stream(number)
                     return
-                self._unsent = memoryview(framed(message))
+                self._unsent = memoryview(frame_message(message))
             room = min(http.local_flow_control_window(number), http.max_outbound_frame_size)
             if room <= 0:
                 return
@@ -196,7 +196,7 @@ class Call(HTTP2Connection):
             self.flush()
 
 
-class Question:
+class UnaryConversation:
     """
     A L{Conversation} with one request and one response.
 
@@ -209,7 +209,7 @@ class Question:
         self.answer: bytes | None = None
         self._message: bytes | None = message
 
-    def begin(self, call: Call) -> Question:
+    def begin(self, call: Call) -> UnaryConversation:
         """For L{Call}: send the request, and end the stream."""
         call.end()
         return self

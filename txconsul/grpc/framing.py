@@ -22,12 +22,12 @@ PREFIX_BYTES = 5
 UNKNOWN = 2
 
 
-def framed(message: bytes) -> bytes:
+def frame_message(message: bytes) -> bytes:
     """Return a message with its prefix, not compressed."""
     return b"\0" + len(message).to_bytes(4) + message
 
 
-def ending(headers: Mapping[bytes, bytes]) -> tuple[int, str]:
+def status_and_message(headers: Mapping[bytes, bytes]) -> tuple[int, str]:
     """
     Return the status of an ended call, and its text.
 

@@ -43,7 +43,7 @@ from txconsul.errors import (
     Unavailable,
     UnknownMethod,
 )
-from txconsul.grpc.framing import PREFIX_BYTES, Conversation, Incoming, framed
+from txconsul.grpc.framing import PREFIX_BYTES, Conversation, Incoming, frame_message
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
@@ -122,7 +122,7 @@ _STATUSES: list[tuple[type[TxconsulError], Status]] = [
 ]
 
 
-class Answers(Protocol):
+class ResponseSource(Protocol):
     """Produces the responses of one call."""
 
     def next(self) -> bytes | None:
@@ -133,7 +133,7 @@ class Answers(Protocol):
 
 
 #: Handles a call: takes the request, and returns the source of responses. It raises classes of L{txconsul.errors}.
-Serve = Callable[[bytes, "Stream"], Answers]
+Serve = Callable[[bytes, "Stream"], ResponseSource]
 #: Handles a call with streams in both directions. It raises the same errors.
 Converse = Callable[["Stream"], Conversation]
 
@@ -193,7 +193,7 @@ class Stream:
         self.metadata = metadata
         self.headers: list[tuple[str, str]] = []
         self.request = bytearray()
-        self.responses: Answers | None = None
+        self.responses: ResponseSource | None = None
         #: Only for calls with streams in both directions.
         self.incoming: Incoming | None = None
         #: The client has ended its stream.
@@ -219,7 +219,7 @@ class Stream:
             self._connection.send(self)
 
     def end_after_messages(self) -> None:
-        """For L{Answers.next}: there are no more messages."""
+        """For L{ResponseSource.next}: there are no more messages."""
         self.ending = (Status.OK, "")
 
     def fail(self, error: BaseException) -> None:
@@ -466,7 +466,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
                     return
                 if message is None:
                     return
-                stream.unsent = memoryview(framed(message))
+                stream.unsent = memoryview(frame_message(message))
             room = min(http.local_flow_control_window(number), http.max_outbound_frame_size)
             if room <= 0:
                 return

@@ -94,14 +94,14 @@ class Template:
         return str(self._evaluate(scope))
 
 
-def interpolated(text: str, variables: Mapping[str, str]) -> str:
+def interpolate(text: str, variables: Mapping[str, str]) -> str:
     """
     Fill in a template with other variables, and without functions.
 
     @raise BadTemplate: the text has a syntax error.
     @raise BadEvaluation: it uses an unknown name, or a value does not fit.
 
-    >>> interpolated("ops-${value.env}", {"value.env": "prod"})
+    >>> interpolate("ops-${value.env}", {"value.env": "prod"})
     'ops-prod'
     """
     if "${" not in text:

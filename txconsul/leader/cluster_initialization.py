@@ -89,7 +89,7 @@ def features(store: Store, datacenter: str) -> Iterator[FirstWrite[SystemMetadat
     tables = store.tables
     for feature, value in FEATURES.items():
         # Intentions from before Consul 1.9 would be lost, because only Consul can convert them.
-        if feature not in tables.metadata.rows and not (feature == FORMAT and Command.INTENTION in tables.kept):
+        if feature not in tables.metadata.rows and not (feature == FORMAT and Command.INTENTION in tables.preserved):
             entry = SystemMetadataEntry(key=feature, value=value)
             request = SystemMetadataRequest(datacenter=datacenter, op="upsert", entry=entry)
             yield FirstWrite(write_metadata, request, f"Cannot write the system metadata key={feature}")

@@ -251,7 +251,7 @@ class Metrics:
             if self.rules(self._gauge_prefix + name):
                 yield Gauge(name, level.value, labels)
 
-    def reported(self) -> list[Reported]:
+    def statsd_metrics(self) -> list[Reported]:
         """The metrics of the current interval that have a value, for statsd and its relatives."""
         rows = []
         for name, value, labels in self._read_gauges():
@@ -270,7 +270,7 @@ class Metrics:
 
     # ---- totals ----
 
-    def exposed(self) -> list[Exposed]:
+    def prometheus_metrics(self) -> list[Exposed]:
         """All metrics for Prometheus."""
         rows = []
         for name, value, labels in self._read_gauges():

@@ -134,7 +134,7 @@ class BuiltinCA:
     async def cross_sign(self, root: x509.Certificate) -> str:
         key, issuer = self._signing_key_and_issuer()
         serial = await self._serial()
-        return await self._worker.run(signing.cross_signed, root, issuer, key, serial, self._now())
+        return await self._worker.run(signing.cross_sign, root, issuer, key, serial, self._now())
 
     async def sign_intermediate(
         self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName | None

@@ -16,7 +16,7 @@ from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.http.agent_settings import Settings
 from txconsul.net.http.http1 import Response
-from txconsul.watches.change_detection import BadAnswer, Progress
+from txconsul.watches.change_detection import BadResponse, Progress
 from txconsul.watches.plan import Plan, parse
 
 #: The timeout for requests that are not blocking queries, in seconds.
@@ -71,7 +71,7 @@ class AgentClient:
             try:
                 response = await self._send("GET", plan.path, progress.next_params(), b"", WATCH_SECONDS)
                 change = progress.response_received(response.status, index_of(response), response.body)
-            except (Unavailable, BadAnswer) as error:
+            except (Unavailable, BadResponse) as error:
                 seconds = progress.failed()
                 self._log.error(
                     "{type}: {error}; retrying in {seconds} s", type=plan.type, error=error, seconds=seconds

@@ -20,7 +20,7 @@ from txconsul.watches.result_fields import AS_IS
 from txconsul.xds.config_snapshot import HTTP_LIKE
 from txconsul.xds.proxy_config import settings
 from txconsul.xds.tls import cipher_name
-from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, why_closed
+from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, sidecar_closed_reason
 
 _MESH, _GLOBAL, _SERVICE, _INTENTIONS = "mesh", "proxy-defaults", "service-defaults", "intentions"
 #: The wildcard for all services.
@@ -88,7 +88,7 @@ class Requirements:
             for entry in (common, service_defaults)
             for extension in entry.get("EnvoyExtensions") or ()
         )
-        reason = why_closed(ConnectProxyConfig(envoy_extensions=extensions), direction, protocol)
+        reason = sidecar_closed_reason(ConnectProxyConfig(envoy_extensions=extensions), direction, protocol)
         sanitize = (self._entries[_MESH].get("HTTP") or {}).get("SanitizeXForwardedClientCert")
         if not reason and sanitize and direction == INBOUND and protocol in HTTP_LIKE:
             return "SanitizeXForwardedClientCert of the mesh entry is not supported"

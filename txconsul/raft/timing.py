@@ -61,11 +61,11 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         return self.heartbeat / 5
 
     @classmethod
-    def multiplied(cls, raft_multiplier: int = 5) -> Timing:
+    def for_multiplier(cls, raft_multiplier: int = 5) -> Timing:
         """
         The timing of Consul's C{performance.raft_multiplier}, 1 (fast, recommended for production) to 10.
 
-        >>> Timing.multiplied(1).heartbeat, Timing.multiplied(5) == Timing()
+        >>> Timing.for_multiplier(1).heartbeat, Timing.for_multiplier(5) == Timing()
         (1.0, True)
         """
         return cls(

@@ -87,7 +87,7 @@ class Filter:
         with self._patterns:
             return {name: record for name, record in records.items() if matches(record)}
 
-    def selecting(self, groups: Iterable[list[T]], record: Callable[[T], object]) -> Iterator[list[T]]:
+    def select_in_groups(self, groups: Iterable[list[T]], record: Callable[[T], object]) -> Iterator[list[T]]:
         """
         Yield for each group of rows those whose records pass. All groups share the time limit of one L{select}.
 
@@ -152,7 +152,7 @@ def filter_for(expression: str, record: type[Record]) -> Filter:
         raise _evaluator_error(error) from None
 
 
-def select_seen(expression: str, record: type[R], records: Mapping[str, R]) -> dict[str, R]:
+def select_untyped(expression: str, record: type[R], records: Mapping[str, R]) -> dict[str, R]:
     """
     Return the items of a map whose values pass, for records without a declared type: selectors are checked only if the
     map has a value. For an empty map, any expression returns an empty map.

@@ -26,12 +26,12 @@ class Timed(Protocol):
     def over(self) -> bool:
         """Whether the timeout does not matter any more."""
 
-    def too_late(self) -> None:
+    def on_timeout(self) -> None:
         """Called when the timeout has expired."""
 
 
 class Deadlines:
-    """Calls C{too_late} of the objects whose timeout has expired."""
+    """Calls C{on_timeout} of the objects whose timeout has expired."""
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
@@ -41,7 +41,7 @@ class Deadlines:
         self._room = _SPENT_MAX
 
     def add(self, timed: Timed, seconds: float) -> None:
-        """Call C{timed.too_late} after this many seconds, if it is not over by then."""
+        """Call C{timed.on_timeout} after this many seconds, if it is not over by then."""
         heap = self._heap
         heappush(heap, (self._clock.seconds() + seconds, next(self._number), timed))
         if len(heap) > self._room:
@@ -62,7 +62,7 @@ class Deadlines:
         while heap and (heap[0][0] <= now or heap[0][2].over):
             timed = heappop(heap)[2]
             if not timed.over:
-                due.append(timed.too_late)
+                due.append(timed.on_timeout)
         self._alarm.set(heap[0][0] if heap else None)
         for expire in due:
             expire()

@@ -202,7 +202,7 @@ class _Call:
         """The call failed."""
         self.end(Failure(error))
 
-    def too_late(self) -> None:
+    def on_timeout(self) -> None:
         sent = self._give_up()
         self.fail(CallTimedOut() if sent else Unreachable("failed to get conn: i/o timeout"))
 

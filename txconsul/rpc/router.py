@@ -169,7 +169,7 @@ class Router:
         """Return the server of this datacenter with a Raft address; None if gossip has none."""
         return self._by_address.get(address)
 
-    def distant(self, datacenter: str) -> Server:
+    def remote_server(self, datacenter: str) -> Server:
         """
         Return a server of another datacenter.
 

@@ -125,7 +125,7 @@ class ServerPort(Factory):
             return None
         return Connection(self, client)
 
-    def insist(self) -> None:
+    def close_anonymous_connections(self) -> None:
         """
         Abort connections without a client certificate, if one is now required. Raft connections would otherwise stay
         open for ever.

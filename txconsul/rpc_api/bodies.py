@@ -22,7 +22,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import msgspec
 
-from txconsul.codec.gomsgpack import BadMessage, compiled_map, decoder, encoder, from_wire, pack, unpack
+from txconsul.codec.gomsgpack import BadMessage, compile_map_encoder, decoder, encoder, from_wire, pack, unpack
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.codec.msgpack_pieces import StepReader, Steps, encode_record, pieces
 from txconsul.door.method_registry import ReadResponse
@@ -75,7 +75,7 @@ class RequestForm:
             fields |= {field.wire: (field.shape, f"r.options.{field.attribute}") for field in fields_of(QueryOptions)}
         if self._has_options or "Token" in fields:
             fields["Token"] = (_STRING, "t")
-        return compiled_map(fields, "r, t")
+        return compile_map_encoder(fields, "r, t")
 
     @cached_property
     def _decoder(self) -> Callable[[object], Record]:

@@ -12,7 +12,7 @@ from itertools import chain, islice
 
 from msgspec.structs import replace
 
-from txconsul.codec.config_entry import packing, read_entry, read_request, request_content, write_entry
+from txconsul.codec.config_entry import packer_for, read_entry, read_request, request_content, write_entry
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader, Steps, list_header, map_header
 from txconsul.door.method_registry import ReadResponse
@@ -118,7 +118,7 @@ def _string_pieces(parts: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _pack_entry(entry: ConfigEntry, kind: str) -> bytes:
-    return packing(kind)(write_entry(entry))
+    return packer_for(kind)(write_entry(entry))
 
 
 class _Entries:

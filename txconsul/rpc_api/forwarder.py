@@ -27,10 +27,10 @@ from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.router import Router, Server
-from txconsul.rpc.snapshot.client import SavedThere
+from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc_api.bodies import LongReplyForm, RawReply
-from txconsul.rpc_api.methods import ASKED, Method
-from txconsul.rpc_api.remote_errors import HOP, refusal
+from txconsul.rpc_api.methods import CALLED, Method
+from txconsul.rpc_api.remote_errors import HOP, error_from_message
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
 CALL_TIMEOUT = 60.0
@@ -51,7 +51,7 @@ class Calls(Protocol):
 class Snapshots(Protocol):
     """Requests snapshots. L{txconsul.rpc.snapshot.client.SnapshotClient} implements it."""
 
-    def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[SavedThere]:
+    def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[RemoteArchive]:
         """See L{SnapshotClient<txconsul.rpc.snapshot.client.SnapshotClient>}."""
 
     def restore(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[None]:
@@ -111,7 +111,7 @@ class Forwarder:
         """
         server = self._choose_server(where, request, context)
         peer = self._peer_of(server)
-        row = ASKED.get(method)
+        row = CALLED.get(method)
         if row is None:
             snapshot_call = self._snapshot_calls.get(method)
             if snapshot_call is None:
@@ -139,7 +139,7 @@ class Forwarder:
         @param server: one of the router's.
         @return: as L{send}, but errors do not name the server.
         """
-        row = ASKED[method]
+        row = CALLED[method]
         body = row.request.encode(request, token)
         response = self._calls.call(self._peer_of(server), row.wire_name, body, self.call_timeout)
         return response.addCallback(self._decode_reply, row, request)
@@ -159,7 +159,7 @@ class Forwarder:
         if where is Destination.SERVER:
             return router.local()
         if where is Destination.DATACENTER:
-            server = router.distant(request.datacenter)
+            server = router.remote_server(request.datacenter)
             self._cross_dc_calls.add(request.datacenter)
             return server
         address = self._leader_address()
@@ -182,7 +182,7 @@ class Forwarder:
         error = failure.value
         self._failures.add()
         if isinstance(error, errors.RemoteError):
-            translated = refusal(HOP + str(error))
+            translated = error_from_message(HOP + str(error))
             if isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost):
                 self._router.failed(server)
             raise translated from None

@@ -101,7 +101,7 @@ class GRPCMethods:
     def methods(self) -> dict[str, Serve]:
         return {path: partial(self._serve, row) for path, row in _ROWS.items()}
 
-    def _serve(self, row: _Row, body: bytes, stream: Stream) -> UnaryAnswer:
+    def _serve(self, row: _Row, body: bytes, stream: Stream) -> UnaryResponse:
         try:
             request = _READERS[row.request].decode(body)
         except BadMessage as error:
@@ -110,7 +110,7 @@ class GRPCMethods:
             request = replace(request, options=_options(stream.metadata))
         context = Context(token=stream.metadata.get("x-consul-token", ""), source="gRPC")
         response = maybeDeferred(self._door.call, row.method.name, request, context)
-        return UnaryAnswer(stream, response.addCallback(self._encode_response, row, stream))
+        return UnaryResponse(stream, response.addCallback(self._encode_response, row, stream))
 
     def _encode_response(self, response: object, row: _Row, stream: Stream) -> bytes:
         if isinstance(response, ReadResponse):
@@ -142,8 +142,8 @@ def _metadata_headers(response: ReadResponse) -> list[tuple[str, str]]:
     ]
 
 
-class UnaryAnswer:
-    """A call with one response; see L{txconsul.grpc.server.Answers}."""
+class UnaryResponse:
+    """A call with one response; see L{txconsul.grpc.server.ResponseSource}."""
 
     def __init__(self, stream: Stream, response: Deferred[bytes]) -> None:
         """@param response: cancelled when the call ends."""

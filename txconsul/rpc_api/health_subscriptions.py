@@ -187,7 +187,7 @@ class _WatchedService:
 
 class _Subscriber:
     """
-    One subscriber of a service; see L{txconsul.grpc.server.Answers}.
+    One subscriber of a service; see L{txconsul.grpc.server.ResponseSource}.
 
     @param index: the index of the client's data; 0 if it has none.
     """

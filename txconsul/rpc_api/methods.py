@@ -164,6 +164,8 @@ def _by_name(rows: Iterable[Method]) -> dict[str, Method]:
 #: What is served, by the name on the wire.
 SERVED = _by_wire(METHODS)
 #: How each of the door's methods is called on other servers.
-ASKED = _by_name(METHODS)
+CALLED = _by_name(METHODS)
 #: What is served only to agents that have no certificate yet.
-WITHOUT_CERTIFICATE = _by_wire([_row(ca.sign_first, RecordReply(SignedResponse), RequestForm(CASignRequest))])
+WITHOUT_CERTIFICATE = _by_wire(
+    [_row(ca.sign_agent_certificate, RecordReply(SignedResponse), RequestForm(CASignRequest))]
+)

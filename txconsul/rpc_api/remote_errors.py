@@ -42,7 +42,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
 _LOST = ("stream closed", "session shutdown")
 
 
-def refusal(message: str) -> errors.TxconsulError:
+def error_from_message(message: str) -> errors.TxconsulError:
     """
     Return the exception for a server's error text.
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.codec.gomsgpack import BadMessage, Later, decoder, encoder, from_wire
+from txconsul.codec.gomsgpack import BadMessage, LazyConverter, decoder, encoder, from_wire
 from txconsul.codec.msgpack_pieces import StepReader, Steps
 from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import finish
@@ -269,7 +269,7 @@ def _server_to_wire(server: AutopilotServer) -> dict[str, object]:
     }
 
 
-_read_server = Later(from_wire, AutopilotServer)
+_read_server = LazyConverter(from_wire, AutopilotServer)
 
 
 def _server_from_wire(value: object) -> AutopilotServer:
@@ -295,7 +295,7 @@ def _autopilot_to_wire(state: AutopilotState, request: Record) -> dict[str, obje
     }
 
 
-_read_autopilot = Later(from_wire, AutopilotState)
+_read_autopilot = LazyConverter(from_wire, AutopilotState)
 
 
 def _autopilot_from_wire(value: object, request: Record) -> AutopilotState:

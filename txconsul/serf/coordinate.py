@@ -1,7 +1,8 @@
 """
 Network coordinates: the distance between two of them estimates the round-trip time between two nodes.
 
-Coordinates with different numbers of dimensions cannot be compared. Check a received one with L{compatible} and
+Coordinates with different numbers of dimensions cannot be compared. Check a received one with
+L{have_same_dimensions} and
 L{Position.is_sound} first.
 
 Sources: Vivaldi (Dabek et al., 2004); its adjustment term from Ledlie et al., "Network Coordinates in the Wild" (2007);
@@ -31,7 +32,7 @@ FARTHEST = 2**63 - 1
 _NANOSECONDS = 1e9
 
 
-def compatible(position: Position, other: Position) -> bool:
+def have_same_dimensions(position: Position, other: Position) -> bool:
     """Whether both have the same number of dimensions."""
     return len(position.vec or ()) == len(other.vec or ())
 

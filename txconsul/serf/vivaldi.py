@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from txconsul.errors import PeerMisbehaved
 from txconsul.records.catalog.coordinates import Position
-from txconsul.serf.coordinate import ERROR_MAX, HEIGHT_MIN, ORIGIN, compatible, distance, raw_distance
+from txconsul.serf.coordinate import ERROR_MAX, HEIGHT_MIN, ORIGIN, distance, have_same_dimensions, raw_distance
 
 #: Longer round-trip times are not caused by the network.
 RTT_SECONDS_MAX = 10.0
@@ -80,7 +80,7 @@ class Vivaldi:
         # no node computes such values, and they would spread
         if not other.is_sound or other.error < 0 or other.height < 0:
             raise BadMeasurement("coordinate is invalid")
-        if not compatible(self.position, other):
+        if not have_same_dimensions(self.position, other):
             raise BadMeasurement("dimensions aren't compatible")
         if not 0 <= rtt <= RTT_SECONDS_MAX * _NANOSECONDS:
             raise BadMeasurement(f"round trip time not in valid range: {rtt} ns")

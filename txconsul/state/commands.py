@@ -179,7 +179,7 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
     if request.op != "delete-all":
         raise InvalidRequest(f"Invalid Intention operation '{request.op}'")
     tables = store.tables
-    tables.kept.pop(Command.INTENTION, None)
+    tables.preserved.pop(Command.INTENTION, None)
     for name in ("connect-intentions", "config-entries"):
         tables.indexes.put(name, index)
     entry = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)

@@ -63,9 +63,9 @@ class StateMachine:
         @raise UnknownCommand: an unknown type that must not be ignored.
         """
         if record is not None:
-            return self.carry_out(index, data[0] & ~IGNORABLE, record)
+            return self.apply_decoded(index, data[0] & ~IGNORABLE, record)
         type_, record = decode_command(data)
-        return None if record is None else self.carry_out(index, type_, record)
+        return None if record is None else self.apply_decoded(index, type_, record)
 
     def apply_piece(self, index: int, term: int, data: bytes, extensions: bytes) -> object:
         """
@@ -87,7 +87,7 @@ class StateMachine:
         self.store.tables.chunks.drop(extensions)
         return result
 
-    def carry_out(self, index: int, type_: int, record: object) -> object:
+    def apply_decoded(self, index: int, type_: int, record: object) -> object:
         """Apply one decoded command of a known type."""
         if self.observer is None:
             return apply(self.store, index, type_, record)

@@ -56,7 +56,7 @@ class Peerings:
         """All peerings, sorted by name."""
         return sorted(self._tables.peerings.rows.values(), key=lambda row: row.name)
 
-    def named(self, name: str) -> Peering | None:
+    def by_name(self, name: str) -> Peering | None:
         """The peering with this name, or None."""
         keys = self._tables.peerings_by_name.keys(name.lower())
         return self._tables.peerings.rows[keys[0]] if keys else None
@@ -91,7 +91,7 @@ class Peerings:
             raise InvalidRequest("Missing deletion time for peering in deleting state")
         if peering.deleted_at is not None and peering.state != DELETING:
             raise InvalidRequest(f"Unexpected state for peering with deletion time: {STATES[peering.state]}")
-        present = self.named(peering.name)
+        present = self.by_name(peering.name)
         if present is None:
             changed = self._new(index, peering)
         elif present.state in (DELETING, TERMINATED) and peering.state in (present.state, TERMINATED):
@@ -146,7 +146,7 @@ class Peerings:
 
         @raise InvalidRequest: it was not.
         """
-        present = self.named(name)
+        present = self.by_name(name)
         if present is None:
             return
         if present.is_active:
@@ -170,7 +170,7 @@ class Peerings:
         """
         if not bundle.peer_name:
             raise InvalidRequest("missing peer name")
-        peering = self.named(bundle.peer_name)
+        peering = self.by_name(bundle.peer_name)
         if peering is None:
             raise InvalidRequest(f"cannot write peering trust bundle for unknown peering {bundle.peer_name}")
         if peering.state == DELETING:

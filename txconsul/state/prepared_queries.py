@@ -160,7 +160,7 @@ class PreparedQueries:
         if key in self._tables.prepared_queries.rows:
             self._remove(index, key)
 
-    def end_with(self, index: int, session: str) -> None:
+    def delete_of_session(self, index: int, session: str) -> None:
         """Delete the queries that are bound to a session."""
         for key in self._tables.prepared_queries_by_session.keys(session.lower()):
             self._remove(index, key)

@@ -150,7 +150,7 @@ def freeze(store: Store) -> Iterator[bytes]:
     tables = store.tables
     copies = {table.name: dict(table.rows) for table in tables.all() if not isinstance(table, OrderedTable)}
     entries, tombstones = tables.kv.ordered.range(), tables.tombstones.ordered.range()
-    preserved = {type_: list(values) for type_, values in tables.kept.items()}
+    preserved = {type_: list(values) for type_, values in tables.preserved.items()}
     imported = {
         peer: {
             table.name: dict(table.rows)
@@ -195,7 +195,7 @@ _WEIGHT = 512
 #: Yielded instead of a value when the search for one takes long, so that other work can run.
 _PAUSE = -1
 #: Rows searched before a pause.
-_LOOKED_THROUGH = 5000
+_ROWS_PER_PAUSE = 5000
 
 
 def _values_by_type(
@@ -296,7 +296,7 @@ def _group_by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, l
     """The ids of each node's services or checks."""
     for count, (node, id) in enumerate(rows, 1):
         ids_by_node.setdefault(node, []).append(id)
-        if not count % _LOOKED_THROUGH:
+        if not count % _ROWS_PER_PAUSE:
             yield None, _PAUSE
 
 

@@ -120,7 +120,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
     def read_config_entry(value: object) -> None:
         kind = kind_of(value)
         if kind not in KINDS:
-            tables.kept.setdefault(int(Command.CONFIG_ENTRY), []).append(value)
+            tables.preserved.setdefault(int(Command.CONFIG_ENTRY), []).append(value)
             return
         entry = read_request(value).entry
         tables.config_entries.put((kind, entry.entry_name.lower()), entry)
@@ -144,7 +144,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
             store.of_peer(foreign[1]).tables.indexes.put(PEER + foreign[2], value[b"Value"])
 
     return {
-        **{int(type_): _preserving_reader(tables.kept, int(type_)) for type_ in PRESERVED},
+        **{int(type_): _preserving_reader(tables.preserved, int(type_)) for type_ in PRESERVED},
         **{int(type_): _table_reader(tables, by_name[stored.table], stored) for type_, stored in STORED.items()},
         int(Command.REGISTER): lambda value: _restore_registration(store, registration(value)),
         int(Command.COORDINATE_BATCH_UPDATE): read_coordinates,

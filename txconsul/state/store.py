@@ -75,7 +75,7 @@ class Store:
             store = self._peers[key] = self._with_tables(self.tables.imported.setdefault(key, Tables(self.tables, key)))
         return store
 
-    def seen_of_peer(self, name: str) -> Store:
+    def of_peer_for_reading(self, name: str) -> Store:
         """A peer's store, for reading. None is created for an unknown name, because requests can have any name."""
         key = name.lower()
         if not key or key in self.tables.imported:

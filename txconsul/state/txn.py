@@ -188,7 +188,7 @@ _VERBS = frozenset({"get", "set", "cas", *_DELETIONS})
 
 def _store_of(store: Store, peer: str, verb: str) -> Store:
     """The store of an operation's rows. Anybody can read with any name, so that must not create a store."""
-    return store.seen_of_peer(peer) if verb == "get" else store.of_peer(peer)
+    return store.of_peer_for_reading(peer) if verb == "get" else store.of_peer(peer)
 
 
 def _run_node(store: Store, index: int, operation: TxnNodeOp) -> Found:

@@ -25,7 +25,7 @@ RETRY_SECONDS = 5.0
 RETRY_SECONDS_MAX = 180.0
 
 
-class BadAnswer(TxconsulError):
+class BadResponse(TxconsulError):
     """The agent's response is not valid for this watch."""
 
 
@@ -101,7 +101,7 @@ class Progress:
         if self._plan.by_hash:
             self._hash = str(data.get("ContentHash") or "") if isinstance(data, dict) else ""
             if not self._hash:
-                raise BadAnswer("the agent's response has no ContentHash to wait with")
+                raise BadResponse("the agent's response has no ContentHash to wait with")
             self._failures = 0
             return self._detect_change(0, data)
         self._failures = 0
@@ -126,19 +126,19 @@ class Progress:
         if status == 404 and self._plan.absent:
             return None
         if status != 200:
-            raise BadAnswer(f"Unexpected response code: {status} ({body.decode('utf-8', 'replace').strip()})")
+            raise BadResponse(f"Unexpected response code: {status} ({body.decode('utf-8', 'replace').strip()})")
         try:
             data = json.loads(body)
         except (ValueError, RecursionError) as error:
-            raise BadAnswer(f"the agent's response is not JSON: {error}") from None
+            raise BadResponse(f"the agent's response is not JSON: {error}") from None
         if self._plan.single:
             if not isinstance(data, list) or not data:
-                raise BadAnswer("the agent's response is not a list")
+                raise BadResponse("the agent's response is not a list")
             data = data[0]
         try:
             return self._plan.shape(data)
         except (TypeError, AttributeError, LookupError, RecursionError) as error:
-            raise BadAnswer(f"unexpected format of the agent's response: {error}") from None
+            raise BadResponse(f"unexpected format of the agent's response: {error}") from None
 
     def _detect_change(self, index: int, data: object) -> Change | None:
         cursor = Cursor(hashlib.sha256(render(data)).hexdigest())

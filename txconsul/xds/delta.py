@@ -122,7 +122,7 @@ class Deltas:
         kind = self._kinds.get(LISTENER)
         return kind is not None and bool(kind.known) and not kind.is_answered
 
-    def requested(self, request: Any) -> str:
+    def handle_request(self, request: Any) -> str:
         """
         Handle a request. Unsupported types of resources are ignored.
 

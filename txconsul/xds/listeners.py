@@ -25,7 +25,7 @@ from txconsul.xds.omitted import Omitted, Resource, omit_on_error
 from txconsul.xds.proxy_config import proxy_settings
 from txconsul.xds.rbac import rbac_rules
 from txconsul.xds.tls import common_tls, pem_bundle, validation_context
-from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND, why_closed
+from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND, sidecar_closed_reason
 
 #: The prefix of the name of a sidecar's listener for the mesh.
 PUBLIC = "public_listener"
@@ -77,12 +77,12 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
         yield name, Omitted(DEFAULTS_UNKNOWN) if inputs.lacks_defaults else _exposed_path_listener(inputs, name, path)
     for routing in inputs.reached:
         name, message = upstream_listener(routing)
-        why = why_closed(proxy, OUTBOUND, routing.chain.protocol)
+        why = sidecar_closed_reason(proxy, OUTBOUND, routing.chain.protocol)
         yield name, Omitted(why) if why else message
     for peer_service in inputs.peered:
         if peer_service.meta is not None:
             name = f"{upstream_name(peer_service.upstream)}:{format_bind_address(peer_service.upstream)}"
-            why = why_closed(proxy, OUTBOUND, peer_service.meta.protocol)
+            why = sidecar_closed_reason(proxy, OUTBOUND, peer_service.meta.protocol)
             yield name, Omitted(why) if why else _peer_listener(name, peer_service, peer_service.meta.protocol)
 
 
@@ -101,7 +101,7 @@ def _public_resource(inputs: ConfigSnapshot) -> Resource:
 @omit_on_error
 def _public_listener(inputs: ConfigSnapshot, name: str, bind_address: Address) -> bytes | Omitted:
     config = proxy_settings(inputs.service.proxy.config)
-    why = why_closed(inputs.service.proxy, INBOUND, config.protocol)
+    why = sidecar_closed_reason(inputs.service.proxy, INBOUND, config.protocol)
     if why:
         return Omitted(why)
     timeouts = {"timeout": config.local_request_timeout, "idle_timeout": config.local_idle_timeout}

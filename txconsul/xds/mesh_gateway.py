@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from txconsul.connect.sni import exported_name, name_within
+from txconsul.connect.sni import exported_name, internal_server_name
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.xds.bind_addresses import HostPort, gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot
@@ -76,7 +76,7 @@ def _listener(inputs: ConfigSnapshot, name: str, what: str, host_port: HostPort)
     for server_name in usable_server_names(exported):
         service = exported[server_name]
         prefix = f"mesh_gateway_local_peered.{service}.default.default.{inputs.datacenter}"
-        proxy_filter = tcp_proxy_filter(prefix, name_within(trust, inputs.datacenter, service))
+        proxy_filter = tcp_proxy_filter(prefix, internal_server_name(trust, inputs.datacenter, service))
         chains.append({"filter_chain_match": {"server_names": [server_name]}, "filters": [proxy_filter]})
     chains.append({"filters": sni_proxy_filters(f"mesh_gateway_local.{what}")})
     return listener(name, address(*host_port), chains, by_name=True)

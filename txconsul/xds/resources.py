@@ -40,7 +40,7 @@ class Configuration(NamedTuple):
     problems: list[str]
 
 
-def configuring(inputs: ConfigSnapshot) -> Generator[None, None, Configuration]:
+def configure_in_steps(inputs: ConfigSnapshot) -> Generator[None, None, Configuration]:
     """Compute a proxy's resources in steps. An invalid value only removes the setting or resource that has it."""
     kind = inputs.service.kind
     resources: dict[str, dict[str, bytes]] = {url: {} for url in _PARTS[kind]}

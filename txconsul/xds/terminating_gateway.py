@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.connect.sni import name_within
+from txconsul.connect.sni import internal_server_name
 from txconsul.xds.bind_addresses import HostPort, gateway_addresses
 from txconsul.xds.clusters import load_balancing_fields
 from txconsul.xds.config_snapshot import ConfigSnapshot, LinkedService
@@ -21,7 +21,7 @@ from txconsul.xds.routes import hash_policy_fields
 
 
 def _server_name(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> str:
-    return name_within(inputs.roots.trust_domain, inputs.datacenter, linked.link.service.name, subset)
+    return internal_server_name(inputs.roots.trust_domain, inputs.datacenter, linked.link.service.name, subset)
 
 
 def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:

@@ -24,7 +24,7 @@ OWN_LISTENER = "envoy_public_listener_json"
 DEFAULTS_UNKNOWN = "proxy-defaults and service-defaults are not known yet"
 
 
-def why_closed(proxy: ConnectProxyConfig, direction: str, protocol: str) -> str:
+def sidecar_closed_reason(proxy: ConnectProxyConfig, direction: str, protocol: str) -> str:
     """Why a sidecar proxy opens no listener in one direction; empty if it does."""
     if direction == INBOUND and settings(proxy.config).get(OWN_LISTENER):
         return f"Config.{OWN_LISTENER} is not supported"

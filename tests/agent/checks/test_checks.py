@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.checks.check_runner import CheckRunner, Thresholds
 from txconsul.agent.checks.http import HTTPCheck
-from txconsul.agent.checks.output_limits import captured
+from txconsul.agent.checks.output_limits import truncate_output
 from txconsul.agent.checks.ports import TCPCheck
 from txconsul.language.host_port import split_address
 from txconsul.records.agent import CheckDefinition
@@ -365,7 +365,7 @@ class TCPTests(SynchronousTestCase):
 
     def test_captured(self) -> None:
         """Letters are not cut in two."""
-        self.assertEqual(captured("äöü", 3), "ä ... (captured 3 of 6 bytes)")
+        self.assertEqual(truncate_output("äöü", 3), "ä ... (captured 3 of 6 bytes)")
 
 
 class AliasTests(SynchronousTestCase):

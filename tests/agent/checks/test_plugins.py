@@ -15,7 +15,7 @@ from zope.interface.verify import verifyObject
 import twisted.plugins
 from tests.agent.checks.peers import PeerCase
 from tests.agent.local_agent import LocalAgent
-from txconsul.agent.checks.check_types import CheckEnvironment, UnsupportedCheck, installed, make
+from txconsul.agent.checks.check_types import CheckEnvironment, UnsupportedCheck, find_plugin, make_check
 from txconsul.agent.local.running_checks import Limits
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.interfaces import ICheck, ICheckKind
@@ -61,7 +61,7 @@ class ExampleTests(PeerCase):
         """Run the check once."""
         definition = CheckType(plugin="redis", plugin_options={"endpoint": endpoint}, interval=SECOND)
         surroundings = CheckEnvironment(self.network, OutgoingTLS(), None, {})  # type: ignore[arg-type]
-        check = make(definition, surroundings, 64)
+        check = make_check(definition, surroundings, 64)
         verifyObject(ICheck, check)
         result: CheckResult = await check.run()
         await self.settled()
@@ -70,7 +70,7 @@ class ExampleTests(PeerCase):
     async def test_runs(self) -> None:
         """A pong is passing, everything else is critical, also a closed port."""
         install(self)
-        verifyObject(ICheckKind, installed("redis"))
+        verifyObject(ICheckKind, find_plugin("redis"))
         host, _, port = (await self.listen(Factory.forProtocol(Redis))).partition(":")
         endpoint = f"tcp:{host}:{port}"
         self.assertEqual(await self.look(endpoint), CheckResult(status=PASSING, output="+PONG"))

@@ -17,7 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.agent.local_agent import NoPrograms
 from txconsul.agent.checks import programs
 from txconsul.agent.checks.output_limits import OutputTail
-from txconsul.agent.checks.programs import Program, starter
+from txconsul.agent.checks.programs import Program, program_starter
 from txconsul.agent.checks.script import ScriptCheck
 from txconsul.children import CannotStart
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
@@ -105,7 +105,7 @@ class ProgramTests(TestCase):
 
     def start(self, *arguments: str, size: int = 4096, **more: Any) -> Program:
         """Start a program; it does not outlive the test."""
-        program = starter(reactor)(arguments, OutputTail(size), **more)
+        program = program_starter(reactor)(arguments, OutputTail(size), **more)
         self.addCleanup(program.kill)
         return program
 
@@ -166,7 +166,7 @@ class ProgramTests(TestCase):
         with tempfile.TemporaryFile() as file:
             file.write(b"not this: " + b"x" * 100_000)
             file.seek(10)
-            program = starter(reactor)(
+            program = program_starter(reactor)(
                 ("/bin/sh", "-c", 'wc -c; echo "$INDEX" "$HOME"'),
                 OutputTail(4096),
                 stdin=file,
@@ -236,7 +236,7 @@ class ProgramTests(TestCase):
 
     async def test_check(self) -> None:
         """The whole of it."""
-        check = ScriptCheck(starter(reactor), _reactor(), ("/bin/sh", "-c", "echo careful; exit 1"), 10.0, 4096)
+        check = ScriptCheck(program_starter(reactor), _reactor(), ("/bin/sh", "-c", "echo careful; exit 1"), 10.0, 4096)
         self.assertEqual(await check.run(), CheckResult(status=WARNING, output="careful\n"))
 
 

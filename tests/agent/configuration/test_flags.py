@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.configuration import AGENT_FLAGS, ConfigurationError, agent_flags, load
 from txconsul.agent.configuration.decode import decode
-from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_DURATION, OPTIONAL_INT, PAIRS, FlagError, HelpWanted
+from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_DURATION, OPTIONAL_INT, PAIRS, FlagError, HelpRequested
 
 #: Consul 1.21's, by its reference of the command line.
 NAMES = """
@@ -89,5 +89,5 @@ class FlagTests(SynchronousTestCase):
         """Unknown flags and invalid values are refused. Other arguments are returned."""
         for arguments in (["-no-such-flag"], ["-http-port=x"], ["-server=perhaps"], ["-retry-interval=5"], ["-node"]):
             self.assertRaises(FlagError, agent_flags, arguments)
-        self.assertRaises(HelpWanted, agent_flags, ["-h"])
+        self.assertRaises(HelpRequested, agent_flags, ["-h"])
         self.assertEqual(agent_flags(["-server", "extra"]).rest, ("extra",))

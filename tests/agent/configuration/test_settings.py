@@ -18,7 +18,7 @@ from txconsul.agent.configuration.setting_declaration import (
 )
 from txconsul.agent.configuration.settings_reference import reference
 from txconsul.agent.configuration.value_types import BOOL, DURATION, INT, STRING
-from txconsul.agent.unsupported_settings import set_without_effect
+from txconsul.agent.unsupported_settings import keys_without_effect
 
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "configuration.md"
 
@@ -105,19 +105,19 @@ class EffectTests(ConfigurationTestCase):
     def test_setWithoutEffect(self) -> None:
         """Only settings without an effect are named, not old keys or fixed settings."""
         values = {"data_dir": "x", "license_path": "x", "ca_file": "x", "ae_interval": "5s"}
-        self.assertEqual(set_without_effect(dict.fromkeys(values, "a.hcl"), values), ["license_path"])
+        self.assertEqual(keys_without_effect(dict.fromkeys(values, "a.hcl"), values), ["license_path"])
 
     def test_neutral(self) -> None:
         """A value that changes nothing is not named. Its opposite is."""
         neutral = {key: one.neutral for key, one in SETTINGS.items() if one.neutral is not None}
         self.assertGreater(len(neutral), 9)
-        self.assertEqual(set_without_effect(dict.fromkeys(neutral, "a.hcl"), neutral), [])
+        self.assertEqual(keys_without_effect(dict.fromkeys(neutral, "a.hcl"), neutral), [])
         for key, value in {"read_replica": True, "disable_update_check": False, "experiments": ["a"]}.items():
-            self.assertEqual(set_without_effect({key: "a.hcl"}, {key: value}), [key])
+            self.assertEqual(keys_without_effect({key: "a.hcl"}, {key: value}), [key])
         nothing = {"experiments": [], "license_path": ""}
-        self.assertEqual(set_without_effect(dict.fromkeys(nothing, "a.hcl"), nothing), [])
+        self.assertEqual(keys_without_effect(dict.fromkeys(nothing, "a.hcl"), nothing), [])
 
     def test_loaded(self) -> None:
         """The values are those that were merged."""
         it = self.load(hcl="disable_update_check = true experiments = [] ports { grpc = -1 } limits { rpc_rate = -1 }")
-        self.assertEqual(set_without_effect(it.origins, it.raw), [])
+        self.assertEqual(keys_without_effect(it.origins, it.raw), [])

@@ -12,8 +12,8 @@ from zope.interface.verify import verifyObject
 
 from tests.agent.local_agent import NoNetwork, NoPrograms
 from tests.isolation import run_isolated
-from txconsul.agent.joining.discovery import Discovery, displayed
-from txconsul.agent.joining.provider_plugins import installed, names
+from txconsul.agent.joining.discovery import Discovery, redact_entry
+from txconsul.agent.joining.provider_plugins import find_provider, names
 from txconsul.interfaces import IAddressProvider
 
 
@@ -32,7 +32,7 @@ class InstalledTests(TestCase):
         """Both providers are found by their names."""
         for name in ("aws", "k8s"):
             self.assertIn(name, names())
-            verifyObject(IAddressProvider, installed(name))
+            verifyObject(IAddressProvider, find_provider(name))
 
     async def test_missingLibrary(self) -> None:
         """The error says what to install."""
@@ -46,5 +46,5 @@ class InstalledTests(TestCase):
 
     def test_secrets(self) -> None:
         """Credentials are not logged."""
-        shown = displayed("provider=aws secret_access_key=one session_token=two")
+        shown = redact_entry("provider=aws secret_access_key=one session_token=two")
         self.assertEqual(shown, "provider=aws secret_access_key=hidden session_token=hidden")

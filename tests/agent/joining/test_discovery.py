@@ -17,10 +17,10 @@ from zope.interface.verify import verifyObject
 import twisted.plugins
 from tests.agent.checks.peers import PeerCase
 from tests.agent.local_agent import NoNetwork, NoPrograms
-from txconsul.agent.checks.programs import starter
+from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.joining import discovery
-from txconsul.agent.joining.discovery import CannotDiscover, Discovery, displayed, is_discovered
-from txconsul.agent.joining.provider_plugins import installed, names
+from txconsul.agent.joining.discovery import CannotDiscover, Discovery, is_discovered, redact_entry
+from txconsul.agent.joining.provider_plugins import find_provider, names
 from txconsul.interfaces import IAddressProvider
 
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "extending.md"
@@ -54,10 +54,10 @@ class ExampleTests(PeerCase):
     async def test_asks(self) -> None:
         """The addresses of a page; an error for a missing one."""
         install(self)
-        verifyObject(IAddressProvider, installed("inventory"))
+        verifyObject(IAddressProvider, find_provider("inventory"))
         self.assertIn("inventory", names())
         host, _, port = (await self.listen(Factory.forProtocol(Page))).partition(":")
-        find = Discovery(self.network, starter(reactor)).find
+        find = Discovery(self.network, program_starter(reactor)).find
         entry = f"provider=inventory endpoint=tcp:{host}:{port} path="
         self.assertEqual(await find(entry + '"/hosts?role=consul"'), ["10.0.0.1", "10.0.0.2:7"])
         self.assertEqual(await find(entry + "/nothing"), [])
@@ -91,7 +91,7 @@ class ProviderTests(SynchronousTestCase):
     def test_silent(self) -> None:
         """A provider that does not respond is cancelled after a minute."""
         asked: list[Deferred[Any]] = []
-        self.patch(installed("inventory"), "addresses", lambda *_: asked.append(Deferred()) or asked[-1])
+        self.patch(find_provider("inventory"), "addresses", lambda *_: asked.append(Deferred()) or asked[-1])
         found = self.discovery.find("provider=inventory")
         self.clock.advance(59.9)
         self.assertNoResult(found)
@@ -106,7 +106,7 @@ class ProgramTests(TestCase):
     def setUp(self) -> None:
         """Create the runner."""
         network: Any = NoNetwork(reactor)
-        self.discovery = Discovery(network, starter(reactor))
+        self.discovery = Discovery(network, program_starter(reactor))
 
     def script(self, *lines: str) -> str:
         """Return an entry that runs a shell script."""
@@ -191,7 +191,7 @@ class DisplayTests(SynchronousTestCase):
             ('provider=x password="a b', "provider=..."),
             ('provider=x  label_selector="app=a"', 'provider=x label_selector="app=a"'),
         ):
-            self.assertEqual(displayed(text), shown)
+            self.assertEqual(redact_entry(text), shown)
 
     def test_kinds(self) -> None:
         """Entries that need a program or a provider are distinguished from addresses and names."""

@@ -10,10 +10,10 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
-from txconsul.agent.definitions.conversion import as_configured, from_configuration
+from txconsul.agent.definitions.conversion import from_configuration, to_configuration
 from txconsul.agent.local.running_checks import Limits
 from txconsul.codec.json import encode
-from txconsul.endpoints.agent.services import shown_service
+from txconsul.endpoints.agent.services import to_agent_service
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import (
@@ -88,14 +88,14 @@ class ServiceTests(RegistrationTestCase):
         self.register("side", kind="connect-proxy", port=1, proxy=proxy)
         found = self.agent.registrations.services()["side"]
         self.assertEqual([one.mesh_gateway.mode for one in found.proxy.upstreams or ()], ["local"])
-        shown = shown_service(found, "dc1").proxy
+        shown = to_agent_service(found, "dc1").proxy
         assert shown is not None
         self.assertEqual(json.loads(encode(shown))["Expose"]["Paths"][0]["ParsedFromCheck"], False)
 
     def test_centralUpstream(self) -> None:
         """The defaults for all upstreams have no type, and no mark in the agent's response."""
         proxy = ConnectProxyConfig(upstreams=(Upstream(destination_name="*", centrally_configured=True),))
-        shown = shown_service(NodeService(kind="connect-proxy", proxy=proxy), "dc1").proxy
+        shown = to_agent_service(NodeService(kind="connect-proxy", proxy=proxy), "dc1").proxy
         assert shown is not None
         self.assertEqual(json.loads(encode(shown))["Upstreams"], [{"DestinationName": "*", "MeshGateway": {}}])
 
@@ -426,14 +426,14 @@ class ConfiguredTests(RegistrationTestCase):
         )
         self.assertEqual(read.header, {"A": ("b",)})
         self.assertEqual(definition.tagged_addresses, {"lan": ServiceAddress(address="h", port=1)})
-        self.assertEqual(from_configuration(ServiceDefinition, as_configured(definition)), definition)
+        self.assertEqual(from_configuration(ServiceDefinition, to_configuration(definition)), definition)
 
     def test_weights(self) -> None:
         """If only one weight is given, the other is 1; a 0 does not change."""
         for given, wanted in (({"passing": 5}, (5, 1)), ({"warning": 0}, (1, 0)), ({}, (1, 1))):
             read = from_configuration(Weights, given)
             self.assertEqual((read.passing, read.warning), wanted)
-            self.assertEqual(from_configuration(Weights, as_configured(read)), read)
+            self.assertEqual(from_configuration(Weights, to_configuration(read)), read)
 
     def test_loaded(self) -> None:
         """Services with their checks, and separate checks, which have no type."""

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger, LogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.logs.streams import LINES_KEPT, STREAMS_MAX, LogStream, LogStreams
+from txconsul.agent.logs.streams import QUEUED_LINES_MAX, STREAMS_MAX, LogStream, LogStreams
 from txconsul.errors import BadRequest, Unavailable
 
 
@@ -63,10 +63,10 @@ class LogStreamTests(SynchronousTestCase):
         counts: list[str] = []
         self.patch(LogStreams, "_log", Logger("txconsul.agent", observer=lambda event: counts.append(event["count"])))
         stream = self.streams.follow("info", False)
-        for number in range(LINES_KEPT + 3):
+        for number in range(QUEUED_LINES_MAX + 3):
             self.log.info("{number}", number=number)
         (lines,) = self.take(stream)
-        self.assertEqual(len(lines.splitlines()), LINES_KEPT)
+        self.assertEqual(len(lines.splitlines()), QUEUED_LINES_MAX)
         stream.close()
         self.assertEqual(counts, [3])
 

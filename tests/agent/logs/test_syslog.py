@@ -10,7 +10,7 @@ from twisted.logger import Logger
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.logs.formatting import at_level
+from txconsul.agent.logs.formatting import filter_by_level
 from txconsul.agent.logs.syslog import LINE_BYTES_MAX, Syslog
 from txconsul.net import unix_sender
 from txconsul.net.unix_sender import RETRY_SECONDS
@@ -38,7 +38,7 @@ class SyslogTests(SynchronousTestCase):
         """A logger whose events go there."""
         syslog = Syslog(facility, json=json, sockets=("/nowhere/at/all", self.path), seconds=lambda: self.now)
         self.addCleanup(syslog.close)
-        return Logger("txconsul.http.server", observer=at_level(syslog, "info"))
+        return Logger("txconsul.http.server", observer=filter_by_level(syslog, "info"))
 
     def test_lines(self) -> None:
         """Priority, time, program and message. Lower log levels are left out."""

@@ -18,9 +18,9 @@ from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.configuration.sections.audit import AuditSink
 from txconsul.agent.logs import syslog
 from txconsul.agent.monitoring.audit_sinks import (
-    BYTES_KEPT,
     FLUSH_BYTES,
     FLUSH_SECONDS,
+    QUEUED_BYTES_MAX,
     RETRY_SECONDS,
     AuditSinks,
     opener,
@@ -61,7 +61,7 @@ class FileTests(Case):
         disk = HeldWorker()
         self.sinks = AuditSinks(self.clock, disk)
         self.use(sink(str(self.path)))
-        large = b"x" * (BYTES_KEPT // 2) + b"\n"
+        large = b"x" * (QUEUED_BYTES_MAX // 2) + b"\n"
         for event in (b"first\n", b"lost\n", large, large, b"last\n"):
             self.sinks.write(event)
             self.sinks.reopen()
@@ -119,7 +119,7 @@ class FileTests(Case):
         self.assertEqual(self.path.read_text(), "0\n1\n2\n")
         with mock.patch.object(os, "write", side_effect=OSError(errno.ENOSPC, "No space left on device")):
             for _ in range(3):
-                self.sinks.write(b"x" * (BYTES_KEPT // 2) + b"\n")
+                self.sinks.write(b"x" * (QUEUED_BYTES_MAX // 2) + b"\n")
                 self.clock.advance(RETRY_SECONDS)
         self.clock.advance(RETRY_SECONDS)
         self.assertEqual(self.path.read_text().count("\n"), 4)

@@ -42,7 +42,7 @@ class FormatTests(SynchronousTestCase):
     def test_statsd(self) -> None:
         """Label values are parts of names; gauges have the host name; a gauge without a value is not sent."""
         self.assertEqual(
-            list(statsd_lines(self.metrics.reported())),
+            list(statsd_lines(self.metrics.statsd_metrics())),
             [
                 b"consul.host.server.isLeader:1.000000|g\n",
                 b"consul.client.api.x.srv:1.000000|c\n",
@@ -53,7 +53,7 @@ class FormatTests(SynchronousTestCase):
     def test_dogstatsd(self) -> None:
         """Labels are tags, after the configured ones."""
         self.assertEqual(
-            list(dogstatsd_lines(self.metrics.reported(), ("team:a", "b"))),
+            list(dogstatsd_lines(self.metrics.statsd_metrics(), ("team:a", "b"))),
             [
                 b"consul.server.isLeader:1|g|#team:a,b\n",
                 b"consul.client.api.x:1|c|#team:a,b,node:srv\n",
@@ -64,7 +64,7 @@ class FormatTests(SynchronousTestCase):
     def test_filtered(self) -> None:
         """C{prefix_filter} is for sinks too."""
         self.metrics.rules = PrefixRules(["consul.client"], [], False)
-        self.assertEqual(list(statsd_lines(self.metrics.reported())), [b"consul.client.api.x.srv:1.000000|c\n"])
+        self.assertEqual(list(statsd_lines(self.metrics.statsd_metrics())), [b"consul.client.api.x.srv:1.000000|c\n"])
 
     def test_manyValues(self) -> None:
         """Of many values, the newest are sent with their share."""
@@ -72,19 +72,21 @@ class FormatTests(SynchronousTestCase):
         taken = sample.sample("took")
         for value in range(512):
             taken.add(value)
-        lines = list(dogstatsd_lines(sample.reported(), ()))
+        lines = list(dogstatsd_lines(sample.statsd_metrics(), ()))
         self.assertEqual(len(lines), 128)
         self.assertEqual(lines[0], b"consul.took:384.000000|ms|@0.250000\n")
         sample.roll(10.0)
         taken.add(7)
-        self.assertEqual(list(statsd_lines(sample.reported())), [b"consul.took:7.000000|ms\n"])
+        self.assertEqual(list(statsd_lines(sample.statsd_metrics())), [b"consul.took:7.000000|ms\n"])
 
     def test_clientsText(self) -> None:
         """Text of clients cannot add lines, values or tags."""
         metrics = Metrics()
         metrics.counters("query", "service").add("a b:1|c\nx,y")
-        self.assertEqual(list(statsd_lines(metrics.reported())), [b"consul.query.a_b_1_c_x_y:1.000000|c\n"])
-        self.assertEqual(list(dogstatsd_lines(metrics.reported(), ())), [b"consul.query:1|c|#service:a_b_1_c_x_y\n"])
+        self.assertEqual(list(statsd_lines(metrics.statsd_metrics())), [b"consul.query.a_b_1_c_x_y:1.000000|c\n"])
+        self.assertEqual(
+            list(dogstatsd_lines(metrics.statsd_metrics(), ())), [b"consul.query:1|c|#service:a_b_1_c_x_y\n"]
+        )
 
     def test_packets(self) -> None:
         """Datagrams have whole lines and fit into a frame."""
@@ -166,8 +168,8 @@ class AddressTests(SynchronousTestCase):
         metrics = Metrics(keep_values=True)
         for number in range(5000):
             metrics.counter(f"n{number}").add()
-        self.reported = metrics.reported()
-        self.lines = list(dogstatsd_lines(self.reported, ()))
+        self.statsd_metrics = metrics.statsd_metrics()
+        self.lines = list(dogstatsd_lines(self.statsd_metrics, ()))
 
     def sink(self, address: str) -> MetricSink:
         """The sink of C{dogstatsd_addr}."""
@@ -195,7 +197,7 @@ class AddressTests(SynchronousTestCase):
         """Datagrams are sent in batches, so that the receiver's buffer does not overflow."""
         receiver = _Datagrams()
         self.successResultOf(self.cluster.client.datagrams("udp:9125:interface=0.0.0.0", receiver))
-        self.sink("test:9125").send(self.reported)
+        self.sink("test:9125").send(self.statsd_metrics)
         self.cluster.advance(BATCH_SECONDS / 2)
         self.assertTrue(0 < len(receiver.got) <= BATCH_PACKETS * DATAGRAM_BYTES)
         self.cluster.advance(1)
@@ -207,12 +209,12 @@ class AddressTests(SynchronousTestCase):
         self.addCleanup(directory.cleanup)
         sink = self.sink(f"unix://{directory.name}/socket")
         self.successResultOf(sink.connect())
-        sink.send(self.reported)
+        sink.send(self.statsd_metrics)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
             receiver.bind(f"{directory.name}/socket")
             receiver.settimeout(DEADLINE_SECONDS)
             self.cluster.advance(10)
-            sink.send(self.reported)
+            sink.send(self.statsd_metrics)
             self.cluster.advance(1)
             for packet in packets(self.lines):
                 self.assertEqual(receiver.recv(9999), packet)

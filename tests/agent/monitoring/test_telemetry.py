@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.monitoring.gauges import runtime_gauges
-from txconsul.agent.monitoring.telemetry import FOLLOWERS_MAX, INTERVALS_KEPT, Telemetry, metrics_for
+from txconsul.agent.monitoring.telemetry import FOLLOWERS_MAX, QUEUED_INTERVALS_MAX, Telemetry, metrics_for
 from txconsul.errors import Unavailable
 from txconsul.metrics.metrics import Metrics
 
@@ -87,10 +87,10 @@ class TelemetryTests(ConfigurationTestCase):
     def test_slowFollower(self) -> None:
         """For a slow client, some intervals are stored, and the newest are dropped."""
         follower = self.telemetry.follow()
-        for _ in range(INTERVALS_KEPT + 2):
+        for _ in range(QUEUED_INTERVALS_MAX + 2):
             self.clock.advance(10.0)
         (pieces,) = self.take(follower)
-        self.assertEqual(pieces.count(b'"Timestamp"'), INTERVALS_KEPT)
+        self.assertEqual(pieces.count(b'"Timestamp"'), QUEUED_INTERVALS_MAX)
         self.assertEqual(follower.dropped, 2)
 
     def test_end(self) -> None:

@@ -335,7 +335,7 @@ class MetricsTests(PoolsTestCase):
     def counted(self, metrics: Metrics) -> dict[str, float]:
         """Return the counters by name and network."""
         found = {}
-        for one in metrics.exposed():
+        for one in metrics.prometheus_metrics():
             network = dict(one.labels).get("network", "")
             found[f"{one.name.removeprefix('consul.')} {network}"] = one.value if one.kind == "counter" else one.count
         return found

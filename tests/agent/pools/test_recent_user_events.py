@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.vectors import load
 from txconsul.agent.pools.recent_user_events import EVENTS_MAX, BadEvent, UserEvents, matches_filters, read_event
-from txconsul.codec.gomsgpack import encode, encode_apart, pack
+from txconsul.codec.gomsgpack import encode, encode_new_spec, pack
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.event import EventPayload, UserEvent
 
@@ -53,7 +53,7 @@ class ReadingTests(SynchronousTestCase):
                 event = read_event(raw, 1)
                 self.assertEqual(event.name, vector["decoded"]["body"]["Name"])
                 fields = {name: getattr(event, name) for name in EventPayload.__struct_fields__}
-                self.assertEqual(encode_apart(EventPayload(**fields)), raw)
+                self.assertEqual(encode_new_spec(EventPayload(**fields)), raw)
                 seen += 1
         self.assertGreater(seen, 1)
 

@@ -10,7 +10,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.caching import CachedServer
-from txconsul.agent.requests.agent_cache import FETCH_SECONDS, NothingKept
+from txconsul.agent.requests.agent_cache import FETCH_SECONDS, NoCachedResponse
 from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.caching.entry import FAILURES_FREE, FetchLimits
 from txconsul.door.method_registry import Read, ReadResponse
@@ -292,7 +292,7 @@ class SubscriptionTests(SynchronousTestCase):
         waiting = self.server.ask(HEALTH, WEB, max_query_time=SECOND)
         self.server.turn()
         self.server.clock.advance(1)
-        self.failureResultOf(impatient, NothingKept)
+        self.failureResultOf(impatient, NoCachedResponse)
         self.assertNoResult(waiting)
         self.server.clock.pump([1.0] * 8)
         self.failureResultOf(waiting, NoLeader)
@@ -307,7 +307,7 @@ class SubscriptionTests(SynchronousTestCase):
         never = self.server.ask("Catalog.ListServices", ALL)
         self.server.cache.close()
         self.assertEqual(self.successResultOf(waiting).index, index)
-        self.failureResultOf(never, NothingKept)
+        self.failureResultOf(never, NoCachedResponse)
         self.assertEqual(self.server.clock.getDelayedCalls(), [])
         self.server.lead()
         self.assertIsNone(self.server.ask(HEALTH, WEB).cached)

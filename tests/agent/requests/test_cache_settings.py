@@ -10,7 +10,7 @@ from tests.agent.caching import CachedServer
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.requests.cache_settings import CACHED, fetch_limits, measure
-from txconsul.caching.entry import KEPT_SECONDS, FetchLimits
+from txconsul.caching.entry import RETENTION_SECONDS, FetchLimits
 from txconsul.metrics.metrics import Metrics
 from txconsul.metrics.names import help_of
 from txconsul.records.catalog.requests import ServiceSpecificRequest
@@ -57,9 +57,9 @@ class MetricTests(SynchronousTestCase):
         server.ask("Health.ServiceNodes", ServiceSpecificRequest(datacenter="dc1", service_name="web"))
         server.turn()
         self.assertEqual(len(server.cache), 1)
-        server.clock.pump([600.0] * (int(KEPT_SECONDS) // 600 + 2))
+        server.clock.pump([600.0] * (int(RETENTION_SECONDS) // 600 + 2))
         self.assertEqual(len(server.cache), 0)
-        (found,) = [one.value for one in metrics.exposed() if one.name == "consul.cache.evict_expired"]
+        (found,) = [one.value for one in metrics.prometheus_metrics() if one.name == "consul.cache.evict_expired"]
         self.assertEqual(found, 1)
 
     def test_described(self) -> None:

@@ -128,7 +128,7 @@ class RoutingTests(SynchronousTestCase):
         wide = member("server1.dc2", 1, "dc2")
         self.pools.say(EventKind.JOIN, wide, wan=True)
         self.pools.say(EventKind.FAILED, wide, wan=True)
-        self.assertEqual(router.distant("dc2").address, "10.0.0.1:8300")
+        self.assertEqual(router.remote_server("dc2").address, "10.0.0.1:8300")
         there = self.served[1].context
         there.status = there.status._replace(datacenter="dc2")
         request = KeyRequest(datacenter="dc2")
@@ -136,7 +136,7 @@ class RoutingTests(SynchronousTestCase):
             self.result(self.routing.forwarder.send(Destination.DATACENTER, "KVS.Get", request, AT)).value
         )
         self.pools.say(EventKind.REAP, wide, wan=True)
-        self.assertRaises(NoPathToDatacenter, router.distant, "dc2")
+        self.assertRaises(NoPathToDatacenter, router.remote_server, "dc2")
 
     def test_distances(self) -> None:
         """Other datacenters are listed in the order of their distance."""

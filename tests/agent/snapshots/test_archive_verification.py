@@ -9,7 +9,12 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.snapshots import archive_verification
-from txconsul.agent.snapshots.archive_verification import Restored, Unproven, prove_here, prove_in_child
+from txconsul.agent.snapshots.archive_verification import (
+    Restored,
+    VerificationFailed,
+    verify_in_child,
+    verify_in_process,
+)
 from txconsul.state import snapshot
 from txconsul.testing import MemoryCluster
 
@@ -35,24 +40,24 @@ class ProofTests(SynchronousTestCase):
         with open(self.path, "wb") as file:
             file.write(archive)
 
-    def why(self, prove: Any = prove_here) -> str:
+    def why(self, prove: Any = verify_in_process) -> str:
         """Why the file is refused."""
-        return str(self.assertRaises(Unproven, prove, self.path, Event()))
+        return str(self.assertRaises(VerificationFailed, prove, self.path, Event()))
 
     def test_whole(self) -> None:
         """Another process finds the same as this one."""
-        found = prove_here(self.path, Event())
+        found = verify_in_process(self.path, Event())
         self.assertEqual(found, Restored(self.index, found.records, 3, len(self.archive)))
         self.assertGreater(found.records, 10)
-        self.assertEqual(prove_in_child(self.path, Event()), found)
+        self.assertEqual(verify_in_child(self.path, Event()), found)
 
     def test_pieces(self) -> None:
         """The result does not depend on how the state is divided. With many services, the first piece is empty."""
-        found = prove_here(self.path, Event())
-        self.patch(snapshot, "_LOOKED_THROUGH", 1)
+        found = verify_in_process(self.path, Event())
+        self.patch(snapshot, "_ROWS_PER_PAUSE", 1)
         self.patch(archive_verification, "_PIECE_BYTES", 7)
         self.assertEqual(next(snapshot.freeze(self.store)), b"")
-        self.assertEqual(prove_here(self.path, Event()), found)
+        self.assertEqual(verify_in_process(self.path, Event()), found)
 
     def test_damaged(self) -> None:
         """Each damage is found, and the reason is the same in another process."""
@@ -64,9 +69,9 @@ class ProofTests(SynchronousTestCase):
         ):
             self.write(damaged)
             self.assertIn("snapshot archive: ", self.why())
-        self.assertEqual(self.why(prove_in_child), self.why())
+        self.assertEqual(self.why(verify_in_child), self.why())
         os.remove(self.path)
-        self.assertIn("No such file", self.why(prove_in_child))
+        self.assertIn("No such file", self.why(verify_in_child))
 
     def test_lost(self) -> None:
         """A record that is not restored is missed."""
@@ -87,4 +92,4 @@ class ProofTests(SynchronousTestCase):
         timer = Timer(0.1, stopped.set)
         timer.start()
         self.addCleanup(timer.join)
-        self.assertIn("was killed", str(self.assertRaises(Unproven, prove_in_child, self.path, stopped)))
+        self.assertIn("was killed", str(self.assertRaises(VerificationFailed, verify_in_child, self.path, stopped)))

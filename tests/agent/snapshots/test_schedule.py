@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul.agent.server import stores
-from txconsul.agent.snapshots.archive_verification import Restored, Unproven
+from txconsul.agent.snapshots.archive_verification import Restored, VerificationFailed
 from txconsul.agent.snapshots.schedule import ABANDONED_SECONDS, Names
 from txconsul.agent.snapshots.storage import Directory
 from txconsul.testing import MemoryAgent, MemoryCluster, TestServer
@@ -193,9 +193,9 @@ class StoppedTests(TestCase):
 
         def prove(path: str, stopped: Event) -> Restored:
             self.assertTrue(stopped.wait(DEADLINE_SECONDS))
-            raise Unproven
+            raise VerificationFailed
 
-        self.patch(stores, "prove_in_child", prove)
+        self.patch(stores, "verify_in_child", prove)
         path = self.mktemp()
         os.makedirs(path)
         server = await TestServer(reactor, {"snapshot_agent": {"local_storage": {"path": path}}}).start()

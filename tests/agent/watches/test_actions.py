@@ -14,7 +14,7 @@ from twisted.web.server import Site
 
 from tests.agent.checks.peers import PeerCase
 from tests.waiting import eventually
-from txconsul.agent.checks.programs import starter
+from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.watches.change_detection import Change, Cursor
@@ -45,7 +45,7 @@ class ProgramTests(TestCase):
     def run_handler(self, **values: Any) -> Deferred[bool]:
         """Run the handler of this configuration."""
         watch = configured_watches([{"type": "nodes", **values}])[0]
-        return Deferred.fromCoroutine(handler_of(watch, starter(reactor), None)(CHANGE))  # type: ignore[arg-type]
+        return Deferred.fromCoroutine(handler_of(watch, program_starter(reactor), None)(CHANGE))  # type: ignore[arg-type]
 
     async def test_words(self) -> None:
         """A program gets one line of JSON, and the index."""
@@ -87,7 +87,7 @@ class RequestTests(PeerCase):
         scheme = "https" if tls else "http"
         values = {"handler_type": "http", "http_handler_config": {"path": f"{scheme}://{address}/x", **config}}
         watch = configured_watches([{"type": "nodes", **values}])[0]
-        well = await handler_of(watch, starter(reactor), self.network)(CHANGE)
+        well = await handler_of(watch, program_starter(reactor), self.network)(CHANGE)
         await self.settled()
         return well, received
 

@@ -48,7 +48,7 @@ class BootstrapTests(SynchronousTestCase):
         made = it.done("PUT", "/v1/acl/bootstrap", token="")
         self.assertEqual(made["ID"], made["SecretID"])
         self.assertEqual([one["ID"] for one in made["Policies"]], [MANAGEMENT])
-        index = it.served.store.acl_tokens.bootstrapped
+        index = it.served.store.acl_tokens.bootstrap_index
         refusal = f"Permission denied: ACL bootstrap no longer allowed (reset index: {index})"
         self.assertEqual(it.say("PUT", "/v1/acl/bootstrap", token=""), (403, refusal))
         given, forgotten = [index + 1, index], []

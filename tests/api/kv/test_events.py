@@ -23,7 +23,7 @@ from txconsul.http.server import UNREAD_SECONDS_MAX, HTTPFactory
 from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
-from txconsul.rpc_api.remote_errors import HOP, refusal
+from txconsul.rpc_api.remote_errors import HOP, error_from_message
 from txconsul.state.kv_events.history import HistoryLimits
 from txconsul.state.kv_events.publisher import WOKEN_AT_ONCE
 
@@ -273,8 +273,8 @@ class StreamTests(SynchronousTestCase):
             NoKnownServers(): 200,
             NoLeader(): 200,
             RetryElsewhere(): 200,
-            refusal("rpc error getting client: connection refused\ndata: x"): 200,
-            refusal(HOP + EventsDisabled.text): 500,
+            error_from_message("rpc error getting client: connection refused\ndata: x"): 200,
+            error_from_message(HOP + EventsDisabled.text): 500,
             NotYetUpgraded("The servers run Consul"): 500,
             IndexNotReached(): 410,
             PermissionDenied(): 403,

@@ -54,7 +54,7 @@ from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.router import Router
 from txconsul.rpc_api.forwarder import Forwarder
-from txconsul.rpc_api.methods import ASKED
+from txconsul.rpc_api.methods import CALLED
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
@@ -65,7 +65,7 @@ _ADDRESSES = (f"127.{160 + os.getpid() // 256 % 32}.{os.getpid() % 256}.{number}
 _MANAGER = Context(token="4a8f2c11-7d3e-4b6a-9c55-0e1f2a3b4c5d")
 #: Methods that theirs has by gRPC only, and what its agents work out from other methods.
 _OURS = frozenset({"Operator.TransferLeader", "ConfigEntry.ResolvedExportedServices"}) | {
-    name for name in ASKED if name.startswith("Peering.")
+    name for name in CALLED if name.startswith("Peering.")
 }
 #: Methods that refuse a request which says nothing.
 _NEED_MORE = {
@@ -283,7 +283,7 @@ class ServerTests(TestCase):
             IntentionQueryRequest: IntentionQueryRequest(datacenter="dc1", match=match, check=check),
         }
         refused = set()
-        for name, row in ASKED.items():
+        for name, row in CALLED.items():
             if name in _OURS:
                 continue
             endpoint = ENDPOINTS[name]

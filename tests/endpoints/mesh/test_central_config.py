@@ -32,7 +32,7 @@ class CentralConfigTests(SynchronousTestCase):
 
     def put(self, kind: str, name: str, **said: Any) -> None:
         """Write an entry."""
-        entry = entry_from({"Kind": kind, "Name": name, **said}).normalized()
+        entry = entry_from({"Kind": kind, "Name": name, **said}).normalize()
         record = ConfigEntryRequest(op="upsert", entry=entry)
         self.successResultOf(self.served.consensus.propose(encode_command(Command.CONFIG_ENTRY, record), record))
 

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.dispatcher import Door
-from txconsul.door.method_registry import ReadResponse, without
+from txconsul.door.method_registry import ReadResponse, disable_feature
 from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest
@@ -35,7 +35,7 @@ class DiscoveryChainTests(SynchronousTestCase):
 
     def put(self, kind: str, name: str, **said: Any) -> None:
         """Write an entry."""
-        entry = entry_from({"Kind": kind, "Name": name, **said}).normalized()
+        entry = entry_from({"Kind": kind, "Name": name, **said}).normalize()
         self.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
 
     def ask(self, name: str, min_index: int = 0) -> Any:
@@ -75,6 +75,6 @@ class DiscoveryChainTests(SynchronousTestCase):
     def test_refused(self) -> None:
         """Without a name, and where there is no mesh."""
         self.assertRaises(InvalidRequest, self.ask, "")
-        door = Door(self.served.context, without(METHODS, "connect", ConnectDisabled))
+        door = Door(self.served.context, disable_feature(METHODS, "connect", ConnectDisabled))
         request = DiscoveryChainRequest(datacenter="dc1", name="web")
         self.assertRaises(ConnectDisabled, door.call, "DiscoveryChain.Get", request, Context())

@@ -24,7 +24,7 @@ from txconsul.language.go.flags import (
     UINT,
     Flag,
     FlagError,
-    HelpWanted,
+    HelpRequested,
     Parsed,
     defaults_text,
     parse,
@@ -169,7 +169,7 @@ class RefusalTests(SynchronousTestCase):
     def test_help(self) -> None:
         """A request for help is not an error, and a flag may have that name."""
         for word in ("-h", "--h", "-help", "--help"):
-            self.assertRaises(HelpWanted, read, word)
+            self.assertRaises(HelpRequested, read, word)
         self.assertIs(parse([Flag("h", BOOL, "")], ["-h"])["h"], True)
 
     def test_twiceInTheTable(self) -> None:
@@ -225,6 +225,6 @@ class AnyArgumentsTests(SynchronousTestCase):
         """
         try:
             parsed = parse(FLAGS, arguments)
-        except (FlagError, HelpWanted):
+        except (FlagError, HelpRequested):
             return
         self.assertEqual(parsed.rest, arguments[len(arguments) - len(parsed.rest) :])

@@ -45,7 +45,7 @@ class KeySetTests(SynchronousTestCase):
 
     def test_renamed(self) -> None:
         """Exclusions are renamed, too."""
-        self.assertEqual(KeySet("a/b/", ("a/b/c",)).renamed("a/", "x"), KeySet("xb/", ("xb/c",)))
+        self.assertEqual(KeySet("a/b/", ("a/b/c",)).with_prefix("a/", "x"), KeySet("xb/", ("xb/c",)))
 
 
 class TransactionTests(SynchronousTestCase):

@@ -37,7 +37,7 @@ class APIGatewayTests(SynchronousTestCase):
 
     def write(self, raw: dict[str, Any], op: str = "upsert") -> None:
         """Change an entry."""
-        request = ConfigEntryRequest(entry=entry_from(raw).normalized(), op=op)
+        request = ConfigEntryRequest(entry=entry_from(raw).normalize(), op=op)
         self.successResultOf(self.consensus.propose(encode_command(Command.CONFIG_ENTRY, request), request))
 
     def bound(self) -> list[str] | None:

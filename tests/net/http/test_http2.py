@@ -12,8 +12,8 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import CallLost, PeerMisbehaved
-from txconsul.grpc.client import Call, Question
-from txconsul.grpc.framing import framed
+from txconsul.grpc.client import Call, UnaryConversation
+from txconsul.grpc.framing import frame_message
 from txconsul.net.http.http2 import HTTP2Client
 
 HEADERS = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/a"), (b":authority", b"b")]
@@ -31,7 +31,7 @@ def respond(client: Any, goaway: GoAwayFrame) -> None:
     server.receive_data(client.transport.value())
     if 1 in server.streams:
         server.send_headers(1, [(":status", "200")])
-        server.send_data(1, framed(b"yes"))
+        server.send_data(1, frame_message(b"yes"))
         server.send_headers(1, [("grpc-status", "0")], end_stream=True)
     client.dataReceived(server.data_to_send())
 
@@ -52,7 +52,7 @@ class GoAwayTests(SynchronousTestCase):
             response = client.request(HEADERS, b"")
             respond(client, goaway)
             if goaway is COVERS:
-                self.assertEqual(self.successResultOf(response).body, framed(b"yes"))
+                self.assertEqual(self.successResultOf(response).body, frame_message(b"yes"))
             else:
                 self.failureResultOf(response, PeerMisbehaved)
 
@@ -66,7 +66,7 @@ class GoAwayTests(SynchronousTestCase):
     def test_call(self) -> None:
         """A call to a cluster peer."""
         for goaway in (COVERS, *FAILURES):
-            question = Question(b"")
+            question = UnaryConversation(b"")
             call = Call("/a", "b", question.begin)
             call.makeConnection(StringTransport())
             respond(call, goaway)

@@ -12,7 +12,7 @@ from txconsul.errors import InvalidRequest
 def problem(kind: str, **fields: Any) -> str:
     """Return why an entry of this kind with the name C{x} is refused; empty if it is valid."""
     try:
-        entry_from({"Kind": kind, "Name": "x"} | fields).normalized().validate()
+        entry_from({"Kind": kind, "Name": "x"} | fields).normalize().validate()
     except InvalidRequest as error:
         return str(error)
     return ""
@@ -20,4 +20,4 @@ def problem(kind: str, **fields: Any) -> str:
 
 def stored(kind: str, **fields: Any) -> Any:
     """Return the JSON of an entry of this kind as it is stored."""
-    return json.parse(json.encode(entry_from({"Kind": kind, "Name": "x"} | fields).normalized()))
+    return json.parse(json.encode(entry_from({"Kind": kind, "Name": "x"} | fields).normalize()))

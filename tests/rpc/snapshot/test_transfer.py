@@ -19,7 +19,7 @@ from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.pieces import INCOMING_BYTES_MAX, STUCK_SECONDS, TURN_BYTES_MAX
-from txconsul.rpc.snapshot.client import SavedThere, SnapshotClient
+from txconsul.rpc.snapshot.client import RemoteArchive, SnapshotClient
 from txconsul.rpc.snapshot.messages import MESSAGE_BYTES_MAX, HeaderReader, Op, SnapshotOptions, SnapshotReply
 from txconsul.rpc.snapshot.server import OPERATIONS_MAX, SILENCE_TIMEOUT, SnapshotServer
 
@@ -58,7 +58,7 @@ class Door:
         if method == "Snapshot.Restore":
             self.restored.append(request.archive.read())
             return None
-        return SavedThere(7, self.stream())
+        return RemoteArchive(7, self.stream())
 
     def stream(self) -> Iterator[bytes]:
         """Yield the archive."""
@@ -82,13 +82,13 @@ class SnapshotTests(WireCase):
         SnapshotServer(self.clock, self.door, self.port.warnings).register(self.port)  # type: ignore[arg-type]
         self.asker = SnapshotClient(self.clock, Dialer(self.client))
 
-    def save(self, token: str = "") -> Deferred[SavedThere]:
+    def save(self, token: str = "") -> Deferred[RemoteArchive]:
         """Request the state."""
         answer = self.asker.save(PEER, SnapshotRequest("dc1", True), token)
         self.settle()
         return answer
 
-    def take(self, saved: SavedThere) -> bytes:
+    def take(self, saved: RemoteArchive) -> bytes:
         """Return a whole archive, read piece by piece."""
         found = b""
         for piece in saved.pieces:

@@ -69,13 +69,13 @@ class BootstrapTests(ACLTestCase):
 
     def test_once(self) -> None:
         """It is created once, and again only with the index of the last time."""
-        self.assertEqual(self.it.store.acl_tokens.bootstrapped, 0)
+        self.assertEqual(self.it.store.acl_tokens.bootstrap_index, 0)
         self.done(self.bootstrap(1))
-        self.assertEqual(self.it.store.acl_tokens.bootstrapped, 1)
+        self.assertEqual(self.it.store.acl_tokens.bootstrap_index, 1)
         self.refused(self.bootstrap(2), "ACL bootstrap no longer allowed")
         self.refused(self.bootstrap(2, 7), "Invalid ACL bootstrap reset index")
         self.done(self.bootstrap(2, 1))
-        self.assertEqual(self.it.store.acl_tokens.bootstrapped, 4)
+        self.assertEqual(self.it.store.acl_tokens.bootstrap_index, 4)
         self.assertEqual(sorted(self.acl.tokens.rows), ["s1", "s2"])
 
     def test_refusedToken(self) -> None:

@@ -93,7 +93,7 @@ class ListingsTests(SynchronousTestCase):
         after = self.it.store.listings.services.rows()
         self.assertEqual([one is other for one, other in zip(before, after, strict=True)], [True, False, True])
         self.assertIs(after, self.it.store.listings.services.rows())
-        self.assertIs(after[0].shown(), after[0].shown())
+        self.assertIs(after[0].json_value(), after[0].json_value())
 
     def test_goneBeforeItIsLookedAt(self) -> None:
         """A row is computed when it is read; if its service was removed by then, it is empty."""
@@ -103,7 +103,7 @@ class ListingsTests(SynchronousTestCase):
         node = self.it.store.listings.nodes.rows()[0]
         self.it.deregister("n1", service_id="a")
         self.it.check("n1", "b", "critical", service_id="b")
-        self.assertEqual((first.record, first.shown()), (None, None))
+        self.assertEqual((first.record, first.json_value()), (None, None))
         self.assertEqual(second.record.checks_critical, 1)
         self.it.deregister("n1")
         self.assertIsNone(node.record)
@@ -115,7 +115,7 @@ class ListingsTests(SynchronousTestCase):
             self.it.register(f"n{number % 9}", service=NodeService(id=f"s{number}", service=f"s{number}"))
             self.it.register(f"n{number % 9}", service=NodeService(id=f"b{number}", service="big"))
         listing = self.it.store.listings.services
-        first, second = listing.making(), listing.making()
+        first, second = listing.build_in_steps(), listing.build_in_steps()
         next(first), next(second)
         self.it.deregister("n0", service_id="s0")
         self.it.register("n0", service=NodeService(id="new", service="big"))
@@ -124,14 +124,14 @@ class ListingsTests(SynchronousTestCase):
         rows = {row.name: row for row in listing.rows()}
         self.assertEqual((len(rows), rows["big"].record.instance_count, "s0" in rows), (300, 301, False))
         self.assertTrue(all(row.is_built for row in rows.values()))
-        self.assertEqual(len([*listing.making()]), 0)
+        self.assertEqual(len([*listing.build_in_steps()]), 0)
 
     def test_manyChecksInSteps(self) -> None:
         """Each instance on a node with many checks is a step of its own."""
         checks = tuple([HealthCheck(check_id=f"c{number}") for number in range(STEP_CHECKS)])
         instance = CheckServiceNode(node=Node(node="n"), service=NodeService(service="web"), checks=checks)
         summaries = Summaries()
-        self.assertEqual([summaries.by_name["web"].count for _ in summaries.adding([instance] * 3)], [1, 2, 3])
+        self.assertEqual([summaries.by_name["web"].count for _ in summaries.add_in_steps([instance] * 3)], [1, 2, 3])
 
     def test_nothingIsKeptUnasked(self) -> None:
         """Before the first read, and some time after the last one, writes have no overhead."""
@@ -176,7 +176,7 @@ class ListingsTests(SynchronousTestCase):
         for one, other in ((kept.services, new.services), (kept.nodes, new.nodes)):
             self.assertEqual([row.record for row in one.rows()], [row.record for row in other.rows()])
             self.assertEqual(
-                [json.encode(row.shown()) for row in one.rows()], [json.encode(row.record) for row in other.rows()]
+                [json.encode(row.json_value()) for row in one.rows()], [json.encode(row.record) for row in other.rows()]
             )
 
 

@@ -131,8 +131,8 @@ class OrderedRowsTests(SynchronousTestCase):
         self.assertEqual((rows.range().newest(), asked), (8 * BLOCK_ROWS - 1, []))
         for number in range(7 * BLOCK_ROWS, 8 * BLOCK_ROWS):
             rows.discard(b"%06d" % (number * 7919 % 1_000_003))
-        self.assertGreater(len([*rows.settling()]), 3)
-        self.assertEqual([*rows.settling()], [])
+        self.assertGreater(len([*rows.settle_in_steps()]), 3)
+        self.assertEqual([*rows.settle_in_steps()], [])
         found = rows.range()
         asked.clear()
         self.assertEqual((found.newest(), asked), (7 * BLOCK_ROWS - 1, []))

@@ -13,7 +13,7 @@ from tests.state.model import common
 from txconsul.state.db import sorted_rows
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.watches import Watches, kv_key, kv_prefix
-from txconsul.state.kv.empty_prefix_watches import watched_instead
+from txconsul.state.kv.empty_prefix_watches import extra_watch_keys
 
 KEYS = st.text("ab/", min_size=1, max_size=5).map(str.encode)
 
@@ -60,7 +60,7 @@ class MissingPrefixTests(SynchronousTestCase):
         @example({b"a/b", b"a/c"}, b"a/d", b"a/c")  # the tree is merged above the watched node
         def wakes(keys: set[bytes], prefix: bytes, written: bytes) -> None:
             missing = not any(key.startswith(prefix) for key in keys)
-            watched = watched_instead(ordered_rows(keys), prefix)
+            watched = extra_watch_keys(ordered_rows(keys), prefix)
             self.assertEqual(bool(watched), missing)
             if not missing:
                 return
@@ -87,4 +87,4 @@ class MissingPrefixTests(SynchronousTestCase):
             b"none/": (kv_prefix(b""),),
             b"config/app/": (),
         }.items():
-            self.assertEqual(watched_instead(keys, prefix), watched, prefix)
+            self.assertEqual(extra_watch_keys(keys, prefix), watched, prefix)

@@ -171,9 +171,9 @@ class IntentionTests(DrivenTestCase):
 
     def test_endOfTheOldForm(self) -> None:
         """All are removed, and the new format is recorded."""
-        self.tables.kept[Command.INTENTION] = [{b"ID": b"x"}]
+        self.tables.preserved[Command.INTENTION] = [{b"ID": b"x"}]
         self.assertIsNone(self.it.apply(Command.INTENTION, IntentionRequest(op="delete-all")))
-        self.assertNotIn(Command.INTENTION, self.tables.kept)
+        self.assertNotIn(Command.INTENTION, self.tables.preserved)
         self.assertEqual(self.tables.metadata.rows["intention-format"].value, "config-entry")
         self.assertEqual(self.tables.index("connect-intentions"), self.it.index)
 

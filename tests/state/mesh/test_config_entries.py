@@ -25,7 +25,7 @@ class EntriesTestCase(SynchronousTestCase):
     def change(self, op: str, kind: str, name: str = "", modify_index: int = 0, **fields: Any) -> Any:
         """Apply a command, and return its result."""
         said = {"Kind": kind, **({"Name": name} if name else {}), **fields}
-        entry = replace(entry_from(said).normalized(), modify_index=modify_index)
+        entry = replace(entry_from(said).normalize(), modify_index=modify_index)
         return self.it.apply(Command.CONFIG_ENTRY, ConfigEntryRequest(op=op, entry=entry))
 
     def put(self, kind: str, name: str = "", **fields: Any) -> None:

@@ -101,10 +101,10 @@ class IntentionTests(EntriesTestCase):
 
         every = sorted(intentions.each(), key=precedence_order)
         self.assertEqual(pairs(every), ["web>db", "web>mail", "*>db", "web>*", "*>*"])
-        self.assertEqual(pairs(intentions.about_destination("db")), ["web>db", "*>db", "web>*", "*>*"])
-        self.assertEqual(pairs(intentions.about_source("web")), ["web>db", "web>mail", "*>db", "web>*", "*>*"])
-        self.assertEqual(pairs(intentions.about_source("api")), ["*>db", "*>*"])
-        self.assertEqual(pairs(intentions.about_destination("*")), ["web>*", "*>*"])
+        self.assertEqual(pairs(intentions.for_destination("db")), ["web>db", "*>db", "web>*", "*>*"])
+        self.assertEqual(pairs(intentions.for_source("web")), ["web>db", "web>mail", "*>db", "web>*", "*>*"])
+        self.assertEqual(pairs(intentions.for_source("api")), ["*>db", "*>*"])
+        self.assertEqual(pairs(intentions.for_destination("*")), ["web>*", "*>*"])
         self.assertIsNone(intentions.of("api", "db"))
         allowed = {
             (source, destination): intentions.decision(source, destination, True).allowed
@@ -121,7 +121,7 @@ class IntentionTests(EntriesTestCase):
         intentions = self.it.store.intentions
         for default in (True, False):
             self.assertEqual(intentions.decision("web", "db", default).allowed, default)
-        http = ServiceConfigEntry(name="db", protocol="http").normalized()
+        http = ServiceConfigEntry(name="db", protocol="http").normalize()
         self.it.apply(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=http))
         permission = IntentionPermission(action="allow", http=IntentionHTTPPermission(path_exact="/"))
         self.assertIsNone(self.mutate("upsert", "web", permissions=(permission,)))

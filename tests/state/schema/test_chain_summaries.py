@@ -55,7 +55,7 @@ def random_entry(rng: Random) -> Any:
             ("terminating-gateway", {}),
         ]
     )
-    return entry_from({"Kind": kind, "Name": name, **fields}).normalized()
+    return entry_from({"Kind": kind, "Name": name, **fields}).normalize()
 
 
 def is_accepted(change: Change) -> bool:

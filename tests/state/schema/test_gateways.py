@@ -26,7 +26,7 @@ class GatewayTests(SynchronousTestCase):
 
     def write(self, kind: str, name: str, op: str = "upsert", **fields: Any) -> None:
         """Write an entry."""
-        entry = entry_from({"Kind": kind, "Name": name} | fields).normalized()
+        entry = entry_from({"Kind": kind, "Name": name} | fields).normalize()
         result = self.driven.apply(Command.CONFIG_ENTRY, ConfigEntryRequest(entry=entry, op=op))
         self.assertNotIsInstance(result, Exception)
 

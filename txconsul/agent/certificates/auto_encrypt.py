@@ -28,7 +28,7 @@ from txconsul.agent.tokens import AgentTokens
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN
-from txconsul.endpoints.mesh.ca import sign_first
+from txconsul.endpoints.mesh.ca import sign_agent_certificate
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -47,7 +47,7 @@ RESPONSE_SECONDS = 15.0
 PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 1.0, 60.0
 #: Seconds between two checks whether the certificate has expired.
 CHECK_SECONDS = 60.0
-_SIGN = sign_first.name
+_SIGN = sign_agent_certificate.name
 #: Names and addresses in every agent's certificate.
 _NAMES = ("localhost",)
 _ADDRESSES = ("127.0.0.1", "::1")

@@ -71,17 +71,17 @@ def runs_as(definition: CheckType) -> str:
     return next((kind for kind in _RUN_ORDER if has_fields[kind]), "")
 
 
-def installed(name: str) -> ICheckKind | None:
+def find_plugin(name: str) -> ICheckKind | None:
     """The Twisted plugin for a check type; None if there is none. This reads directories."""
     return next((kind for kind in getPlugins(ICheckKind) if kind.name == name), None)
 
 
 def cached_plugins() -> Callable[[str], ICheckKind | None]:
-    """Return a function like L{installed} that does not search again for a plugin that it has found."""
+    """Return a function like L{find_plugin} that does not search again for a plugin that it has found."""
     kinds: dict[str, ICheckKind] = {}
 
     def find(name: str) -> ICheckKind | None:
-        kind = kinds.get(name) or installed(name)
+        kind = kinds.get(name) or find_plugin(name)
         if kind is not None:
             kinds[name] = kind
         return kind
@@ -103,7 +103,7 @@ class CheckEnvironment(NamedTuple):
     tls: OutgoingTLS
     start: Start
     variables: Mapping[str, str]
-    plugin: Callable[[str], ICheckKind | None] = installed
+    plugin: Callable[[str], ICheckKind | None] = find_plugin
 
 
 class CheckOptions(NamedTuple):
@@ -238,10 +238,10 @@ def validate_type(definition: CheckType, environment: CheckEnvironment) -> None:
     if kind == "docker":
         _docker_daemon(environment)
     if kind == "plugin":
-        make(definition, environment, 0)
+        make_check(definition, environment, 0)
 
 
-def make(definition: CheckType, environment: CheckEnvironment, output_size_max: int) -> ICheck:
+def make_check(definition: CheckType, environment: CheckEnvironment, output_size_max: int) -> ICheck:
     """
     Create the object that runs a check; L{validate_type} must have accepted the definition.
 

@@ -19,7 +19,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.agent.checks.output_limits import with_size
+from txconsul.agent.checks.output_limits import add_truncation_note
 from txconsul.agent.checks.script import status_of_exit
 from txconsul.errors import InvalidRequest, PeerMisbehaved, TxconsulError
 from txconsul.interfaces import ICheck, INetwork
@@ -131,7 +131,7 @@ class DockerCheck:
     async def _run(self) -> CheckResult:
         exec_id = await self._create_exec()
         started = await self._start_exec(exec_id)
-        output = with_size(started.text, len(started.body), started.body_size)
+        output = add_truncation_note(started.text, len(started.body), started.body_size)
         return CheckResult(status=status_of_exit(await self._wait_for_exit(exec_id)), output=output)
 
     async def _create_exec(self) -> str:

@@ -17,7 +17,7 @@ from zope.interface import implementer
 
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.errors import PeerMisbehaved, TxconsulError
-from txconsul.grpc.framing import PREFIX_BYTES, ending, framed
+from txconsul.grpc.framing import PREFIX_BYTES, frame_message, status_and_message
 from txconsul.grpc.server import Status
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
@@ -65,7 +65,7 @@ def health_request(service: str) -> bytes:
     >>> health_request("pay")
     b'\\x00\\x00\\x00\\x00\\x05\\n\\x03pay'
     """
-    return framed(build_message(_MESSAGES["HealthCheckRequest"], service=service).SerializeToString())
+    return frame_message(build_message(_MESSAGES["HealthCheckRequest"], service=service).SerializeToString())
 
 
 def serving_status(body: bytes) -> str:
@@ -167,7 +167,7 @@ def _status_of(response: Response) -> str:
         status = response.headers.get(b":status", b"")
         code = _BY_HTTP_STATUS.get(status, "Unknown")
         raise RPCFailed(code, f"unexpected HTTP status code received from server: {status.decode('ascii', 'replace')}")
-    number, text = ending(response.headers)
+    number, text = status_and_message(response.headers)
     if number != Status.OK:
         raise RPCFailed(CODES[number] if number < len(CODES) else f"Code({number})", text)
     try:

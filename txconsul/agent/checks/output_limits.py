@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 
-def captured(output: str, size_max: int) -> str:
+def truncate_output(output: str, size_max: int) -> str:
     """
     Truncate a check's output to C{size_max} bytes, with a note if it was longer.
 
-    >>> captured("a rather long text", 8)
+    >>> truncate_output("a rather long text", 8)
     'a rather ... (captured 8 of 18 bytes)'
     """
     data = output.encode("utf-8", "surrogateescape")
@@ -49,9 +49,9 @@ class OutputTail:
         >>> tail.text_with_note()
         'Captured 4 of 18 bytes\\n...\\ntext'
         """
-        return with_size(self.text(), len(self.data), self.size)
+        return add_truncation_note(self.text(), len(self.data), self.size)
 
 
-def with_size(text: str, text_size: int, size: int) -> str:
+def add_truncation_note(text: str, text_size: int, size: int) -> str:
     """The end of an output, with a note if only C{text_size} of C{size} bytes are left."""
     return text if size <= text_size else f"Captured {text_size} of {size} bytes\n...\n{text}"

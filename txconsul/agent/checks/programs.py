@@ -196,7 +196,7 @@ class Start(Protocol):
     ) -> Program: ...
 
 
-def starter(reactor: Any) -> Start:
+def program_starter(reactor: Any) -> Start:
     """
     Create a L{Start} that uses the environment and working directory of this process.
 

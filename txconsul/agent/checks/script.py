@@ -31,7 +31,7 @@ class ScriptCheck:
     """
     Runs a program.
 
-    @param start: starts programs; see L{txconsul.agent.checks.programs.starter}.
+    @param start: starts programs; see L{txconsul.agent.checks.programs.program_starter}.
     @param arguments: the program and its arguments.
     @param timeout: seconds until the program and its child processes are killed.
     @param output_size_max: maximum size of the output, in bytes.

@@ -63,7 +63,7 @@ def wildcard_last(addresses: Sequence[Address]) -> list[Address]:
     return sorted(addresses, key=lambda address: address.host == "0.0.0.0")
 
 
-def is_any(text: str) -> bool:
+def is_wildcard(text: str) -> bool:
     """Whether an address stands for all addresses of a machine, and so cannot be advertised."""
     return text in ("0.0.0.0", "::", "[::]")
 

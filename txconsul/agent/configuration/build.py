@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import Address, Expander, is_any, make_addresses
+from txconsul.agent.configuration.addresses import Address, Expander, is_wildcard, make_addresses
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.definition_validation import collect_definition_errors
 from txconsul.agent.configuration.deprecated import move_user_interface
@@ -135,9 +135,9 @@ def _build_addresses(values: Values, ports: Ports, expander: Expander, host: Hos
     """Return the fields of the configuration for the addresses to bind, to listen on and to advertise."""
     bind = _bind_address(values, expander)
     for key, word in (("advertise_addr", "Advertise"), ("advertise_addr_wan", "Advertise WAN")):
-        values.refuse_if(is_any(values.string(key)), f"{word} address cannot be 0.0.0.0, :: or [::]", key)
+        values.refuse_if(is_wildcard(values.string(key)), f"{word} address cannot be 0.0.0.0, :: or [::]", key)
     advertise = expander.host("advertise_addr", values.get("advertise_addr")) or bind
-    if is_any(advertise):
+    if is_wildcard(advertise):
         advertise = _detect_address(values, advertise, host)
     serf_lan = expander.host("serf_lan", values.get("serf_lan")) or bind
     serf_wan = expander.host("serf_wan", values.get("serf_wan")) or bind

@@ -29,12 +29,12 @@ def ca_problem(provider: str, settings: Mapping[str, object], primary: bool = Tr
     return ""
 
 
-def entry_of(raw: Mapping[str, object]) -> ConfigEntry:
+def parse_bootstrap_entry(raw: Mapping[str, object]) -> ConfigEntry:
     """
     Convert a block of C{config_entries.bootstrap} to a normalized configuration entry.
 
     @raise RequestRefused: it is invalid. Conflicts with other entries are found when it is applied.
     """
-    entry = entry_from(raw).normalized()
+    entry = entry_from(raw).normalize()
     entry.validate()
     return entry

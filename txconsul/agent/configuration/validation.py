@@ -14,12 +14,12 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from urllib.parse import urlsplit
 
-from txconsul.agent.configuration.addresses import Address, is_any
+from txconsul.agent.configuration.addresses import Address, is_wildcard
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.definition_validation import check_problem, definition_problem, metadata_problem
 from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.merged_values import Values
-from txconsul.agent.configuration.mesh_validation import ca_problem, entry_of
+from txconsul.agent.configuration.mesh_validation import ca_problem, parse_bootstrap_entry
 from txconsul.agent.configuration.sections.kv_replication import replications_of
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
@@ -43,7 +43,7 @@ def validate(configuration: Configuration, values: Values, host: HostInfo) -> No
     """
     for index, entry in enumerate(configuration.config_entries):
         try:
-            entry_of(entry)
+            parse_bootstrap_entry(entry)
         except RequestRefused as error:
             key = "config_entries.bootstrap"
             raise values.refusal(f"{key}[{index}]: {error}", key) from None
@@ -202,10 +202,12 @@ def _validate_node_name(configuration: Configuration, values: Values) -> None:
 
 def _validate_network(configuration: Configuration, values: Values) -> None:
     values.refuse_if(
-        is_any(configuration.advertise_address), "Advertise address cannot be 0.0.0.0, :: or [::]", "advertise_addr"
+        is_wildcard(configuration.advertise_address),
+        "Advertise address cannot be 0.0.0.0, :: or [::]",
+        "advertise_addr",
     )
     values.refuse_if(
-        is_any(configuration.advertise_address_wan),
+        is_wildcard(configuration.advertise_address_wan),
         "Advertise WAN address cannot be 0.0.0.0, :: or [::]",
         "advertise_addr_wan",
     )
@@ -217,7 +219,9 @@ def _validate_network(configuration: Configuration, values: Values) -> None:
         "addresses.dns",
     )
     values.refuse_if(
-        any(map(is_any, configuration.dns.recursors)), "DNS recursor address cannot be 0.0.0.0, :: or [::]", "recursors"
+        any(map(is_wildcard, configuration.dns.recursors)),
+        "DNS recursor address cannot be 0.0.0.0, :: or [::]",
+        "recursors",
     )
     datacenter = re.escape(configuration.datacenter)
     values.refuse_if(

@@ -59,7 +59,7 @@ def _from_file_value(shape: Shape, value: Any) -> object:
     return value
 
 
-def as_configured(record: Record) -> dict[str, object]:
+def to_configuration(record: Record) -> dict[str, object]:
     """Convert a record to the format of a file, without empty values."""
     keys = _KEYS.get(type(record), {})
     values = {}
@@ -73,7 +73,7 @@ def as_configured(record: Record) -> dict[str, object]:
 
 def _to_file_value(value: object) -> object:
     if isinstance(value, Record):
-        return as_configured(value)
+        return to_configuration(value)
     if isinstance(value, tuple):
         return [_to_file_value(item) for item in value]
     if isinstance(value, Mapping):

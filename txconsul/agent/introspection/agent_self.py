@@ -88,7 +88,7 @@ class Introspection:
         self.follow_log = self.log.follow
         self.follow_metrics = telemetry.follow
         self.metrics = telemetry.metrics.document
-        self.exposed_metrics = telemetry.metrics.exposed
+        self.exposed_metrics = telemetry.metrics.prometheus_metrics
         self.host = partial(LimitedWorker(worker).run, machine)
 
     def document(self) -> dict[str, object]:

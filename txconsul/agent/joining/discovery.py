@@ -16,7 +16,7 @@ from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, Start
 from txconsul.agent.joining.auto_join_settings import BadSettings, format_settings
 from txconsul.agent.joining.auto_join_settings import parse as parse_settings
-from txconsul.agent.joining.provider_plugins import installed
+from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.agent.monitoring.debug_config import without_secrets
 from txconsul.children import CannotStart
 from txconsul.errors import Unavailable
@@ -38,11 +38,11 @@ class CannotDiscover(Unavailable):
     """No addresses could be found. The message has the reason."""
 
 
-def displayed(text: str) -> str:
+def redact_entry(text: str) -> str:
     """
     Format an entry of C{retry_join} for the log, without secrets.
 
-    >>> displayed("provider=aws region=x secret_access_key=y")
+    >>> redact_entry("provider=aws region=x secret_access_key=y")
     'provider=aws region=x secret_access_key=hidden'
     """
     if not is_discovered(text):
@@ -64,7 +64,7 @@ class Discovery:
     """
     Runs programs and calls providers.
 
-    @param start: starts programs; see L{txconsul.agent.checks.programs.starter}.
+    @param start: starts programs; see L{txconsul.agent.checks.programs.program_starter}.
     """
 
     def __init__(self, network: INetwork, start: Start) -> None:
@@ -90,7 +90,7 @@ class Discovery:
         name = settings.pop("provider", "")
         if not name:
             raise CannotDiscover("discover: no provider")
-        provider: IAddressProvider | None = installed(name)
+        provider: IAddressProvider | None = find_provider(name)
         if provider is None:
             raise CannotDiscover(f"discover: unknown provider {name}")
         try:

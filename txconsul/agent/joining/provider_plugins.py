@@ -11,7 +11,7 @@ from txconsul.interfaces import IAddressProvider, INetwork
 from txconsul.storage.disk_thread import DiskThread
 
 
-def installed(name: str) -> IAddressProvider | None:
+def find_provider(name: str) -> IAddressProvider | None:
     """Return the provider with this name, or None."""
     return next((provider for provider in getPlugins(IAddressProvider) if provider.name == name), None)
 

@@ -19,7 +19,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.joining.discovery import CannotDiscover, displayed, is_discovered
+from txconsul.agent.joining.discovery import CannotDiscover, is_discovered, redact_entry
 from txconsul.agent.joining.provider_plugins import names
 from txconsul.agent.timers import cancel
 from txconsul.errors import TxconsulError, Unavailable
@@ -123,7 +123,7 @@ class RetryJoin(Service):
         self._log.info(
             "Joining the {pool} by {addresses}; addresses may also come from exec=PROGRAM{providers()}",
             pool=settings.pool,
-            addresses=", ".join(displayed(address) for address in settings.addresses),
+            addresses=", ".join(redact_entry(address) for address in settings.addresses),
             # Plugins are loaded only if this message is shown.
             providers=lambda: "".join(f", provider={name}" for name in names()),
         )
@@ -166,13 +166,15 @@ class RetryJoin(Service):
                 if not self.running:  # cancelled
                     raise
                 self._log.error(
-                    "Cannot find the addresses of an entry entry={entry}: {error}", entry=displayed(entry), error=error
+                    "Cannot find the addresses of an entry entry={entry}: {error}",
+                    entry=redact_entry(entry),
+                    error=error,
                 )
                 continue
             addresses += discovered
             self._log.info(
                 "Found the addresses of an entry entry={entry} addresses={found}",
-                entry=displayed(entry),
+                entry=redact_entry(entry),
                 found=" ".join(discovered) or "none",
             )
         if not addresses:

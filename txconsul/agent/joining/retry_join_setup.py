@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.joining.discovery import Discovery, displayed, is_discovered
+from txconsul.agent.joining.discovery import Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
@@ -84,5 +84,7 @@ async def server_addresses(configuration: Configuration, network: INetwork, star
                 for address, port in await resolve(network, host, configuration.ports.server):
                     addresses[format_address(address, port)] = None
         except TxconsulError as error:
-            _log.warn("Cannot find the servers of an entry entry={entry}: {error}", entry=displayed(entry), error=error)
+            _log.warn(
+                "Cannot find the servers of an entry entry={entry}: {error}", entry=redact_entry(entry), error=error
+            )
     return list(addresses)

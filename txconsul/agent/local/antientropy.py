@@ -25,9 +25,9 @@ from txconsul.agent.local.catalog_diff import (
     Repair,
     awaits_address,
     compare,
+    conflicting_rows,
     describe,
     kind_of,
-    obstacles,
     repairs,
     same_node,
 )
@@ -283,7 +283,7 @@ class AntiEntropy(Service):
             return
         checks_by_id = {check.check_id: check for check in checks}
         for request in entries:
-            for removal in obstacles(request, services, checks_by_id):
+            for removal in conflicting_rows(request, services, checks_by_id):
                 try:
                     await self._send("Catalog.Deregister", removal, self._agent_token)
                 except PermissionDenied:

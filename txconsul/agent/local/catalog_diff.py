@@ -332,7 +332,7 @@ def _remove_check(local: LocalState, node: RegisterRequest, id: str, entry: Loca
     return Repair("Catalog.Deregister", request, token, done)
 
 
-def obstacles(
+def conflicting_rows(
     request: RegisterRequest, services: Mapping[str, NodeService], checks: Mapping[str, HealthCheck]
 ) -> list[DeregisterRequest]:
     """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from txconsul.agent.checks.check_types import CheckEnvironment, cached_plugins
-from txconsul.agent.checks.programs import starter
+from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.local.running_checks import Limits
 from txconsul.interfaces import INetwork
@@ -37,7 +37,11 @@ def check_environment(configuration: Configuration, network: INetwork) -> CheckE
     @raise TLSUnusable: a file is invalid.
     """
     return CheckEnvironment(
-        network, OutgoingTLS(*check_identity(configuration)), starter(network.clock), dict(os.environ), cached_plugins()
+        network,
+        OutgoingTLS(*check_identity(configuration)),
+        program_starter(network.clock),
+        dict(os.environ),
+        cached_plugins(),
     )
 
 

@@ -18,7 +18,12 @@ from twisted.python.failure import Failure
 
 from txconsul.connect.service_config import resolve
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.mesh.central_config import asked_for, is_merged, merged_proxy, resolve_service_config
+from txconsul.endpoints.mesh.central_config import (
+    is_merged,
+    merge_proxy,
+    resolve_service_config,
+    service_config_request,
+)
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -44,14 +49,14 @@ class _Registration:
     def __init__(self, service: NodeService, token: str, datacenter: str) -> None:
         self.service = service
         self.token = token
-        request = asked_for(service.service, service.kind, service.proxy)
+        request = service_config_request(service.service, service.kind, service.proxy)
         self.request = replace(request, datacenter=datacenter)
         self.resolved = resolve(self.request, lambda kind, name: None)
         self.query: Deferred[None] | None = None
 
     def merged_service(self) -> NodeService:
         """Return the service with the values of the entries."""
-        return replace(self.service, proxy=merged_proxy(self.service.proxy, self.resolved))
+        return replace(self.service, proxy=merge_proxy(self.service.proxy, self.resolved))
 
 
 class ServiceEntries(Service):
@@ -107,7 +112,7 @@ class ServiceEntries(Service):
             self._start_query(registration)
         return registration.merged_service()
 
-    def unmerged(self, id: str) -> NodeService | None:
+    def unmerged_service(self, id: str) -> NodeService | None:
         """Return a service as it was registered; None if no entries apply to it."""
         registration = self._registrations.get(id)
         return None if registration is None else registration.service

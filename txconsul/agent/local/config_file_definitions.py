@@ -29,7 +29,7 @@ class FileDefinitions(NamedTuple):
     service_ids: set[str]
 
 
-def configured(
+def convert_definitions(
     services: Iterable[Mapping[str, object]],
     checks: Iterable[Mapping[str, object]],
     other_service_ids: Collection[str],

@@ -11,9 +11,9 @@ from ipaddress import ip_address
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import is_any
+from txconsul.agent.configuration.addresses import is_wildcard
 from txconsul.agent.configuration.definition_validation import check_problem, metadata_problem, weight_problem
-from txconsul.agent.definitions.conversion import as_configured
+from txconsul.agent.definitions.conversion import to_configuration
 from txconsul.agent.definitions.plan import Registration
 from txconsul.endpoints.mesh.service_validation import check_tagged_addresses, service_problem
 from txconsul.errors import BadRequest, InvalidRequest
@@ -32,7 +32,7 @@ def validate_service(registration: Registration) -> None:
     definition, service, checks, sidecar = registration
     if not definition.name:
         raise BadRequest("Missing service name")
-    if is_any(definition.address):
+    if is_wildcard(definition.address):
         raise BadRequest("Invalid service address")
     if definition.weights is not None:
         _refuse("Invalid Weights", weight_problem(definition.weights.passing, definition.weights.warning))
@@ -74,7 +74,7 @@ def validate_runnable(registration: Registration) -> None:
 def _validate_checks(checks: Sequence[CheckType], prefix: str) -> None:
     """@raise BadRequest: a check is invalid."""
     for check in checks:
-        _refuse(prefix, check_problem(as_configured(check)))
+        _refuse(prefix, check_problem(to_configuration(check)))
     for check in checks:
         if check.status and check.status not in STATUSES:
             raise BadRequest("Status for checks must 'passing', 'warning', 'critical'")

@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
 from txconsul.agent.checks.check_types import kind_of, runs_as
 from txconsul.agent.configuration.definition_validation import check_problem
-from txconsul.agent.definitions.conversion import as_configured
+from txconsul.agent.definitions.conversion import to_configuration
 from txconsul.agent.definitions.plan import Registration, complete_sidecar, plan_registration
 from txconsul.agent.definitions.sidecar import SUFFIX, free_port, ids_of, with_sidecars
 from txconsul.agent.local.config_entry_merging import ServiceEntries
@@ -354,9 +354,9 @@ class Registrations(PeriodicService):
         """Return all services, by id."""
         return self._local.current_services()
 
-    def unmerged(self, service_id: str) -> NodeService | None:
+    def unmerged_service(self, service_id: str) -> NodeService | None:
         """Return a proxy without the values of config entries; None if no entries apply to it."""
-        return self._entries.unmerged(service_id)
+        return self._entries.unmerged_service(service_id)
 
     def watch(self, service_id: str, callback: Callable[[], object]) -> Callable[[], None]:
         """
@@ -517,7 +517,7 @@ class Registrations(PeriodicService):
             raise BadRequest("Missing check name")
         if definition.status and definition.status not in STATUSES:
             raise BadRequest("Bad check status")
-        problem = check_problem(as_configured(definition))
+        problem = check_problem(to_configuration(definition))
         if problem:
             raise BadRequest(f"Invalid check: {problem}")
         return self._change_or_undo(

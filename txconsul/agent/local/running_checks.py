@@ -12,8 +12,15 @@ from twisted.logger import Logger
 
 from txconsul.agent.checks.alias import LocalAlias, NodeAlias
 from txconsul.agent.checks.check_runner import CheckRunner, Thresholds
-from txconsul.agent.checks.check_types import CheckEnvironment, make, runs_as, runs_programs, timeout_of, validate_type
-from txconsul.agent.checks.output_limits import captured
+from txconsul.agent.checks.check_types import (
+    CheckEnvironment,
+    make_check,
+    runs_as,
+    runs_programs,
+    timeout_of,
+    validate_type,
+)
+from txconsul.agent.checks.output_limits import truncate_output
 from txconsul.agent.checks.ttl import TTLCheck
 from txconsul.agent.local_state import LocalState
 from txconsul.errors import InvalidRequest
@@ -123,7 +130,7 @@ class RunningChecks:
 
         def notify(status: str, output: str) -> None:
             if kind == "plugin":
-                output = captured(output.encode("utf-8", "replace").decode(), self._sizes[id])
+                output = truncate_output(output.encode("utf-8", "replace").decode(), self._sizes[id])
             self._log_change(id, status)
             self._changed(id, status, output)
 
@@ -165,7 +172,7 @@ class RunningChecks:
         thresholds = Thresholds(
             definition.success_before_passing, definition.failures_before_warning or critical, critical
         )
-        check = make(definition, self._environment, self._sizes[id])
+        check = make_check(definition, self._environment, self._sizes[id])
         # The built-in checks report their own timeout first, with a better message than the runner has.
         timeout = timeout_of(definition) + (0 if runs_as(definition) == "plugin" else TIMEOUT_GRACE_SECONDS)
         return CheckRunner(check, definition.interval / SECOND, timeout, thresholds, self._clock, self._rng, notify)
@@ -179,7 +186,7 @@ class RunningChecks:
         check = self._running.get(id)
         if not isinstance(check, TTLCheck):
             return None
-        check.update(status, captured(output, self._sizes[id]))
+        check.update(status, truncate_output(output, self._sizes[id]))
         return check.ttl
 
     def stop(self, id: str) -> None:

@@ -142,12 +142,14 @@ class BackgroundLines:
         )
 
 
-def at_level(inner: ILogObserver, level: str) -> ILogObserver:
+def filter_by_level(inner: ILogObserver, level: str) -> ILogObserver:
     """Pass on the events of a level and above. @param level: one of L{LEVELS}, in any case."""
     return FilteringLogObserver(inner, [LogLevelFilterPredicate(defaultLogLevel=LEVELS[level.lower()])])
 
 
-def begin(level: str, json: bool, file: Out | None = None, syslog: ILogObserver | None = None) -> Callable[[str], None]:
+def start_logging(
+    level: str, json: bool, file: Out | None = None, syslog: ILogObserver | None = None
+) -> Callable[[str], None]:
     """
     Start logging to standard output, and also to a file and to syslog if they are given.
 

@@ -16,7 +16,7 @@ from txconsul.agent.logs.formatting import LEVELS, json_line, text_line
 from txconsul.errors import BadRequest, Unavailable
 
 #: Lines that are stored for a slow client, as in Consul. Further lines are dropped and counted.
-LINES_KEPT = 512
+QUEUED_LINES_MAX = 512
 #: Maximum number of clients. For each of them, every line is formatted when it is logged.
 STREAMS_MAX = 64
 
@@ -30,7 +30,7 @@ class LogStream(EventStream):
     def __init__(
         self, level: LogLevel, render: Callable[[LogEvent], str], ended: Callable[[LogStream], object]
     ) -> None:
-        super().__init__(LINES_KEPT, ended)
+        super().__init__(QUEUED_LINES_MAX, ended)
         self.level = level
         self._from = _ORDER.index(level)
         self._render = render

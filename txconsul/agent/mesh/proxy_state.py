@@ -17,16 +17,16 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
-from txconsul.connect.sni import name_within
+from txconsul.connect.sni import internal_server_name
 from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import ca, config_entries, discovery_chain, federation, gateways
-from txconsul.endpoints.mesh.central_config import asked_for, merged_proxy, resolve_service_config
+from txconsul.endpoints.mesh.central_config import merge_proxy, resolve_service_config, service_config_request
 from txconsul.endpoints.mesh.intentions import match as match_intentions
-from txconsul.endpoints.peering import PeeringDisabled, trusted
+from txconsul.endpoints.peering import PeeringDisabled, trust_bundles
 from txconsul.errors import PermissionDenied, TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -224,13 +224,15 @@ class ProxyState:
 
         The agent merges its registrations too, but with their own tokens, which may have been deleted since.
         """
-        request = replace(asked_for(service.service, service.kind, service.proxy), datacenter=self._sources.datacenter)
+        request = replace(
+            service_config_request(service.service, service.kind, service.proxy), datacenter=self._sources.datacenter
+        )
         query = self._reader(resolve_service_config, request)
         defaults = self._result(f"the defaults of {request.name}", query, request) or self._defaults.get(request.name)
         if defaults is None:
             return None
         self._defaults = {request.name: defaults}  # other upstreams need a new query, which must not close a listener
-        return replace(service, proxy=merged_proxy(service.proxy, defaults))
+        return replace(service, proxy=merge_proxy(service.proxy, defaults))
 
     def _sidecar_snapshot(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         proxy = required.service.proxy
@@ -274,7 +276,7 @@ class ProxyState:
         for name in sorted(names or ()):
             for subset, subset_config in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items():
                 if instances := self._service_instances(name, subset_config, here):
-                    instances_by_name[name_within(required.roots.trust_domain, here, name, subset)] = instances
+                    instances_by_name[internal_server_name(required.roots.trust_domain, here, name, subset)] = instances
                 yield None
         return replace(required, behind=instances_by_name, gateways=self._gateways(), peers=self._peers())
 
@@ -319,7 +321,7 @@ class ProxyState:
             if is_unsupported:  # Consul's servers log an error for each such request
                 await deferLater(clock, _WAIT_SECONDS)
             try:
-                return await self._read(trusted, request, index)
+                return await self._read(trust_bundles, request, index)
             except TxconsulError as error:
                 if _UNKNOWN in str(error) or PeeringDisabled.text in str(error):
                     is_unsupported = True

@@ -121,7 +121,7 @@ class _Envoy:
     def received(self, message: bytes) -> None:
         """Handle the next message."""
         request = read("DeltaDiscoveryRequest", message)
-        problem = _redact(self._deltas.requested(request))
+        problem = _redact(self._deltas.handle_request(request))
         if problem and problem not in self._rejections:
             self._rejections.append(problem)
             self._log.warn("Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)

@@ -20,7 +20,7 @@ from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.records.catalog.services import NodeService
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.resources import Configuration, configuring
+from txconsul.xds.resources import Configuration, configure_in_steps
 
 #: Seconds in which changes are collected before they are sent, since several often come together.
 GATHER_SECONDS = 0.1
@@ -191,7 +191,7 @@ class XDSStream:
         local = self._sources.local
         # Envoy continues to listen after a deregistration, so it still needs the changes of its intentions.
         if (registered := local.services().get(self._id)) is not None:
-            unmerged = local.unmerged(self._id)
+            unmerged = local.unmerged_service(self._id)
             self._merge = unmerged is not None
             self._service = registered if unmerged is None else replace(registered, proxy=unmerged.proxy)
         service = self._service
@@ -207,7 +207,7 @@ class XDSStream:
             return None
         cancel(self._waiting)
         self._waiting = None
-        return None if snapshot is None else (yield from configuring(snapshot))
+        return None if snapshot is None else (yield from configure_in_steps(snapshot))
 
     def _waits_for(self, snapshot: ConfigSnapshot) -> bool:
         """Whether it is better to send nothing yet than to send this incomplete data."""

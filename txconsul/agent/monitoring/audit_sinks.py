@@ -30,7 +30,7 @@ BUSY_SECONDS = 0.005
 #: Seconds before another attempt, if a sink cannot write.
 RETRY_SECONDS = 1.0
 #: Maximum bytes of events that are buffered for a sink. The oldest are lost first.
-BYTES_KEPT = 8 << 20
+QUEUED_BYTES_MAX = 8 << 20
 #: The name of the program in syslog's lines, and their severity, "notice".
 _SYSLOG_TAG, _SYSLOG_SEVERITY = "consul-audit", 5
 #: The permissions of a directory that is made for a file.
@@ -131,7 +131,7 @@ class _Sink:
             except (OSError, CannotLog) as error:
                 self._retry_at = now + RETRY_SECONDS
                 self._log_failure(getattr(error, "strerror", None) or str(error))
-        while self._bytes > BYTES_KEPT:
+        while self._bytes > QUEUED_BYTES_MAX:
             self._log_failure("there are more events than it takes")
             dropped = self._batches.popleft()
             self._bytes -= len(dropped)
@@ -222,9 +222,9 @@ class AuditSinks:
             self._flush()
 
     def _drop_oldest(self) -> None:
-        if self._bytes > BYTES_KEPT and not self._lost:
+        if self._bytes > QUEUED_BYTES_MAX and not self._lost:
             self._log.error("Audit events wait for the disk, and the oldest will be lost")
-        while self._bytes > BYTES_KEPT:
+        while self._bytes > QUEUED_BYTES_MAX:
             self._bytes -= len(self._events.popleft())
             self._lost += 1
 

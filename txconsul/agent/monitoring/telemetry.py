@@ -22,7 +22,7 @@ from txconsul.metrics.metrics import INTERVAL_SECONDS, Metrics
 from txconsul.metrics.prefix_filter import PrefixRules
 
 #: Intervals that are stored for a slow client.
-INTERVALS_KEPT = 6
+QUEUED_INTERVALS_MAX = 6
 #: Maximum number of clients.
 FOLLOWERS_MAX = 64
 
@@ -110,7 +110,7 @@ class Telemetry(Service):
         start = round(now / INTERVAL_SECONDS) * INTERVAL_SECONDS  # the two clocks may differ a little
         self._schedule(start + INTERVAL_SECONDS - now)  # first, in case an error occurs below
         if self._sinks:
-            reported = self.metrics.reported()
+            reported = self.metrics.statsd_metrics()
             for sink in self._sinks:
                 sink.send(reported)
         finished = self.metrics.roll(start)
@@ -137,7 +137,7 @@ class Telemetry(Service):
         """
         if len(self._followers) >= FOLLOWERS_MAX:
             raise Unavailable(f"{FOLLOWERS_MAX} clients follow the metrics already")
-        follower: EventStream = EventStream(INTERVALS_KEPT, self._followers.remove)
+        follower: EventStream = EventStream(QUEUED_INTERVALS_MAX, self._followers.remove)
         self._followers.append(follower)
         return follower
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
-from txconsul.agent.pools.tags import wide_name
+from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.timers import PeriodicService
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.serf.messages import Status
@@ -48,7 +48,7 @@ class FloodJoin(PeriodicService):
 
     def _join(self, server: ServerParts) -> None:
         """Join a server, unless it is in the WAN pool, or its tags say that it has none."""
-        name = wide_name(server.name, server.datacenter)
+        name = wan_name_of(server.name, server.datacenter)
         if (
             not server.wan_join_port
             or server.datacenter != self._datacenter

@@ -28,7 +28,7 @@ from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
 from txconsul.agent.pools.join_addresses import join_all
 from txconsul.agent.pools.members import server_coordinates, stats_of
-from txconsul.agent.pools.tags import LANRules, WANRules, client_tags, server_tags, tls_tags, wide_name
+from txconsul.agent.pools.tags import LANRules, WANRules, client_tags, server_tags, tls_tags, wan_name_of
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
@@ -123,7 +123,7 @@ class Pools(MultiService):
             and configuration.serf_wan_advertise is not None
         ):
             self.wan = self._pool(
-                wide_name(configuration.node_name, configuration.datacenter),
+                wan_name_of(configuration.node_name, configuration.datacenter),
                 "remote",
                 configuration.serf_wan_bind,
                 configuration.serf_wan_advertise,
@@ -320,7 +320,9 @@ class Pools(MultiService):
         if wan and not configuration.server:
             raise InvalidRequest("Must be a server to force-leave a node from the WAN cluster")
         wan_name = (
-            name if wan or name.endswith(f".{configuration.datacenter}") else wide_name(name, configuration.datacenter)
+            name
+            if wan or name.endswith(f".{configuration.datacenter}")
+            else wan_name_of(name, configuration.datacenter)
         )
         candidates = [(self.wan, wan_name)] if wan else [(self.lan, name), (self.wan, wan_name)]
         matches = [(pool, member) for pool, member in candidates if pool is not None and _is_known(pool, member)]

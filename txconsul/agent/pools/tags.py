@@ -79,7 +79,7 @@ def tls_tags(configuration: Configuration) -> dict[str, str]:
     return {"use_tls": "1"} if settings.ca_file or settings.ca_path else {}
 
 
-def wide_name(node: str, datacenter: str) -> str:
+def wan_name_of(node: str, datacenter: str) -> str:
     """Return a server's name in the WAN pool."""
     return f"{node}.{datacenter}"
 

@@ -41,7 +41,7 @@ ROW_BYTES = 300
 _SOURCE = "cache"
 
 
-class NothingKept(Unavailable):
+class NoCachedResponse(Unavailable):
     """The time was up, or the agent stopped, before the first response came."""
 
     text = "no answer came from a server in time, and none is cached"
@@ -163,7 +163,7 @@ class AgentCache:
     def close(self) -> None:
         """The agent stops: drop everything, and respond to all clients that wait."""
         self._closed = True
-        self._core.clear(NothingKept(), self._clock.seconds())
+        self._core.clear(NoCachedResponse(), self._clock.seconds())
         self._driver.drain()
         self._driver.stop()
 
@@ -204,7 +204,7 @@ class AgentCache:
     def _on_timeout(self, waiter: Waiter) -> None:
         cached = self._core.on_timeout(waiter, self._clock.seconds())
         if cached is None:
-            waiter.client[0].errback(NothingKept())
+            waiter.client[0].errback(NoCachedResponse())
         else:
             waiter.client[0].callback(_cached_response(cached))
 

@@ -171,7 +171,7 @@ class _Client:
     def over(self) -> bool:
         return self.response.called
 
-    def too_late(self) -> None:
+    def on_timeout(self) -> None:
         self._coalescer.on_timeout(self._waiter)
 
 

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.pools.tags import wide_name
+from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.requests.long_replies import LongReplies
 from txconsul.door.method_registry import Read
 from txconsul.driver import Driver
@@ -30,8 +30,8 @@ from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX, ConnectionPool
 from txconsul.rpc.router import Ping, Router, Server, by_distance
 from txconsul.rpc.snapshot.client import SnapshotClient
 from txconsul.rpc_api.forwarder import Forwarder
-from txconsul.rpc_api.methods import ASKED
-from txconsul.serf.coordinate import compatible, distance
+from txconsul.rpc_api.methods import CALLED
+from txconsul.serf.coordinate import distance, have_same_dimensions
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
@@ -43,7 +43,7 @@ _CLIENT_IDLE_SECONDS = 127.0
 
 _GONE = frozenset({EventKind.LEAVE, EventKind.REAP})
 #: All methods but the reads of the state, of which clients may send thousands.
-_URGENT_METHODS = frozenset(row.wire_name for name, row in ASKED.items() if not isinstance(METHODS[name], Read))
+_URGENT_METHODS = frozenset(row.wire_name for name, row in CALLED.items() if not isinstance(METHODS[name], Read))
 
 
 class Routing(Service):
@@ -74,7 +74,7 @@ class Routing(Service):
         self._pools = pools
         self._clock = network.clock
         own = (
-            (configuration.node_name, wide_name(configuration.node_name, configuration.datacenter))
+            (configuration.node_name, wan_name_of(configuration.node_name, configuration.datacenter))
             if configuration.server
             else ()
         )
@@ -145,7 +145,7 @@ class Routing(Service):
 
         def seconds_to(server: Server) -> float:
             there = node.positions.get(server.name)
-            if here is None or there is None or not compatible(here, there):
+            if here is None or there is None or not have_same_dimensions(here, there):
                 return float("inf")
             return distance(here, there) / SECOND
 

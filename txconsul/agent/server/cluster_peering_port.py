@@ -41,7 +41,7 @@ from txconsul.net.tls.contexts import RenewableOptions, server_options
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import Peering
 from txconsul.records.query import Context
-from txconsul.rpc_api.grpc_methods import UnaryAnswer
+from txconsul.rpc_api.grpc_methods import UnaryResponse
 from txconsul.state.db.watches import table
 from txconsul.state.mesh.ca import ROOTS
 
@@ -138,13 +138,13 @@ class PeerPort(StateWatcher):
 
     # ---- what is served ----
 
-    def _exchange_secret(self, body: bytes, stream: Stream) -> UnaryAnswer:
+    def _exchange_secret(self, body: bytes, stream: Stream) -> UnaryResponse:
         try:
             request = decode(ExchangeSecretRequest, body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         secret = call_method(self._door.call, exchange_secret, request, Context())
-        return UnaryAnswer(
+        return UnaryResponse(
             stream, secret.addCallback(lambda secret: encode(ExchangeSecretResponse(stream_secret=secret)))
         )
 

@@ -191,7 +191,7 @@ class ServerDelegate(MultiService):
         return [
             reloading.snapshots(self.server.consensus),
             reloading.at_once(self._pools.change_tls),
-            reloading.at_once(lambda _: self.port.port.insist()),
+            reloading.at_once(lambda _: self.port.port.close_anonymous_connections()),
             reloading.at_once(self.port.change),
             reloading.at_once(self.rate_limiters.change),
         ]

@@ -43,7 +43,7 @@ class EventRecorder(Service):
         history = History(log, limits, wall_ns)
         snapshot = next((meta.index for meta in stores.snapshots.list()), 0)
         if history.last > max(stores.log.last, snapshot):  # it is of another Raft log, or the end of the log was lost
-            history.begin(snapshot)
+            history.start_after(snapshot)
         self.feed = machine.observer = Feed(
             machine.store, history, lambda: consensus.applied_index, lambda steps: machine.later(steps, 0.0), snapshot
         )

@@ -90,7 +90,7 @@ class OwnPort(Service):
             metrics=metrics,
         )
         self._dialer = dialer
-        heartbeat = Timing.multiplied(configuration.performance.raft_multiplier).heartbeat
+        heartbeat = Timing.for_multiplier(configuration.performance.raft_multiplier).heartbeat
         self.raft = RaftTransport(
             node_id,
             str(configuration.rpc_advertise),

@@ -33,7 +33,7 @@ from txconsul.door.call_duration_metrics import CALL, MeasuredDoor
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import Ask
 from txconsul.door.leader_context import LeaderContext, LockDelays
-from txconsul.door.method_registry import without
+from txconsul.door.method_registry import disable_feature
 from txconsul.door.new_tokens import NewTokens
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.retries import RequestForwarder
@@ -231,9 +231,9 @@ class Server(MultiService, Observer):
         self._new_tokens = NewTokens(self.context)
         methods = METHODS
         if settings.authority is None:
-            methods = without(methods, "connect", ConnectDisabled)
+            methods = disable_feature(methods, "connect", ConnectDisabled)
         if not settings.peering:
-            methods = without(methods, "peering", PeeringDisabled)
+            methods = disable_feature(methods, "peering", PeeringDisabled)
         self.door = (MeasuredDoor if metrics.reports(CALL) else Door)(self.context, methods)
         self.autopilot.setServiceParent(self)
         self.duties: LeaderDuties = LeaderDuties(

@@ -7,7 +7,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.mesh_validation import entry_of
+from txconsul.agent.configuration.mesh_validation import parse_bootstrap_entry
 from txconsul.agent.configuration.sections.kv_replication import replications_of
 from txconsul.agent.reloading import snapshot_policy
 from txconsul.consensus import SnapshotPolicy
@@ -99,7 +99,7 @@ def server_settings(configuration: Configuration, node_id: str, registration: Re
         bootstrap=configuration.bootstrap or configuration.bootstrap_expect == 1 or configuration.dev_mode,
         registration=registration,
         timing=replace(
-            Timing.multiplied(configuration.performance.raft_multiplier),
+            Timing.for_multiplier(configuration.performance.raft_multiplier),
             pre_votes=not configuration.raft.prevote_disabled,
         ),
         policy=snapshot_policy(configuration),
@@ -114,7 +114,7 @@ def server_settings(configuration: Configuration, node_id: str, registration: Re
         connect=configuration.connect.enabled,
         authority=_authority(configuration),
         domain=configuration.domain,
-        config_entries=tuple(map(entry_of, configuration.config_entries))
+        config_entries=tuple(map(parse_bootstrap_entry, configuration.config_entries))
         if configuration.primary_datacenter == configuration.datacenter
         else (),
         primary=""

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
-from txconsul.door.server_context import Saved
+from txconsul.door.server_context import SnapshotDownload
 from txconsul.driver import TimeSlicer
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.interfaces import ISnapshotStore
@@ -39,13 +39,13 @@ class SnapshotArchives:
         self._slices = slices
         self._restored = restored
 
-    def save(self) -> Deferred[Saved]:
+    def save(self) -> Deferred[SnapshotDownload]:
         """Take a snapshot now, and return it as an archive."""
         return self._consensus.snapshot().addCallback(self._open_archive)
 
-    def _open_archive(self, snapshot: SnapshotMeta) -> Saved:
+    def _open_archive(self, snapshot: SnapshotMeta) -> SnapshotDownload:
         meta, stream = self._snapshots.open(snapshot.id)
-        return Saved(meta.index, _close_after(write_archive(meta, stream, int(time.time())), stream))
+        return SnapshotDownload(meta.index, _close_after(write_archive(meta, stream, int(time.time())), stream))
 
     def restore(self, archive: BinaryIO) -> Deferred[None]:
         """Replace the whole state by that of an archive."""

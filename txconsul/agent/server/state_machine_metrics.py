@@ -78,10 +78,10 @@ class MeasuredMachine(StateMachine):
         """How long all commands have taken."""
         return sum([timer.total_sum + timer.sum for timer in self._all]) / 1000
 
-    def carry_out(self, index: int, type_: int, record: Any) -> object:
+    def apply_decoded(self, index: int, type_: int, record: Any) -> object:
         seconds = self._seconds
         started = seconds()
-        result = super().carry_out(index, type_, record)
+        result = super().apply_decoded(index, type_, record)
         timer = self._timers.get(type_)
         if timer.__class__ is dict:
             timer = timer.get(record.op) or self._new_timer(type_, record.op, timer)

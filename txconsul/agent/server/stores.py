@@ -15,8 +15,8 @@ from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.logger import Logger
 
 from txconsul.agent.server.peers_file import find_peers_file
-from txconsul.agent.snapshots.archive_verification import Prove, prove_here, prove_in_child
-from txconsul.consensus.startup import Recovery, last_known
+from txconsul.agent.snapshots.archive_verification import Verify, verify_in_child, verify_in_process
+from txconsul.consensus.startup import Recovery, read_log_and_configuration
 from txconsul.errors import Corrupt
 from txconsul.interfaces import ILogStore, ISnapshotStore, IStableStore
 from txconsul.net.interfaces import IReactor
@@ -67,7 +67,7 @@ class Stores(NamedTuple):
     counts: LogCounts | None = None
     kv_events: ILogStore | None = None
     archives: Worker = Inline()
-    verify_archive: Prove = prove_here
+    verify_archive: Verify = verify_in_process
     files: Worker = Inline()
     configuration: Worker = Inline()
     audit: Worker = Inline()
@@ -118,7 +118,7 @@ def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: 
         lambda: Deferred.fromCoroutine(close()),
         kv_events=MemoryLogStore(MemoryDisk(reactor)) if kv_events else None,
         archives=threads.archives,
-        verify_archive=prove_in_child,
+        verify_archive=verify_in_child,
         files=threads.files,
         configuration=threads.configuration,
         audit=threads.audit,
@@ -203,7 +203,7 @@ def on_disk(
         counts,
         history,
         threads.archives,
-        prove_in_child,
+        verify_in_child,
         threads.files,
         threads.configuration,
         threads.audit,
@@ -252,7 +252,7 @@ def _refuse_group_without_id(directory: DataDirectory, log: SegmentLog, snapshot
     metas = snapshots.list()
     if not metas and not log.last:
         return
-    _, group = last_known(log, metas[0] if metas else SnapshotMeta())
+    _, group = read_log_and_configuration(log, metas[0] if metas else SnapshotMeta())
     members = ", ".join(f"{server.id} at {server.address}" for server in group.servers)
     raise DirectoryRefused(
         f"{directory.node_id}: this file, by which a server is known to its group, is missing or empty. Write its ID"

@@ -51,12 +51,12 @@ class Restored(msgspec.Struct, frozen=True):
     size: int
 
 
-class Unproven(TxconsulError):
+class VerificationFailed(TxconsulError):
     """The archive could not be restored. The message has the reason."""
 
 
-#: Verifies the archive with this path; it may end early when the event is set. It raises L{Unproven}.
-Prove = Callable[[str, Event], Restored]
+#: Verifies the archive with this path; it may end early when the event is set. It raises L{VerificationFailed}.
+Verify = Callable[[str, Event], Restored]
 
 
 def restore(path: str) -> Restored:
@@ -101,16 +101,16 @@ def _count_records(pieces: Iterator[bytes]) -> tuple[int, Counter[int]]:
     return index, counts
 
 
-def prove_here(path: str, stopped: Event) -> Restored:
-    """Verify an archive in this process. See L{Prove}."""
+def verify_in_process(path: str, stopped: Event) -> Restored:
+    """Verify an archive in this process. See L{Verify}."""
     try:
         return restore(path)
     except (Corrupt, OSError) as error:
-        raise Unproven(str(error)) from error
+        raise VerificationFailed(str(error)) from error
 
 
-def prove_in_child(path: str, stopped: Event) -> Restored:
-    """Verify an archive in a process of its own. See L{Prove}."""
+def verify_in_child(path: str, stopped: Event) -> Restored:
+    """Verify an archive in a process of its own. See L{Verify}."""
     modules = os.pathsep.join(filter(None, sys.path))
     process = start_program(
         [sys.executable, "-P", "-m", __name__, path],
@@ -128,8 +128,10 @@ def prove_in_child(path: str, stopped: Event) -> Restored:
     if process.returncode == 0:
         return msgspec.json.decode(output, type=Restored)
     if process.returncode == -_KILLED:
-        raise Unproven("the process that restores the snapshot was killed; the machine may lack memory for it")
-    raise Unproven(errors.decode(errors="replace").strip() or f"exit status {process.returncode}")
+        raise VerificationFailed(
+            "the process that restores the snapshot was killed; the machine may lack memory for it"
+        )
+    raise VerificationFailed(errors.decode(errors="replace").strip() or f"exit status {process.returncode}")
 
 
 def main(path: str) -> int:

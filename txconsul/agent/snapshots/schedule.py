@@ -21,10 +21,10 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.snapshots.archive_verification import Prove, Restored, Unproven
+from txconsul.agent.snapshots.archive_verification import Restored, VerificationFailed, Verify
 from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
-from txconsul.door.server_context import Saved, SnapshotArchives
+from txconsul.door.server_context import SnapshotArchives, SnapshotDownload
 from txconsul.errors import TxconsulError
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.storage.disk_thread import Worker
@@ -70,10 +70,10 @@ class Archiving(NamedTuple):
 
     storage: Storage
     names: Names
-    verify: Prove
+    verify: Verify
     retain: int
 
-    def store(self, saved: Saved, taken: int, stopped: Event) -> Restored:
+    def store(self, saved: SnapshotDownload, taken: int, stopped: Event) -> Restored:
         """
         Store an archive, verify it, and give it its final name.
 
@@ -85,7 +85,7 @@ class Archiving(NamedTuple):
             with self.storage.read(unverified) as path:
                 restored = self.verify(path, stopped)
             if restored.index != saved.index:
-                raise Unproven(f"{unverified} has the index {restored.index}, but {saved.index} was written")
+                raise VerificationFailed(f"{unverified} has the index {restored.index}, but {saved.index} was written")
             self.storage.rename(unverified, self.names.name(taken))
         except BaseException:
             self._delete([unverified])

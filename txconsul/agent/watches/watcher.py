@@ -18,7 +18,7 @@ from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
 from txconsul.http.request import Request
 from txconsul.http.response import Response
-from txconsul.watches.change_detection import BadAnswer, Change, Progress
+from txconsul.watches.change_detection import BadResponse, Change, Progress
 
 
 class Ask(Protocol):
@@ -55,7 +55,7 @@ class Watcher:
         while True:
             try:
                 change = await self._wait_for_change()
-            except BadAnswer as error:
+            except BadResponse as error:
                 seconds = self._progress.failed()
                 self._log.error(
                     "Watch errored: type={type} error={error} retry={seconds:g}s",

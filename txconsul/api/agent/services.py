@@ -36,7 +36,7 @@ from txconsul.api.route_definition import (
 from txconsul.codec.json import BadJSON, parse
 from txconsul.door.method_registry import AgentResponse, Method
 from txconsul.endpoints.agent import control, services
-from txconsul.endpoints.agent.services import Verdict
+from txconsul.endpoints.agent.services import LocalServiceHealth
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -203,7 +203,9 @@ _UNHEALTHY = 503
 _NO_SERVICE = 404
 
 
-def _health_action(method: Method[records.LocalRequest, Verdict], missing: str, single: bool) -> dict[str, Action]:
+def _health_action(
+    method: Method[records.LocalRequest, LocalServiceHealth], missing: str, single: bool
+) -> dict[str, Action]:
     """The GET of a local service's health. It is in the HTTP status, and in the body as JSON or as one word."""
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
@@ -212,7 +214,7 @@ def _health_action(method: Method[records.LocalRequest, Verdict], missing: str, 
         record = records.LocalRequest(id=decode_path(call.path_suffix))
         as_text = call.target.get("format") == "text" or (request.header(b"accept") or b"").startswith(b"text/plain")
 
-        def render(api: API, call: Call, verdict: Verdict) -> Response:
+        def render(api: API, call: Call, verdict: LocalServiceHealth) -> Response:
             status = _STATUSES.get(verdict.status, _UNHEALTHY) if verdict.found else _NO_SERVICE
             reason = verdict.status.encode("utf-8", "replace").translate(None, b"\r\n")
             head = b"X-Consul-Reason: %b\r\n" % reason

@@ -39,7 +39,7 @@ from txconsul.api.route_definition import (
     required_name,
 )
 from txconsul.api.wan_addresses import translating_converter, uses_wan_addresses, with_wan_address
-from txconsul.codec.json_pieces import Members, each
+from txconsul.codec.json_pieces import Members, map_rows
 from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.catalog import reads as catalog
 from txconsul.endpoints.catalog import registration as catalog_writes
@@ -106,7 +106,7 @@ def _render_checks(api: API, call: Call, result: ReadResponse[Iterable[HealthChe
 
 def _checks_json(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
     """Prepare checks for JSON, with empty lists instead of null."""
-    return each(_check_json, checks)
+    return map_rows(_check_json, checks)
 
 
 def _check_json(check: HealthCheck) -> HealthCheck:
@@ -119,7 +119,7 @@ def _render_instances(api: API, call: Call, result: ReadResponse[Iterable[Servic
 
 def _catalog_instances_json(instances: Iterable[ServiceNode]) -> Iterable[ServiceNode]:
     """Prepare the catalog's instances of a service for JSON, with empty lists and maps instead of null."""
-    return each(lambda instance: _fill_empty(instance, service_tags=(), service_meta={}), instances)
+    return map_rows(lambda instance: _fill_empty(instance, service_tags=(), service_meta={}), instances)
 
 
 def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
@@ -148,7 +148,7 @@ def _uses_streaming(api: API, call: Call) -> bool:
 
 def _health_json(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
     """Prepare instances with their nodes and checks for JSON, with empty lists instead of null."""
-    return each(_instance_json, instances)
+    return map_rows(_instance_json, instances)
 
 
 def _instance_json(instance: CheckServiceNode) -> dict[str, object]:
@@ -158,7 +158,7 @@ def _instance_json(instance: CheckServiceNode) -> dict[str, object]:
 
 def _streamed_health_json(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
     """Format instances like Consul's streaming views, which have no empty maps."""
-    return each(_streamed_instance_json, instances)
+    return map_rows(_streamed_instance_json, instances)
 
 
 def _streamed_instance_json(instance: CheckServiceNode) -> dict[str, object]:
@@ -206,7 +206,7 @@ def _render_node(api: API, call: Call, result: ReadResponse[tuple[Node, Mapping[
         if result.value is None:
             return None
         node, services = result.value
-        services_json = each(lambda item: (item[0], _service_json(api, call, item[1])), services.items())
+        services_json = map_rows(lambda item: (item[0], _service_json(api, call, item[1])), services.items())
         return {
             "Node": with_wan_address(node) if uses_wan_addresses(api.settings, call.prepared.datacenter) else node,
             "Services": dict(services_json) if isinstance(services_json, list) else Members(services_json),
@@ -220,7 +220,7 @@ def _render_node_list(
 ) -> Response:
     """A node with a list of its services."""
     node, services = result.value or (None, {})
-    services_json = each(lambda service: _service_json(api, call, service), services.values())
+    services_json = map_rows(lambda service: _service_json(api, call, service), services.values())
     body = {
         "Node": with_wan_address(node) if uses_wan_addresses(api.settings, call.prepared.datacenter) else node,
         "Services": services_json if services or (node and result.hidden) else None,

@@ -24,7 +24,7 @@ from txconsul.api.route_definition import (
     options_of,
     render_result,
 )
-from txconsul.codec.json_pieces import each
+from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.kv import keys as kv
 from txconsul.endpoints.kv import pages, replication_status
@@ -111,7 +111,7 @@ def _render_page(api: API, call: Call, result: ReadResponse[KeyPage]) -> Respons
     if last:
         head += b'Link: <%b>; rel="next"\r\n' % _next_page_url(call.target, last)
     body = {"After": last.decode("utf-8", "replace"), "Count": page.count}
-    keys = each(_with_value if page_request.values else _without_value, page.entries)
+    keys = map_rows(_with_value if page_request.values else _without_value, page.entries)
     return json_value(api.settings, {**body, "Keys": keys}, call.pretty, head)
 
 

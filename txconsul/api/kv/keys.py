@@ -30,7 +30,7 @@ from txconsul.api.route_definition import (
     respond,
 )
 from txconsul.codec import json
-from txconsul.codec.json_pieces import each
+from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.kv import keys as kv
 from txconsul.errors import BadRequest, InvalidRequest
@@ -103,7 +103,7 @@ def _render_keys(api: API, call: Call, result: ReadResponse[Sequence[bytes]]) ->
     keys = result.value
     if not keys and call.prepared.record.prefix:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
-    return responses.cached_json_response(api, call, keys, lambda: each(_name, keys), responses.meta_head(result))
+    return responses.cached_json_response(api, call, keys, lambda: map_rows(_name, keys), responses.meta_head(result))
 
 
 def _refuse_conflict(target: Target, *names: str) -> None:

@@ -95,7 +95,7 @@ def _render_leaf(api: API, call: Call, result: ReadResponse[object]) -> Response
     return json_value(api.settings, result.value, call.pretty, head + cache_head(result.cached))
 
 
-class _Given(Record, frozen=True):
+class _ConfigurationBody(Record, frozen=True):
     """
     A configuration as clients write it.
 
@@ -112,7 +112,7 @@ class _Given(Record, frozen=True):
 
 
 def _set_configuration(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    body = read_body(_Given, request.body)
+    body = read_body(_ConfigurationBody, request.body)
     config = CAConfiguration(
         provider=body.provider,
         config=body.config,

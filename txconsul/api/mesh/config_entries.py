@@ -30,7 +30,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
-from txconsul.door.long_reads import Steps, make
+from txconsul.door.long_reads import Steps, map_rows
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
@@ -90,7 +90,7 @@ def _all_as_floats(parsed: object) -> Steps[object]:
         return _as_floats(parsed)
     converted: dict[object, object] = {}
     for name, value in parsed.items():
-        converted[name] = (yield from make(_as_floats, value)) if type(value) is list else _as_floats(value)
+        converted[name] = (yield from map_rows(_as_floats, value)) if type(value) is list else _as_floats(value)
     return converted
 
 

@@ -33,7 +33,7 @@ from txconsul.api.route_definition import (
     render_value,
     respond,
 )
-from txconsul.codec.json_pieces import each
+from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import ReadResponse, call_method
 from txconsul.endpoints.mesh import intentions
 from txconsul.errors import BadRequest, InvalidRequest
@@ -156,7 +156,7 @@ def _for_json(intention: records.Intention) -> records.Intention:
 
 def render_intentions(api: API, call: Call, result: ReadResponse[Iterable[records.Intention]]) -> Response:
     """Render a list of intentions, with the query metadata as headers."""
-    return json_value(api.settings, each(_for_json, result.value), call.pretty, meta_head(result))
+    return json_value(api.settings, map_rows(_for_json, result.value), call.pretty, meta_head(result))
 
 
 def _render_intention(api: API, call: Call, result: ReadResponse[Sequence[records.Intention]]) -> Response:

@@ -15,7 +15,7 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.responses import meta_head
 from txconsul.api.route_definition import IGNORED, Action, Call, Route, V, call_door, datacenter, render_result, respond
 from txconsul.door.method_registry import ReadResponse
-from txconsul.door.server_context import Saved
+from txconsul.door.server_context import SnapshotDownload
 from txconsul.endpoints.operator import snapshot
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -27,7 +27,7 @@ def _serve_save(api: API, call: Call, request: Request) -> Response | Deferred[R
     return respond(api, call, snapshot.save, snapshot_request, _render_archive)
 
 
-def _render_archive(api: API, call: Call, saved: Saved) -> Response:
+def _render_archive(api: API, call: Call, saved: SnapshotDownload) -> Response:
     head = (
         meta_head(ReadResponse(saved.index, None, saved.last_contact, saved.known_leader))
         + b"Content-Type: application/x-gzip\r\n"

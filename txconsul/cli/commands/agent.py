@@ -31,20 +31,20 @@ def run(call: Call) -> int:
 
         from twisted.internet import reactor
 
-        from txconsul.agent.startup import assemble, explained, log_file, syslog
-        from txconsul.agent.startup_validation import approved, configured
+        from txconsul.agent.startup import assemble, explain_error, log_file, syslog
+        from txconsul.agent.startup_validation import load_and_validate, validate_configuration
 
-        configuration = approved(configuration, reactor)
+        configuration = validate_configuration(configuration, reactor)
         file = log_file(configuration)
     except TxconsulError as error:
         call.print_error(f"==> {error}")
         return 1
 
-    from txconsul.agent.logs.formatting import begin
+    from txconsul.agent.logs.formatting import start_logging
     from txconsul.process import handle_signals, monotonic, stop_once
 
     monotonic(reactor)
-    change_log_level = begin(configuration.log.level, configuration.log.json, file, syslog(configuration))
+    change_log_level = start_logging(configuration.log.level, configuration.log.json, file, syslog(configuration))
     status = [0]
 
     def stop_failed() -> None:
@@ -53,10 +53,10 @@ def run(call: Call) -> int:
 
     try:
         agent = assemble(
-            configuration, reactor, stop_failed, lambda: configured(flags, reactor), change_log_level, early
+            configuration, reactor, stop_failed, lambda: load_and_validate(flags, reactor), change_log_level, early
         )
     except (TxconsulError, OSError) as error:
-        call.print_error(f"==> {explained(error)}")
+        call.print_error(f"==> {explain_error(error)}")
         return 1
     reactor.callWhenRunning(agent.startService)  # type: ignore[attr-defined]
     reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)  # type: ignore[attr-defined]

@@ -14,7 +14,7 @@ from txconsul.codec import json
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, Flag
 from txconsul.records.catalog.coordinates import Coordinate, Position
-from txconsul.serf.coordinate import closest_segment, compatible, distance
+from txconsul.serf.coordinate import closest_segment, distance, have_same_dimensions
 
 _MILLISECOND = 1_000_000
 
@@ -48,7 +48,7 @@ def run(call: Call) -> int | None:
             raise Failed(f"Could not find a coordinate for node {go_quoted(name)}")
         positions.append(position)
     first, second = positions
-    if not compatible(first, second):
+    if not have_same_dimensions(first, second):
         raise Failed(f"The coordinates of {nodes[0]} and {nodes[1]} have different numbers of dimensions")
     call.print(
         f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {distance(first, second) / _MILLISECOND:.3f} ms"

@@ -33,10 +33,12 @@ def run(call: Call) -> None:
 
     from txconsul.agent.configuration import ConfigurationError
     from txconsul.agent.configuration.flags import AgentFlags
-    from txconsul.agent.startup_validation import configured
+    from txconsul.agent.startup_validation import load_and_validate
 
     with failing("Config validation failed", ConfigurationError):
-        configuration = configured(AgentFlags(config_files=tuple(call.rest), config_format=form), Clock(), here=False)
+        configuration = load_and_validate(
+            AgentFlags(config_files=tuple(call.rest), config_format=form), Clock(), here=False
+        )
     if call.flags["quiet"]:
         return
     for warning in configuration.warnings:

@@ -19,7 +19,7 @@ from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.go.strconv import parse_bool
 from txconsul.net.os_errors import file_error
-from txconsul.watches.change_detection import BadAnswer, Change, Cursor, Progress
+from txconsul.watches.change_detection import BadResponse, Change, Cursor, Progress
 from txconsul.watches.plan import AGENT_TYPES, BadWatch, Plan, parse
 from txconsul.watches.result_json import render
 
@@ -113,7 +113,7 @@ def follow(
         try:
             response = client.call("GET", plan.path, progress.next_params(), allowed=allowed)
             change = progress.response_received(response.status, response.index, response.read())
-        except (ApiError, BadAnswer) as error:
+        except (ApiError, BadResponse) as error:
             seconds = progress.failed()
             failed(error, seconds)
             wait(seconds)

@@ -12,7 +12,7 @@ from txconsul.acl.name_validation import is_identity, is_policy, is_role
 from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.quote import quote
-from txconsul.language.query_template import interpolated
+from txconsul.language.query_template import interpolate
 from txconsul.records.acl.builtin_policies import TEMPLATES
 from txconsul.records.acl.objects import (
     ACLBindingRule,
@@ -72,7 +72,7 @@ class _InvalidBinding(InvalidRequest):
 
 
 def _interpolate(template: str, variables: Mapping[str, str]) -> str:
-    return interpolated(template, {name: value.lower() for name, value in variables.items()})
+    return interpolate(template, {name: value.lower() for name, value in variables.items()})
 
 
 def _bind_name(rule: ACLBindingRule, variables: Mapping[str, str], is_valid: Callable[[str], bool]) -> str:

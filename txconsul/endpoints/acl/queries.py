@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.acl.token_policies import policies_of, synthetic
+from txconsul.acl.token_policies import policies_of, synthetic_policy
 from txconsul.door.acl_context import redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
@@ -149,7 +149,7 @@ def preview(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer:
         template_id=template.id, template_name=request.name, template_variables=request.variables
     )
     problem = variable_problem(templated)
-    policy = synthetic(templated)
+    policy = synthetic_policy(templated)
     if problem or policy is None:
         raise BadRequest(f"validation error for templated policy: {quote(request.name)}: {problem}")
     return replace(policy, hash=policy_hash(policy))

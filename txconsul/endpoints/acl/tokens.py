@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.acl.token_policies import synthetic, templated
+from txconsul.acl.token_policies import synthetic_policy, templated_policies
 from txconsul.door import long_reads
 from txconsul.door.acl_context import ACLDisabled, redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
@@ -99,7 +99,7 @@ async def bootstrap(
     if server.primary:
         raise TxconsulError(ACLDisabled.text)  # with the status of any error, as in Consul
     acl, secret = server.acl, request.bootstrap_secret
-    last, reset_index = server.store.acl_tokens.bootstrapped, 0
+    last, reset_index = server.store.acl_tokens.bootstrap_index, 0
     if last:
         reset_index = await acl.reset_index()
         if not reset_index:
@@ -161,7 +161,9 @@ def _expand(server: ServerContext, token: ACLToken, response: ACLTokenResponse) 
     holders: list[ACLToken | ACLRole] = [token, *roles]
     ids = dict.fromkeys([link.id for holder in holders for link in holder.policies or ()])
     linked_policies: list[ACLPolicy | None] = [acl.policy(id)[1] for id in ids]
-    rendered = {policy.id: policy for policy in map(synthetic, templated(holders)) if policy is not None}
+    rendered = {
+        policy.id: policy for policy in map(synthetic_policy, templated_policies(holders)) if policy is not None
+    }
     linked_policies += [replace(policy, hash=policy_hash(policy)) for policy in rendered.values()]
     return replace(
         response,
@@ -215,7 +217,7 @@ def list_tokens(
     stubs = yield from long_reads.gather(
         stub_of(ACLTokenListStub, _redact_secret(token, authorizer)) for token in stored
     )
-    return index, (yield from long_reads.ordered(stubs, lambda stub: digits(stub.accessor_id)))
+    return index, (yield from long_reads.sort_rows(stubs, lambda stub: digits(stub.accessor_id)))
 
 
 # ---- writing ----

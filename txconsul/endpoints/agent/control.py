@@ -102,7 +102,7 @@ def _filter_members(
     )
     row_filter = long_reads.filter_of(request, Member)
     if row_filter is not None:
-        records = yield from long_reads.make(_to_record, members)
+        records = yield from long_reads.map_rows(_to_record, members)
         names = {member.name for member in (yield from long_reads.apply_filter(row_filter, records))}
         members = [member for member in members if member["Name"] in names]
     return AgentResponse(members, authorizer.hidden)

@@ -16,7 +16,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.codec.gomsgpack import encode_apart
+from txconsul.codec.gomsgpack import encode_new_spec
 from txconsul.door.agent_context import EventBuffer, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
@@ -79,7 +79,7 @@ def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> U
     event = msgspec.structs.replace(request.event, id=_event_buffer(server).new_id(), version=EVENT_VERSION)
     payload = EventPayload(**{name: getattr(event, name) for name in EventPayload.__struct_fields__})
     fire_request = EventFireRequest(
-        datacenter=request.to, name=event.name, payload=encode_apart(payload), options=_ANY_SERVER
+        datacenter=request.to, name=event.name, payload=encode_new_spec(payload), options=_ANY_SERVER
     )
 
     def on_failure(reason: Failure) -> UserEvent:

@@ -35,7 +35,7 @@ from txconsul.records.agent import (
 )
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, Weights
-from txconsul.records.filter import filter_for, select_seen
+from txconsul.records.filter import filter_for, select_untyped
 from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING, HealthCheck
 
 R = TypeVar("R", bound=Record)
@@ -53,7 +53,7 @@ def _local_services(server: DoorContext) -> LocalServices:
 # ---- reading ----
 
 
-def shown_service(service: NodeService, datacenter: str) -> AgentService:
+def to_agent_service(service: NodeService, datacenter: str) -> AgentService:
     """A service in the form of C{/v1/agent/services}."""
     weights = service.weights or Weights(passing=1, warning=1)
     if weights.passing <= 0:
@@ -103,7 +103,7 @@ def services(
         [*_local_services(server).services().items()],
         lambda authorizer, pair: acl_filters.service_name(authorizer, pair[1].service),
     )
-    by_id = {id: shown_service(service, server.status.datacenter) for id, service in readable}
+    by_id = {id: to_agent_service(service, server.status.datacenter) for id, service in readable}
     expression = request.options.filter
     by_id = filter_for(expression, AgentService).select_values(by_id) if expression else by_id
     return AgentResponse(by_id, authorizer.hidden)
@@ -115,7 +115,7 @@ def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -
     authorizer = authorizer.for_response()
     by_id = dict(authorizer.filter_readable([*_local_services(server).checks().items()], _may_read_check))
     expression = request.options.filter
-    return AgentResponse(select_seen(expression, HealthCheck, by_id) if expression else by_id, authorizer.hidden)
+    return AgentResponse(select_untyped(expression, HealthCheck, by_id) if expression else by_id, authorizer.hidden)
 
 
 def _may_read_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bool:
@@ -133,7 +133,7 @@ def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> 
     if registered is None:
         raise NotFound(f"unknown service ID: {id}")
     authorizer.require("read", "service", registered.service)
-    agent_service = shown_service(registered, server.status.datacenter)
+    agent_service = to_agent_service(registered, server.status.datacenter)
     return msgspec.structs.replace(agent_service, content_hash=content_hash(agent_service))
 
 
@@ -164,7 +164,7 @@ def service(
     ).done
 
 
-class Verdict(NamedTuple):
+class LocalServiceHealth(NamedTuple):
     """
     The health of the local instances of a service, for C{/v1/agent/health/service}.
 
@@ -198,39 +198,41 @@ def _health_of_instances(local: LocalServices, datacenter: str, instances: list[
         own.sort(key=lambda check: check.service_id == "")
         results.append(
             ServiceHealth(
-                aggregated_status=aggregate_status(own), checks=tuple(own), service=shown_service(service, datacenter)
+                aggregated_status=aggregate_status(own),
+                checks=tuple(own),
+                service=to_agent_service(service, datacenter),
             )
         )
     return results
 
 
 @server("Agent.ServiceHealth", LocalRequest, Rule.AGENT)
-def service_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
+def service_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalServiceHealth:
     """The health of one service, by its ID."""
     local = _local_services(server)
     instance = local.services().get(request.id)
     if instance is None:
         missing = ServiceHealth(aggregated_status=CRITICAL)
-        return Verdict(f"ServiceId {request.id} not found", False, [missing])
+        return LocalServiceHealth(f"ServiceId {request.id} not found", False, [missing])
     authorizer.require("read", "service", instance.service)
     health = _health_of_instances(local, server.status.datacenter, [instance])
-    return Verdict(health[0].aggregated_status, True, health)
+    return LocalServiceHealth(health[0].aggregated_status, True, health)
 
 
 _SEVERITY = {PASSING: 0, WARNING: 1}
 
 
 @server("Agent.ServicesHealth", LocalRequest, Rule.AGENT)
-def services_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
+def services_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalServiceHealth:
     """The health of all services with a name; the worst one counts."""
     authorizer.require("read", "service", request.id)
     local = _local_services(server)
     instances = [service for service in local.services().values() if service.service == request.id]
     health = _health_of_instances(local, server.status.datacenter, instances)
     if not health:
-        return Verdict(f"ServiceName {request.id} Not Found", False, [])
+        return LocalServiceHealth(f"ServiceName {request.id} Not Found", False, [])
     worst = max(health, key=lambda instance: _SEVERITY.get(instance.aggregated_status, len(_SEVERITY)))
-    return Verdict(worst.aggregated_status, True, health)
+    return LocalServiceHealth(worst.aggregated_status, True, health)
 
 
 # ---- writing ----

@@ -21,7 +21,7 @@ from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateUpdateRequest, DatacenterMap
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
-from txconsul.serf.coordinate import compatible
+from txconsul.serf.coordinate import have_same_dimensions
 from txconsul.state.db.watches import coordinate as coordinate_key
 from txconsul.state.db.watches import table
 from txconsul.state.store import Store
@@ -38,7 +38,7 @@ def update(server: ServerContext, request: CoordinateUpdateRequest, authorizer: 
         raise TxconsulError("invalid coordinate")
     if server.position is None:
         raise TxconsulError("Coordinates are disabled")
-    if not compatible(server.position, request.coord):
+    if not have_same_dimensions(server.position, request.coord):
         raise TxconsulError("incompatible coordinate")
     WritePermissions(server.store, server.leader.pending, authorizer).require_node(request.node)
     server.leader.positions.take(Coordinate(coord=request.coord, node=request.node, segment=request.segment))

@@ -164,7 +164,7 @@ def _has_meta(meta: dict[str, str] | None, node_meta: dict[str, str]) -> bool:
 def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[dict[str, list[str]]]:
     """The names of all services, with the tags of all instances; with a filter, of the instances that it selects."""
     row_filter = long_reads.filter_of(request, ServiceNode)
-    yield from store.catalog.making_services()
+    yield from store.catalog.prepare_services()
     index, rows = store.catalog.services()
     node_meta = request.node_meta_filters
     if node_meta:
@@ -180,7 +180,7 @@ def _filter_services(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer, row_filter: Filter | None
 ) -> long_reads.Steps[dict[str, list[str]]]:
     """The services with instances that the token may read and the request selects, with the tags of those."""
-    instances = yield from long_reads.make(with_node, store.catalog.all_service_rows())
+    instances = yield from long_reads.map_rows(with_node, store.catalog.all_service_rows())
     node_meta = request.node_meta_filters
     if node_meta:
         instances = [instance for instance in instances if _has_meta(instance.node_meta, node_meta)]
@@ -190,7 +190,7 @@ def _filter_services(
         for instance in batch:
             tags.setdefault(instance.service_name, {}).update(dict.fromkeys(instance.service_tags or ()))
         yield
-    return dict((yield from long_reads.make(lambda name: (name, [*tags[name]]), sorted(tags))))
+    return dict((yield from long_reads.map_rows(lambda name: (name, [*tags[name]]), sorted(tags))))
 
 
 def _services_of_nodes(store: Store, node_meta: dict[str, str]) -> dict[str, list[str]]:
@@ -281,13 +281,13 @@ def service_nodes(
         return 0, []
     if request.connect:  # tags do not count: a proxy need not have those of its service
         index, rows = store.catalog.mesh_rows(request.service_name)
-        instances = yield from long_reads.make(with_node, rows)
+        instances = yield from long_reads.map_rows(with_node, rows)
     elif request.service_address:
         # there is no index for these, as in Consul
         index, instances = 0, store.catalog.with_address(request.service_address)
     else:
         index, rows = store.catalog.service_rows(request.service_name, request.service_tags)
-        instances = yield from long_reads.make(with_node, rows)
+        instances = yield from long_reads.map_rows(with_node, rows)
     if request.merge_central_config:
         index, instances = with_central_config(store, index, instances)
     node_meta = request.node_meta_filters
@@ -369,7 +369,7 @@ def health_service_nodes(
     if (request.connect or request.ingress) and not authorizer.may("read", "service", request.service_name):
         raise PermissionDenied()
     row_filter = long_reads.filter_of(request, CheckServiceNode)
-    yield from store.catalog.gathering_service(request.service_name, request.connect)
+    yield from store.catalog.prepare_service(request.service_name, request.connect)
     if request.connect:
         index, instances = store.catalog.mesh_instances(request.service_name)
     elif _is_for_ingress(request):

@@ -13,7 +13,7 @@ from txconsul.records.catalog.services import ServiceAddress
 _NONE: dict[str, str] = {}
 
 
-def reached_address(plain: str, tagged: Mapping[str, str] | None, far: bool, v4: bool = True, v6: bool = True) -> str:
+def reachable_address(plain: str, tagged: Mapping[str, str] | None, far: bool, v4: bool = True, v6: bool = True) -> str:
     """
     Choose the address of a node or instance that a client can reach.
 
@@ -32,7 +32,7 @@ def reached_address(plain: str, tagged: Mapping[str, str] | None, far: bool, v4:
     return (v6 and own_v6) or (v4 and own_v4) or plain
 
 
-def reached_port(plain: int, tagged: Mapping[str, ServiceAddress] | None, far: bool) -> int:
+def reachable_port(plain: int, tagged: Mapping[str, ServiceAddress] | None, far: bool) -> int:
     """The port of an instance: that of its C{wan} address if it has one and the client is in another datacenter."""
     wan = tagged.get("wan") if far and tagged else None
     return wan.port if wan is not None and wan.port else plain

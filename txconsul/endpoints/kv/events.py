@@ -17,7 +17,7 @@ from txconsul.door.server_context import ServerContext
 from txconsul.errors import IndexNotReached, InvalidRequest, NoLeader, NotCaughtUp, TxconsulError
 from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
-from txconsul.state.kv_events.history import quiet_line
+from txconsul.state.kv_events.history import progress_line
 from txconsul.state.kv_events.publisher import Feed, Group
 
 #: How long a request without C{wait} waits for events. Then it gets the present index.
@@ -60,7 +60,7 @@ def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -
 
 
 def _no_events(index: int) -> KVEvents:
-    return KVEvents(index=index, lines=quiet_line(index))
+    return KVEvents(index=index, lines=progress_line(index))
 
 
 def _key_filter(authorizer: Authorizer) -> Callable[[bytes], bool] | None:

@@ -27,7 +27,7 @@ from txconsul.records.kv.keys import (
     TombstoneRequest,
 )
 from txconsul.state.db.watches import Key, kv_key, kv_prefix
-from txconsul.state.kv.empty_prefix_watches import watched_instead
+from txconsul.state.kv.empty_prefix_watches import extra_watch_keys
 from txconsul.state.kv.keys import Entries, Names, cut
 from txconsul.state.store import Store
 
@@ -54,7 +54,7 @@ def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int,
 
 def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
     """The additional watch keys of a prefix while no key has it."""
-    return watched_instead(store.tables.kv.ordered, prefix)
+    return extra_watch_keys(store.tables.kv.ordered, prefix)
 
 
 @read(
@@ -68,7 +68,7 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     """All keys under a prefix, with their values."""
     authorizer.require_key_list(request.key)
     if not store.kv.is_settled:
-        yield from store.kv.settling()
+        yield from store.kv.settle_in_steps()
     index, entries = store.kv.list(request.key)
     return index, (yield from long_reads.filter_readable(authorizer, entries, acl_filters.entry))
 
@@ -83,11 +83,11 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
     """The names of the keys under a prefix, cut at a separator."""
     authorizer.require_key_list(request.prefix)
     if not store.kv.is_settled:
-        yield from store.kv.settling()
+        yield from store.kv.settle_in_steps()
     if authorizer.reads_all:
         index, keys = store.kv.keys(request.prefix, request.seperator)
         if isinstance(keys, Names):
-            yield from keys.counting()
+            yield from keys.count_in_steps()
         return index, keys
     index, keys = store.kv.keys(request.prefix)
     names: list[bytes] = []

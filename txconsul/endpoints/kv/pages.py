@@ -46,7 +46,7 @@ def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_
     if not 0 <= request.limit <= PAGE_KEYS_MAX:
         raise BadRequest(f"limit: expected a number from 0 to {PAGE_KEYS_MAX}")
     if not store.kv.is_settled:
-        yield from store.kv.settling()
+        yield from store.kv.settle_in_steps()
     index, rows = store.kv.under(request.prefix)
     spans = readable_ranges(authorizer, request.prefix)
     count = len(rows) if authorizer.reads_all else store.kv.count(spans)
@@ -106,6 +106,8 @@ def _readable_ranges(decision: Decision, prefix: bytes) -> tuple[_Span, ...]:
 @lru_cache(256)
 def _edges(decision: Decision) -> list[bytes]:
     """The keys, in order, at which other rules start to apply. Between two of them, the same rule does."""
-    names, prefixes = ([name.encode("utf-8", "surrogateescape") for name in group] for group in decision.ruled("key"))
+    names, prefixes = (
+        [name.encode("utf-8", "surrogateescape") for name in group] for group in decision.names_with_rules("key")
+    )
     edges = {*names, *(name + b"\0" for name in names), *prefixes, *map(after, prefixes)}
     return sorted(edge for edge in edges if edge)

@@ -156,7 +156,7 @@ def leaf(
 
 
 @server("AutoEncrypt.Sign", CASignRequest, Rule.AGENT)
-async def sign_first(server: DoorContext, request: CASignRequest, authorizer: Authorizer) -> SignedResponse:
+async def sign_agent_certificate(server: DoorContext, request: CASignRequest, authorizer: Authorizer) -> SignedResponse:
     """Sign a client agent's first certificate for C{auto_encrypt}, and return it with the roots to trust."""
     if server.agent.introduction is None:
         raise InvalidRequest("AutoEncrypt.AllowTLS must be enabled in order to use this endpoint")

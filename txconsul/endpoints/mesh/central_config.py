@@ -42,7 +42,7 @@ def is_merged(kind: str, proxy: ConnectProxyConfig) -> bool:
     return kind in GATEWAYS
 
 
-def asked_for(name: str, kind: str, proxy: ConnectProxyConfig) -> ServiceConfigRequest:
+def service_config_request(name: str, kind: str, proxy: ConnectProxyConfig) -> ServiceConfigRequest:
     """
     The request for the central configuration of a registration.
 
@@ -68,7 +68,7 @@ def _is_service(upstream: Upstream) -> bool:
 # ---- merging ----
 
 
-def merged_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> ConnectProxyConfig:
+def merge_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> ConnectProxyConfig:
     """
     Merge a registration's proxy settings with the defaults from config entries. Its own values have priority, except
     for Envoy extensions, which only config entries have.
@@ -172,7 +172,7 @@ def with_central_config(store: Store, index: int, rows: list[R]) -> tuple[int, l
     return max(index, store.config_entries.index) if changed else index, results
 
 
-def merged_service(service: NodeService, entry: Read) -> NodeService:
+def merge_service(service: NodeService, entry: Read) -> NodeService:
     """
     A service with its central configuration.
 
@@ -180,20 +180,22 @@ def merged_service(service: NodeService, entry: Read) -> NodeService:
     """
     if not is_merged(service.kind, service.proxy):
         return service
-    defaults = resolve(asked_for(service.service, service.kind, service.proxy), entry)
-    return replace(service, proxy=merged_proxy(service.proxy, defaults))
+    defaults = resolve(service_config_request(service.service, service.kind, service.proxy), entry)
+    return replace(service, proxy=merge_proxy(service.proxy, defaults))
 
 
 def _merge_row(row: R, entry: Read) -> R:
     if isinstance(row, CheckServiceNode):
-        service = None if row.service is None else merged_service(row.service, entry)
+        service = None if row.service is None else merge_service(row.service, entry)
         return row if service is row.service else replace(row, service=service)
     if isinstance(row, NodeService):
-        return merged_service(row, entry)
+        return merge_service(row, entry)
     instance: ServiceNode = row
     if not is_merged(instance.service_kind, instance.service_proxy):
         return row
-    defaults = resolve(asked_for(instance.service_name, instance.service_kind, instance.service_proxy), entry)
+    defaults = resolve(
+        service_config_request(instance.service_name, instance.service_kind, instance.service_proxy), entry
+    )
     # as in Consul, the merged row has only the name of its node
     return replace(
         instance,
@@ -202,14 +204,14 @@ def _merge_row(row: R, entry: Read) -> R:
         datacenter="",
         tagged_addresses=None,
         node_meta=None,
-        service_proxy=merged_proxy(instance.service_proxy, defaults),
+        service_proxy=merge_proxy(instance.service_proxy, defaults),
     )
 
 
 def entry_keys(store: Store, services: Iterable[NodeService | None]) -> list[Key]:
     """The config entries that L{with_central_config} uses for some services."""
     requests = [
-        asked_for(service.service, service.kind, service.proxy)
+        service_config_request(service.service, service.kind, service.proxy)
         for service in services
         if service is not None and is_merged(service.kind, service.proxy)
     ]

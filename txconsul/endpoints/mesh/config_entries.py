@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from txconsul.codec.gohash import hashing
+from txconsul.codec.gohash import hash_in_steps
 from txconsul.connect.certificate_parsing import BadCertificate
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.connect.key_pair_validation import check_key_pair
@@ -37,7 +37,7 @@ from txconsul.records.config_entry.requests import (
 )
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.state.db.watches import config_entries, config_entry, table
-from txconsul.state.mesh.exported_services import EXPORTED, exported
+from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
 from txconsul.state.store import Store
 
 #: Only the API gateway controller writes these.
@@ -65,13 +65,13 @@ def apply(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> Steps[ConfigEntryRequest | NoCommit]:
     """Write an entry. Returns false if C{?cas} prevented that. An entry that is there already is not written again."""
-    entry = request.entry.normalized()
+    entry = request.entry.normalize()
     yield
-    yield from entry.validating()
+    yield from entry.validate_in_steps()
     _validate_certificate(entry)
     _require_write(entry, authorizer)
     yield from validate_entry(entry)
-    entry = replace(entry, hash=(yield from hashing(entry)))
+    entry = replace(entry, hash=(yield from hash_in_steps(entry)))
     # after the last step, since the stored entry may change between steps
     WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
     existing = store.config_entries.get(entry.KIND, entry.entry_name)
@@ -100,7 +100,7 @@ def delete(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> ConfigEntryRequest | NoCommit:
     """Delete an entry. Returns false if C{?cas} prevented that."""
-    entry = request.entry.normalized()
+    entry = request.entry.normalize()
     _require_write(entry, authorizer)
     WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
     if store.config_entries.get(entry.KIND, entry.entry_name) is None:
@@ -170,7 +170,7 @@ def exported_services(
 ) -> tuple[int, list[ResolvedExportedService]]:
     """The exported services, each with its consumers. Consul's own agents request this by gRPC."""
     authorizer.require("read", "mesh")
-    peers = exported(store)
+    peers = peers_by_service(store)
     exports = [
         ResolvedExportedService(service=name, consumers=Consumers(peers=tuple(sorted(peers[name] - {""}))))
         for name in sorted(peers)

@@ -278,7 +278,7 @@ def list_(store: Store, request: IntentionListRequest, authorizer: Authorizer) -
     intentions = yield from long_reads.gather(() if request.legacy else store.intentions.each())
     visible = yield from long_reads.filter_readable(authorizer, intentions, _may_read)
     return index, (
-        yield from long_reads.ordered((yield from long_reads.apply_filter(row_filter, visible)), precedence_order)
+        yield from long_reads.sort_rows((yield from long_reads.apply_filter(row_filter, visible)), precedence_order)
     )
 
 
@@ -306,7 +306,7 @@ def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) 
             authorizer.require("read", "intention", entry.name)
     if query.type not in ("source", "destination"):
         raise InvalidRequest(f"invalid intention match type: {query.type}")
-    about = store.intentions.about_source if query.type == "source" else store.intentions.about_destination
+    about = store.intentions.for_source if query.type == "source" else store.intentions.for_destination
     return store.config_entries.index, [about(entry.name) for entry in entries]
 
 

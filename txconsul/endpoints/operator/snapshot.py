@@ -11,18 +11,18 @@ from twisted.internet.defer import Deferred
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
-from txconsul.door.server_context import Saved, ServerContext
+from txconsul.door.server_context import ServerContext, SnapshotDownload
 from txconsul.errors import InvalidRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 
 
 @server("Snapshot.Save", SnapshotRequest, Rule.READ)
-def save(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer) -> Deferred[Saved]:
+def save(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer) -> Deferred[SnapshotDownload]:
     """Take a snapshot of the leader's state; with C{?stale}, of this server's state, even without a leader."""
     authorizer.require("write", "acl")
     metadata = server.read_response(0, None)
 
-    def with_freshness(saved: Saved) -> Saved:
+    def with_freshness(saved: SnapshotDownload) -> SnapshotDownload:
         return replace(saved, last_contact=metadata.last_contact, known_leader=metadata.known_leader)
 
     return server.snapshots.save().addCallback(with_freshness)

@@ -30,7 +30,7 @@ class FlagError(TxconsulError):
     """The arguments are invalid. C{str(error)} is Go's message."""
 
 
-class HelpWanted(TxconsulError):
+class HelpRequested(TxconsulError):
     """The arguments have C{-h} or C{-help}, and the table has no flag of that name."""
 
     text = "flag: help requested"
@@ -200,7 +200,7 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
         definition = known.get(name)
         if definition is None:
             if name in ("h", "help"):
-                raise HelpWanted
+                raise HelpRequested
             raise FlagError(f"flag provided but not defined: -{name}")
         if not equals:
             if definition.kind.boolean:
@@ -228,11 +228,11 @@ def _set_value(parsed: Parsed, flag: Flag, text: str) -> None:
     parsed.given.add(flag.key)
 
 
-def unquoted(flag: Flag) -> tuple[str, str]:
+def unquote_usage(flag: Flag) -> tuple[str, str]:
     """
     Return the placeholder for a flag's value, and the usage without the back quotes.
 
-    >>> unquoted(Flag("node", STRING, "The `name` of a node."))
+    >>> unquote_usage(Flag("node", STRING, "The `name` of a node."))
     ('name', 'The name of a node.')
     """
     before, opening, rest = flag.usage.partition("`")
@@ -248,7 +248,7 @@ def defaults_text(flags: Iterable[Flag], title: str = "Usage:") -> str:
     for flag in sorted(flags, key=lambda flag: flag.name):
         if flag.hidden:
             continue
-        word, usage = unquoted(flag)
+        word, usage = unquote_usage(flag)
         head = f"  -{flag.name}" + (f" {word}" if word else "")
         # Go puts a short flag and its usage on one line, separated by a tab.
         line = head + ("\t" if len(head) <= 4 else "\n    \t") + usage.replace("\n", "\n    \t")

@@ -118,7 +118,7 @@ class ACLInitialization(Service):
                 policies=(ACLLink(id=MANAGEMENT),),
             )
         )
-        if not self._store.acl_tokens.bootstrapped:
+        if not self._store.acl_tokens.bootstrap_index:
             try:
                 await self._apply(Command.ACL_BOOTSTRAP, ACLTokenBootstrapRequest(token=token))
             except InvalidRequest as error:

@@ -202,7 +202,7 @@ def _has_other_alive(members: MemberIndex, node: Node, name: str) -> bool:
     )
 
 
-def alive(store: Store, members: MemberIndex, request: RegisterRequest) -> list[Write]:
+def writes_for_alive(store: Store, members: MemberIndex, request: RegisterRequest) -> list[Write]:
     """Register an alive member, also if it was rebuilt with another node ID, or renamed."""
     node = store.tables.nodes.rows.get(request.node.lower())
     with_id = store.tables.node_by_id(request.id) if request.id else None

@@ -220,14 +220,14 @@ class Reconcile(Service):
         if self._is_own(member) and not self._acls_enabled:
             return self._reconcile_own()
         registration = member_registration.gossiped_registration(store, datacenter, member)
-        return self._write(member_registration.alive(store, self._members, registration))
+        return self._write(member_registration.writes_for_alive(store, self._members, registration))
 
     def _is_own(self, member: Member) -> bool:
         return member.name == self._own.node
 
     def _reconcile_own(self) -> Deferred[None] | None:
         own = member_registration.gossiped_part(self._own) if self._acls_enabled else self._own
-        return self._write(member_registration.alive(self._store, self._members, own))
+        return self._write(member_registration.writes_for_alive(self._store, self._members, own))
 
     def _forget(self, name: str) -> Deferred[None] | None:
         if not member_registration.is_forgotten(self._store, self._members, name):  # it has joined meanwhile

@@ -216,7 +216,7 @@ class KeyReplicator(Replication):
                 common = keys.common(other.written)
                 if common is None:
                     continue
-                origin, longer = common.renamed(other.destination, other.prefix), (*path, other.source_datacenter)
+                origin, longer = common.with_prefix(other.destination, other.prefix), (*path, other.source_datacenter)
                 if other.source_datacenter == here and origin.common(written) is not None:
                     raise InvalidRequest(
                         f"these keys are copied in a circle, {' from '.join(longer)}. Remove one kv_replication of"

@@ -300,7 +300,7 @@ class _Trial:
 
 def _keeps_legacy_ids(entry: ServiceIntentionsConfigEntry, previous: ServiceIntentionsConfigEntry) -> bool:
     try:
-        entry.written_over(previous)
+        entry.inherit_from(previous)
     except InvalidRequest:
         return False
     return True

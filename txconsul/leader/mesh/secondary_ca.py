@@ -19,7 +19,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, signing_key_id
-from txconsul.connect.intermediate_certificates import half_over
+from txconsul.connect.intermediate_certificates import is_past_half_life
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
@@ -180,7 +180,7 @@ class SecondaryAuthority(CertificateAuthority):
     async def _remove_old_roots(self) -> None:
         await super()._remove_old_roots()
         pem = self._provider(self._require_configuration()).intermediate()
-        if pem and half_over(read_certificate(pem), self._now()):
+        if pem and is_past_half_life(read_certificate(pem), self._now()):
             await self._use(self._require_configuration(), renew=True)
 
     async def sign(self, subject: LeafSubject) -> IssuedCert:

@@ -21,7 +21,7 @@ from txconsul.records.peer_stream import ExportedService, ExportedServiceList, P
 from txconsul.records.peering import PeeringTrustBundle
 from txconsul.state.db.watches import Key, instances_of_kind, service, table
 from txconsul.state.mesh.ca import ROOTS
-from txconsul.state.mesh.exported_services import EXPORTED, exported_to
+from txconsul.state.mesh.exported_services import EXPORTED, services_of_peer
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -85,7 +85,7 @@ def present_state(store: Store, peer: str, resource: ExportedResource) -> Record
             nodes=tuple([_exported_instance(instance) for instance in instances if _is_exported(instance)])
         )
     if resource.kind == SERVICES:
-        return ExportedServiceList(services=tuple(exported_to(store, peer)))
+        return ExportedServiceList(services=tuple(services_of_peer(store, peer)))
     if resource.kind == BUNDLE:
         return _trust_bundle(store)
     return PeeringServerAddresses(addresses=server_addresses(store))

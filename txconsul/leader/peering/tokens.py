@@ -19,7 +19,7 @@ from txconsul.connect.peering_token import encode_token, read_token, server_name
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
-from txconsul.grpc.client import Call, CallFailed, Question
+from txconsul.grpc.client import Call, CallFailed, UnaryConversation
 from txconsul.grpc.server import Status
 from txconsul.language.go.quote import quote
 from txconsul.leader.peering.connections import Peers
@@ -111,7 +111,7 @@ class PeeringTokens:
         if not self._has_port:
             raise InvalidRequest("TLS for gRPC must be enabled when generating peering tokens")
         name, authorities = await self._own_identity()
-        peering = self._store.peerings.named(request.peer_name)
+        peering = self._store.peerings.by_name(request.peer_name)
         if peering is None:
             peering = Peering(id=self._new_id(), name=request.peer_name, meta=request.meta or {})
         elif peering.dials:
@@ -157,7 +157,7 @@ class PeeringTokens:
                 f"cannot create a peering within the same cluster {quote(token.server_name)}. Refer to the"
                 " `exported-services` documentation if you want to export between partitions without peering"
             )
-        present = self._store.peerings.named(request.peer_name)
+        present = self._store.peerings.by_name(request.peer_name)
         if present is not None and not present.dials:
             raise InvalidRequest(
                 f"cannot create peering with name: {quote(present.name)}; there is an existing peering expecting to be"
@@ -208,7 +208,9 @@ class PeeringTokens:
         raise InvalidRequest(f"failed to exchange peering secret with any of the peer's servers: {reasons}")
 
     async def _exchange_with_server(self, address: str, peering: Peering, secret: str) -> str:
-        question = Question(encode(ExchangeSecretRequest(peer_id=peering.peer_id, establishment_secret=secret)))
+        question = UnaryConversation(
+            encode(ExchangeSecretRequest(peer_id=peering.peer_id, establishment_secret=secret))
+        )
         call = Call(EXCHANGE, peering.peer_server_name or address, question.begin)
         await self._peers.dial(address, peering, call)
         try:

@@ -80,7 +80,7 @@ class APIGatewayConfigEntry(ConfigEntry, frozen=True):
     name: str = ""
     status: Status = Status()
 
-    def normalized(self) -> APIGatewayConfigEntry:
+    def normalize(self) -> APIGatewayConfigEntry:
         """Return the entry as it is stored: protocols in lower case, and inline as the default kind of certificate."""
         listeners = self.listeners and tuple([_normalize_listener(listener) for listener in self.listeners])
         return replace(self, kind=self.KIND, listeners=listeners)

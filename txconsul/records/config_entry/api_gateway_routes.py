@@ -141,7 +141,7 @@ class HTTPRouteConfigEntry(ConfigEntry, frozen=True):
     rules: tuple[HTTPRouteRule, ...] | None = None
     status: Status = Status()
 
-    def normalized(self) -> HTTPRouteConfigEntry:
+    def normalize(self) -> HTTPRouteConfigEntry:
         """
         Set defaults: parents are gateways, the path matches everything, and weights are at least 1. Convert methods to
         upper case.
@@ -186,7 +186,7 @@ class TCPRouteConfigEntry(ConfigEntry, frozen=True):
     services: tuple[TCPService, ...] | None = None
     status: Status = Status()
 
-    def normalized(self) -> TCPRouteConfigEntry:
+    def normalize(self) -> TCPRouteConfigEntry:
         """Return the entry as it is stored: parents without a kind are gateways."""
         return replace(self, kind=self.KIND, parents=_normalize_parents(self.parents))
 

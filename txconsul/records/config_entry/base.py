@@ -49,7 +49,7 @@ class ConfigEntry(Record, frozen=True):
         """The services to which it routes requests. Related entries are validated together."""
         return ()
 
-    def normalized(self: E) -> E:
+    def normalize(self: E) -> E:
         """
         Return the entry as it is stored: in a uniform format, with defaults.
 
@@ -57,7 +57,7 @@ class ConfigEntry(Record, frozen=True):
         """
         return replace(self, kind=self.KIND)
 
-    def written_over(self: E, previous: E) -> E:
+    def inherit_from(self: E, previous: E) -> E:
         """
         Return the entry as it replaces another one with its kind and name.
 
@@ -73,7 +73,7 @@ class ConfigEntry(Record, frozen=True):
         """
         refuse(check_meta(self.meta))
 
-    def validating(self) -> Iterator[None]:
+    def validate_in_steps(self) -> Iterator[None]:
         """Validate the entry in steps, for kinds whose entries may be large."""
         self.validate()
         yield

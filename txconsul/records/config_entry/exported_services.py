@@ -54,7 +54,7 @@ class ExportedServicesConfigEntry(ConfigEntry, frozen=True):
     name: str = ""
     services: Annotated[tuple[ExportedService, ...] | None, OMIT_JSON] = None
 
-    def normalized(self) -> ExportedServicesConfigEntry:
+    def normalize(self) -> ExportedServicesConfigEntry:
         """Return the entry as it is stored, without namespaces."""
         services = self.services and tuple([replace(service, namespace="") for service in self.services])
         return replace(self, kind=self.KIND, services=services)

@@ -113,7 +113,7 @@ class IngressGatewayConfigEntry(ConfigEntry, frozen=True):
         named = [service.name for listener in self.listeners or () for service in listener.services or ()]
         return tuple(dict.fromkeys([name for name in named if name != ANY_SERVICE]))
 
-    def normalized(self) -> IngressGatewayConfigEntry:
+    def normalize(self) -> IngressGatewayConfigEntry:
         """Return the entry as it is stored: protocols in lower case, and C{tcp} by default."""
         listeners = self.listeners and tuple(
             [replace(listener, protocol=listener.protocol.lower() or "tcp") for listener in self.listeners]

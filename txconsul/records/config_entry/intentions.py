@@ -117,7 +117,7 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
     name: str = ""
     sources: tuple[SourceIntention | None, ...] | None = None
 
-    def normalized(self, legacy: bool = False) -> ServiceIntentionsConfigEntry:
+    def normalize(self, legacy: bool = False) -> ServiceIntentionsConfigEntry:
         """
         Sort the sources by precedence, highest first.
 
@@ -140,7 +140,7 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
             and tuple([_uppercase_methods(permission) for permission in source.permissions if permission is not None]),
         )
 
-    def written_over(self, previous: ServiceIntentionsConfigEntry) -> ServiceIntentionsConfigEntry:
+    def inherit_from(self, previous: ServiceIntentionsConfigEntry) -> ServiceIntentionsConfigEntry:
         """Return the entry as it replaces the previous one: sources keep their ids and their times of creation."""
         if not any(source.legacy_id for source in self.sources or () if source is not None):
             return self
@@ -167,10 +167,10 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
         @param legacy: whether the entry is written with the legacy API.
         @raise InvalidRequest: the entry is invalid; only the first problem is reported.
         """
-        for _ in self.validating(legacy):
+        for _ in self.validate_in_steps(legacy):
             pass
 
-    def validating(self, legacy: bool = False) -> Iterator[None]:
+    def validate_in_steps(self, legacy: bool = False) -> Iterator[None]:
         """Validate the entry in steps, because it may have many sources."""
         if not self.name:
             raise InvalidRequest("Name is required")

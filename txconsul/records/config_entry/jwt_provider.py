@@ -173,7 +173,7 @@ class JWTProviderConfigEntry(ConfigEntry, frozen=True):
     locations: Annotated[tuple[JWTLocation | None, ...] | None, OMIT_JSON] = None
     name: Annotated[str, OMIT_JSON] = ""
 
-    def normalized(self) -> JWTProviderConfigEntry:
+    def normalize(self) -> JWTProviderConfigEntry:
         """Return the entry as it is stored: with the default for the allowed clock skew."""
         return replace(self, kind=self.KIND, clock_skew_seconds=self.clock_skew_seconds or CLOCK_SKEW_SECONDS)
 

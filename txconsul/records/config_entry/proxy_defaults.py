@@ -61,7 +61,7 @@ class ProxyConfigEntry(ConfigEntry, frozen=True):
     protocol: Annotated[str, HIDE_JSON] = ""
     transparent_proxy: TransparentProxyConfig = TransparentProxyConfig()
 
-    def normalized(self) -> ProxyConfigEntry:
+    def normalize(self) -> ProxyConfigEntry:
         """Return the entry as it is stored. An empty name becomes C{global}."""
         if self.name not in ("", _NAME):
             raise InvalidRequest(f"invalid name ({quote(self.name)}), only {quote(_NAME)} is supported")

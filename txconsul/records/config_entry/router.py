@@ -105,7 +105,7 @@ class ServiceRouterConfigEntry(ConfigEntry, frozen=True):
         named = [route.destination.service for route in self.routes or () if route.destination is not None]
         return tuple(dict.fromkeys([self.name, *filter(None, named)]))
 
-    def normalized(self) -> ServiceRouterConfigEntry:
+    def normalize(self) -> ServiceRouterConfigEntry:
         """Return the entry as it is stored: HTTP methods in upper case."""
         return replace(
             self, kind=self.KIND, routes=self.routes and tuple([_uppercase_methods(route) for route in self.routes])

@@ -113,7 +113,7 @@ class UpstreamConfig(Record, frozen=True):
     peer: str = ""
     protocol: Annotated[str, OMIT_JSON] = ""
 
-    def normalized(self) -> UpstreamConfig:
+    def normalize(self) -> UpstreamConfig:
         """Return the settings as they are stored."""
         return replace(self, protocol=self.protocol.lower(), connect_timeout_ms=max(0, self.connect_timeout_ms))
 
@@ -179,14 +179,14 @@ class ServiceConfigEntry(ConfigEntry, frozen=True):
     transparent_proxy: TransparentProxyConfig = TransparentProxyConfig()
     upstream_config: Annotated[UpstreamConfiguration | None, OMIT_JSON] = None
 
-    def normalized(self) -> ServiceConfigEntry:
+    def normalize(self) -> ServiceConfigEntry:
         """Return the entry as it is stored: protocols in lower case."""
         upstreams = self.upstream_config
         if upstreams is not None:
             named = upstreams.overrides and tuple(
-                [override and override.normalized() for override in upstreams.overrides]
+                [override and override.normalize() for override in upstreams.overrides]
             )
-            defaults = upstreams.defaults and upstreams.defaults.normalized()
+            defaults = upstreams.defaults and upstreams.defaults.normalize()
             upstreams = replace(upstreams, overrides=named, defaults=defaults)
         return replace(self, kind=self.KIND, protocol=self.protocol.lower(), upstream_config=upstreams)
 

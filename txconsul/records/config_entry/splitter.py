@@ -81,7 +81,7 @@ class ServiceSplitterConfigEntry(ConfigEntry, frozen=True):
             dict.fromkeys([split.service for split in self.splits or () if split.service not in ("", self.name)])
         )
 
-    def normalized(self) -> ServiceSplitterConfigEntry:
+    def normalize(self) -> ServiceSplitterConfigEntry:
         """Return the entry as it is stored: weights rounded to hundredths of a percent."""
         splits = self.splits and tuple(
             [replace(split, weight=_scale_weight(split.weight) / 100) for split in self.splits]

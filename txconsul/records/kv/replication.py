@@ -23,7 +23,7 @@ class KeySet(NamedTuple):
                 return None
         return KeySet(prefix, tuple(sorted(name for name in exclude if name.startswith(prefix))))
 
-    def renamed(self, old: str, new: str) -> KeySet:
+    def with_prefix(self, old: str, new: str) -> KeySet:
         """This set of keys, with the prefix C{old} replaced by C{new}. C{prefix} starts with C{old}."""
         return KeySet(new + self.prefix[len(old) :], tuple([new + name[len(old) :] for name in self.exclude]))
 
@@ -50,7 +50,7 @@ class KeyCopy(Record, frozen=True):
     @property
     def written(self) -> KeySet:
         """The keys in the destination."""
-        return self.read.renamed(self.prefix, self.destination)
+        return self.read.with_prefix(self.prefix, self.destination)
 
 
 class KeyReplication(KeyCopy, frozen=True):

@@ -34,9 +34,9 @@ RESPONSE_TIMEOUT = 600.0
 _READ_BYTES = 1 << 16
 
 
-class SavedThere(msgspec.Struct, frozen=True):
+class RemoteArchive(msgspec.Struct, frozen=True):
     """
-    The archive of a snapshot while it is being received; an L{txconsul.door.server_context.Saved}.
+    The archive of a snapshot while it is being received; an L{txconsul.door.server_context.SnapshotDownload}.
 
     @ivar index: the index of the state.
     @ivar pieces: see L{txconsul.rpc.pieces}. Close it if not all of it is needed.
@@ -61,7 +61,7 @@ class SnapshotClient:
         self._clock = clock
         self._dialer = dialer
 
-    def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[SavedThere]:
+    def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[RemoteArchive]:
         """Save a server's state."""
         options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.SAVE)
         return self._send_request(peer, options, None)
@@ -75,7 +75,7 @@ class SnapshotClient:
         options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.RESTORE)
         return self._send_request(peer, options, request.archive).addCallback(lambda _: None)
 
-    def _send_request(self, peer: Peer, options: SnapshotOptions, archive: BinaryIO | None) -> Deferred[SavedThere]:
+    def _send_request(self, peer: Peer, options: SnapshotOptions, archive: BinaryIO | None) -> Deferred[RemoteArchive]:
         operation = _Operation(self._clock, options, archive)
         connecting = self._dialer.dial(peer, FirstByte.SNAPSHOT, operation)
         operation.connecting = connecting
@@ -104,7 +104,7 @@ class _Operation(TimeoutMixin, Protocol):
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
         self._ended = False
         self.connecting: Deferred[None] | None = None
-        self.response: Deferred[SavedThere] = Deferred(self._on_cancelled)
+        self.response: Deferred[RemoteArchive] = Deferred(self._on_cancelled)
 
     # ---- the connection ----
 
@@ -154,7 +154,9 @@ class _Operation(TimeoutMixin, Protocol):
         else:
             self._abort()
         if not self.response.called:
-            self.response.callback(SavedThere(reply.index, incoming, reply.last_contact / SECOND, reply.known_leader))
+            self.response.callback(
+                RemoteArchive(reply.index, incoming, reply.last_contact / SECOND, reply.known_leader)
+            )
 
     def readConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}: the other side has sent everything."""
@@ -186,7 +188,7 @@ class _Operation(TimeoutMixin, Protocol):
         if not self.response.called:
             self.response.errback(failure)
 
-    def _on_cancelled(self, _: Deferred[SavedThere]) -> None:
+    def _on_cancelled(self, _: Deferred[RemoteArchive]) -> None:
         if self.transport is not None:
             self._abort()
         elif self.connecting is not None:

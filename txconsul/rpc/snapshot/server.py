@@ -50,7 +50,7 @@ _log = Logger()
 
 
 class _Saved(Interface):
-    """The result of C{Snapshot.Save}; see L{txconsul.door.server_context.Saved}."""
+    """The result of C{Snapshot.Save}; see L{txconsul.door.server_context.SnapshotDownload}."""
 
     index: int
     pieces: Iterator[Piece]

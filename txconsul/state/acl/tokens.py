@@ -42,7 +42,7 @@ class ACLTokens:
     # ---- reading ----
 
     @property
-    def bootstrapped(self) -> int:
+    def bootstrap_index(self) -> int:
         """The index of the ACL bootstrap; 0 before it."""
         return self._tables.index(_BOOTSTRAP)
 
@@ -107,10 +107,10 @@ class ACLTokens:
         @return: the stored token.
         @raise InvalidRequest: the bootstrap was done already, or the token is refused.
         """
-        if self.bootstrapped:
+        if self.bootstrap_index:
             if not request.reset_index:
                 raise InvalidRequest("ACL bootstrap no longer allowed")
-            if request.reset_index != self.bootstrapped:
+            if request.reset_index != self.bootstrap_index:
                 raise InvalidRequest("Invalid ACL bootstrap reset index")
         try:
             (token,) = self.set(index, ACLTokenBatchSetRequest(tokens=(request.token,)))

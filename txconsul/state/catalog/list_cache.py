@@ -25,7 +25,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.ui import NodeInfo, ServiceSummary
 from txconsul.state.catalog.reads import Catalog
-from txconsul.state.catalog.service_summaries import Summaries, listed
+from txconsul.state.catalog.service_summaries import Summaries, listing_summary
 from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.watches import Key
 from txconsul.state.schema.tables import Tables, mesh_name
@@ -63,7 +63,7 @@ class Row:
         """Whether the record is built."""
         return self._make is None
 
-    def making(self) -> Iterator[None]:
+    def build_in_steps(self) -> Iterator[None]:
         """Build the record in small steps."""
         if self._make is not None:
             record = self._make(self.name)
@@ -75,11 +75,11 @@ class Row:
     def record(self) -> Any:
         """The record; None if the object no longer exists."""
         if self._make is not None:
-            for _ in self.making():
+            for _ in self.build_in_steps():
                 pass
         return self._record
 
-    def shown(self) -> object:
+    def json_value(self) -> object:
         """The row for the JSON encoder, rendered once unless it is long; None if the object no longer exists."""
         if self._json is None:
             record = self.record
@@ -134,7 +134,7 @@ class Listing:
         self._start_steps = None
         return [freeing]
 
-    def making(self) -> Iterator[None]:
+    def build_in_steps(self) -> Iterator[None]:
         """Build L{rows} and all records in small steps. Later changes may not be included."""
         if self._rows is None and self._start_steps is None:
             self._start_steps = self._start()
@@ -143,7 +143,7 @@ class Listing:
                 yield
             yield  # its last step has sorted all rows
         for row in [row for row in self.rows() if not row.is_built]:
-            yield from row.making()
+            yield from row.build_in_steps()
             yield
 
     def _start(self) -> Iterator[None]:
@@ -276,8 +276,8 @@ class Listings:
         if key in tables.services_by_mesh_name:
             keys = sorted({*keys, *tables.services_by_mesh_name.keys(key)})
         summaries = Summaries()
-        yield from summaries.adding(self._catalog.instance(key) for key in keys if key in tables.services.rows)
+        yield from summaries.add_in_steps(self._catalog.instance(key) for key in keys if key in tables.services.rows)
         entry = summaries.by_name.get(name)
         if entry is None or not tables.gateways_by_service:
-            return None if entry is None else listed(entry)
-        return listed(entry, tables.gateways.is_linked(key), len(tables.gateways.rows(key)))
+            return None if entry is None else listing_summary(entry)
+        return listing_summary(entry, tables.gateways.is_linked(key), len(tables.gateways.rows(key)))

@@ -104,9 +104,9 @@ class Catalog:
         """The index of a response about all services."""
         return self._index(_SERVICES)
 
-    def making_services(self) -> Iterator[None]:
+    def prepare_services(self) -> Iterator[None]:
         """Compute the list of all services and their tags in small steps, so that L{services} returns at once."""
-        return self._tables.service_tags.making()
+        return self._tables.service_tags.build_in_steps()
 
     def services(self) -> tuple[int, dict[str, list[str]]]:
         """@return: C{(index, {name: tags})}: all services with all tags of their instances."""
@@ -194,7 +194,7 @@ class Catalog:
         """Prepare instances in small steps, so that L{instances} returns at once unless they change again."""
         return self._instances.prepare_in_steps(keys)
 
-    def gathering_service(self, name: str, mesh: bool = False) -> Iterator[None]:
+    def prepare_service(self, name: str, mesh: bool = False) -> Iterator[None]:
         """
         Prepare all instances of a service in small steps; see L{prepare_in_steps}.
 

@@ -250,7 +250,7 @@ class Registrations:
         if present is not None:
             if present.service.lower() != service.service.lower():
                 self._on_instance_removed(index, present)
-            self._left_mesh(index, present)
+            self._on_mesh_instance_removed(index, present)
 
     def _raise_kinds(self, index: int, kinds: Iterable[Pair]) -> None:
         """Update the indexes after names were added to or removed from the lists of names by kind."""
@@ -343,7 +343,7 @@ class Registrations:
         tables.raise_index(index, SERVICE_EXTINCTION)
         return False
 
-    def _left_mesh(self, index: int, service: NodeService) -> None:
+    def _on_mesh_instance_removed(self, index: int, service: NodeService) -> None:
         """An instance was deleted or changed: check whether its service is still reachable in the mesh."""
         raise_mesh_indexes(self._tables, index, self._tables.mesh_names(service))
 
@@ -391,7 +391,7 @@ class Registrations:
             else:
                 tables.raise_index(index, *_affected_indexes(tables, service))
             if present is not None and present.service_id.lower() != check.service_id.lower():
-                self._lost_check(index, present)
+                self._on_check_moved(index, present)
         if check.status == CRITICAL:
             for session in self._sessions.of_check(*key):
                 self._sessions.destroy(index, session.id)
@@ -402,7 +402,7 @@ class Registrations:
         tables.checks.put(key, check)
         tables.raise_index(index, *_CHECKS)
 
-    def _lost_check(self, index: int, check: HealthCheck) -> None:
+    def _on_check_moved(self, index: int, check: HealthCheck) -> None:
         """A check moved to another instance: update the index of its previous instance too. Consul does not."""
         tables = self._tables
         if not check.service_id:

@@ -22,7 +22,7 @@ _EXTERNAL_SOURCE = "external-source"
 STEP_CHECKS = 1000
 
 
-class Gathered:
+class ServiceTotals:
     """The collected data of one service."""
 
     __slots__ = (
@@ -117,7 +117,7 @@ class Summaries:
     """
 
     def __init__(self) -> None:
-        self.by_name: dict[str, Gathered] = {}
+        self.by_name: dict[str, ServiceTotals] = {}
 
     def add(self, instances: Iterable[CheckServiceNode]) -> None:
         """Add instances."""
@@ -128,7 +128,7 @@ class Summaries:
             if service.kind == "connect-proxy":
                 self._totals_of(service.proxy.destination_service_name).add_proxy(instance, service)
 
-    def adding(self, instances: Iterable[CheckServiceNode]) -> Generator[None, None, None]:
+    def add_in_steps(self, instances: Iterable[CheckServiceNode]) -> Generator[None, None, None]:
         """Add instances in steps. Each instance has all checks of its node, which may be thousands."""
         count = 0
         for instance in instances:
@@ -138,21 +138,21 @@ class Summaries:
                 count = 0
                 yield
 
-    def _totals_of(self, name: str) -> Gathered:
+    def _totals_of(self, name: str) -> ServiceTotals:
         there = self.by_name.get(name)
         if there is None:
-            there = self.by_name[name] = Gathered(name)
+            there = self.by_name[name] = ServiceTotals(name)
         return there
 
 
-def summarize(instances: Iterable[CheckServiceNode]) -> dict[str, Gathered]:
+def summarize(instances: Iterable[CheckServiceNode]) -> dict[str, ServiceTotals]:
     """Collect the data of each service from these instances, by name."""
     summaries = Summaries()
     summaries.add(instances)
     return summaries.by_name
 
 
-def listed(totals: Gathered, is_linked: bool = False, behind: int = 0) -> ServiceSummary:
+def listing_summary(totals: ServiceTotals, is_linked: bool = False, behind: int = 0) -> ServiceSummary:
     """
     The summary of a service for the UI's list of all services.
 

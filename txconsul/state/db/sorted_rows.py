@@ -194,7 +194,7 @@ class OrderedRows(Generic[R]):
     @param index_of: returns the index of a row's last write.
     @param weigh: returns the approximate size of a row in bytes.
     @ivar bytes_replaced: the size of all rows replaced or deleted so far.
-    @ivar is_settled: whether the newest row of any range is known at once; see L{settling}.
+    @ivar is_settled: whether the newest row of any range is known at once; see L{settle_in_steps}.
     """
 
     __slots__ = ("_blocks", "_highest", "_weigh", "bytes_replaced", "index_of", "is_settled")
@@ -251,7 +251,7 @@ class OrderedRows(Generic[R]):
         block = self._blocks[at] = _Block(shared.keys[:], shared.rows[:], shared.newest)
         return block
 
-    def settling(self) -> Iterator[None]:
+    def settle_in_steps(self) -> Iterator[None]:
         """Find the newest row of each block that lost it, in small steps, so that L{Range.newest} returns at once."""
         if not self.is_settled:
             self.is_settled = True

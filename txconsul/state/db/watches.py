@@ -32,7 +32,7 @@ class DeletedKeys(Protocol):
         """Whether any of the deleted keys has this prefix."""
 
 
-def imported(peer: str, key: Key) -> Key:
+def peer_key(peer: str, key: Key) -> Key:
     """The watch key for data imported from a peer, by its name in lower case."""
     return (_IMPORTED, (peer, key))
 

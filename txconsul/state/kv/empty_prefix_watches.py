@@ -20,7 +20,7 @@ from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.watches import Key, kv_key, kv_prefix
 
 
-def watched_instead(keys: OrderedRows[DirEntry], prefix: bytes) -> tuple[Key, ...]:
+def extra_watch_keys(keys: OrderedRows[DirEntry], prefix: bytes) -> tuple[Key, ...]:
     """The additional watch keys of a prefix without keys; none if it has some."""
     before, first, after = keys.around(prefix)
     if first is not None:

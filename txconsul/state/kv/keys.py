@@ -55,7 +55,7 @@ class Names:
         self._separator = separator
         self._count = -1 if separator else len(entries)
 
-    def counting(self) -> Iterator[None]:
+    def count_in_steps(self) -> Iterator[None]:
         """Count the names in small steps."""
         count = 0
         if self._count < 0:
@@ -66,7 +66,7 @@ class Names:
             self._count = count
 
     def __len__(self) -> int:
-        """Only valid after L{counting}."""
+        """Only valid after L{count_in_steps}."""
         return self._count
 
     def __bool__(self) -> bool:
@@ -114,10 +114,10 @@ class KV:
         """Whether the index of any prefix can be read at once."""
         return self._tables.kv.ordered.is_settled and self._tables.tombstones.ordered.is_settled
 
-    def settling(self) -> Iterator[None]:
+    def settle_in_steps(self) -> Iterator[None]:
         """Bring the prefix indexes up to date, in small steps."""
-        yield from self._tables.kv.ordered.settling()
-        yield from self._tables.tombstones.ordered.settling()
+        yield from self._tables.kv.ordered.settle_in_steps()
+        yield from self._tables.tombstones.ordered.settle_in_steps()
 
     def list(self, prefix: bytes) -> tuple[int, Entries]:
         """

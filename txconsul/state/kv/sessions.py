@@ -123,7 +123,7 @@ class Sessions:
             self._kv.release(index, keys)
         if delay > 0:
             self._tables.lock_delays.extend([(key, delay) for key in keys])
-        self._prepared_queries.end_with(index, id)
+        self._prepared_queries.delete_of_session(index, id)
         self._update_checks(index, session, CRITICAL, f"Session '{session.id}' is invalid")
 
     def forget(self, index: int, session: Session) -> None:

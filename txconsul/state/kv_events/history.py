@@ -71,7 +71,7 @@ class History:
 
     # ---- writing ----
 
-    def begin(self, index: int) -> None:
+    def start_after(self, index: int) -> None:
         """Forget everything, and start after this index."""
         self.last = index
         self._log.reset(index)
@@ -145,7 +145,7 @@ class History:
                         if line := _line(entry, prefix, may_read):
                             lines.append(line)
         except Corrupt as error:
-            self.begin(self.last)
+            self.start_after(self.last)
             raise EventsGone(f"{error}: {EventsGone.text}") from None
         return after, b"".join(lines)
 
@@ -160,6 +160,6 @@ def _line(entry: Entry, prefix: bytes, may_read: Callable[[bytes], bool] | None)
     return b'{"Index":%d,"Events":[%b]}\n' % (entry.index, b",".join(events)) if events else b""
 
 
-def quiet_line(index: int) -> bytes:
+def progress_line(index: int) -> bytes:
     """The line that says only how far the history is known."""
     return b'{"Index":%d}\n' % index

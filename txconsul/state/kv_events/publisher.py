@@ -67,7 +67,7 @@ class Feed:
         self._was_replaced = False
         self._awaits_snapshot = snapshot > 0
         if not history.start <= snapshot <= history.last:
-            history.begin(snapshot)
+            history.start_after(snapshot)
         self._failure = ""
         #: length of a prefix -> prefix -> readers
         self._waiting: dict[int, dict[bytes, Group]] = {}
@@ -114,7 +114,7 @@ class Feed:
         """Start a new history. Those who wait must read the keys again."""
         self._events.clear()
         try:
-            self.history.begin(index)
+            self.history.start_after(index)
         except DiskFailed as error:
             self._failure = str(error)
         self.wake_all()

@@ -84,7 +84,7 @@ class ConfigEntries:
         if keeps_status and "status" in entry.__struct_fields__:
             values["status"] = Status() if present is None else present.status
         if present is not None:
-            entry = entry.written_over(present)
+            entry = entry.inherit_from(present)
         entry = replace(entry, **values)
         tables = self._tables
         check_change(Change(tables, entry, deleted=False))

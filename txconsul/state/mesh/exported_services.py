@@ -19,7 +19,7 @@ _SERVERS = "consul"
 EXPORTED: tuple[Key, ...] = (config_entries(_KIND), table("services"))
 
 
-def exported(store: Store) -> dict[str, set[str]]:
+def peers_by_service(store: Store) -> dict[str, set[str]]:
     """The names of the peers that may use each service. An entry for all services is expanded."""
     entry = as_kind(store.config_entries.get(_KIND, "default"), ExportedServicesConfigEntry)
     peers: dict[str, set[str]] = {}
@@ -31,6 +31,6 @@ def exported(store: Store) -> dict[str, set[str]]:
     return peers
 
 
-def exported_to(store: Store, peer: str) -> list[str]:
+def services_of_peer(store: Store, peer: str) -> list[str]:
     """The names of the services that are exported to a peer."""
-    return sorted([name for name, peers in exported(store).items() if peer in peers])
+    return sorted([name for name, peers in peers_by_service(store).items() if peer in peers])

@@ -86,12 +86,12 @@ class Intentions:
         """The entry for exactly this destination."""
         return as_kind(self._entries.get(KIND, destination), ServiceIntentionsConfigEntry)
 
-    def about_destination(self, name: str) -> list[Intention]:
+    def for_destination(self, name: str) -> list[Intention]:
         """All intentions that match a destination, sorted by precedence."""
         entries = [self.entry(destination) for destination in dict.fromkeys((name, ANY))]
         return _sort_by_precedence(intention for entry in entries for intention in _intentions_of(entry))
 
-    def about_source(self, name: str) -> list[Intention]:
+    def for_source(self, name: str) -> list[Intention]:
         """All intentions that match a source, sorted by precedence."""
         keys = {key for source in (name, ANY) for key in self._tables.intentions_by_source.keys(source)}
         entries = [self._tables.config_entries.rows[key] for key in keys]
@@ -114,7 +114,7 @@ class Intentions:
         match = next(
             (
                 intention
-                for intention in self.about_destination(destination)
+                for intention in self.for_destination(destination)
                 if intention.source_name in sources and not intention.source_peer
             ),
             None,
@@ -179,7 +179,7 @@ class Intentions:
         if not sources:
             self._entries.change(index, ConfigEntryRequest(op="delete", entry=entry))
             return
-        changed = replace(entry, sources=tuple(sources)).normalized(by_id)
+        changed = replace(entry, sources=tuple(sources)).normalize(by_id)
         changed.validate(by_id)
         self._entries.change(index, ConfigEntryRequest(op="upsert", entry=replace(changed, hash=go_hash(changed))))
 

@@ -40,7 +40,7 @@ class ServiceTags:
             if service is not None:
                 self._changed.add(service.service.lower())
 
-    def making(self) -> Iterator[None]:
+    def build_in_steps(self) -> Iterator[None]:
         """Prepare L{all} in small steps, so that it returns at once unless the services change again."""
         for name in [*self._changed]:
             yield from self._renew_in_steps(name)

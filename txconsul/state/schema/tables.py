@@ -31,7 +31,7 @@ from txconsul.state.db.ordered_table import OrderedTable, Tree
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Index, Journal, K, R, Table, with_indexes
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.db.watches import Key, imported, kv_tree
+from txconsul.state.db.watches import Key, kv_tree, peer_key
 from txconsul.state.schema import catalog_order
 from txconsul.state.schema.acl_tables import ACLTables
 from txconsul.state.schema.chain_summaries import ChainSummaries
@@ -71,7 +71,7 @@ class Tables:
     @ivar gateways: the services of gateways.
     @ivar peer: the peer, in lower case, from which this data was imported; empty for the cluster's own data.
     @ivar imported: the tables of imported data, by peer: a separate catalog for each.
-    @ivar kept: unsupported snapshot records, unchanged: type byte -> values.
+    @ivar preserved: unsupported snapshot records, unchanged: type byte -> values.
     """
 
     def __init__(self, around: Tables | None = None, peer: str = "") -> None:
@@ -83,7 +83,7 @@ class Tables:
         self.peer = peer
         self.imported: dict[str, Tables] = {}
         self.chunks = Chunks()
-        self.kept: dict[int, list[object]] = {}
+        self.preserved: dict[int, list[object]] = {}
 
         #: Consul's index table: name of a table, or of a part of one, in lower case -> index of its last change.
         self.indexes: Table[str, int] = Table("index", journal)
@@ -169,7 +169,7 @@ class Tables:
                 self.checks_by_status,
                 self.checks_by_session_name,
             ),
-            touches=self._check_touched,
+            touches=self._check_watch_keys,
         )
         self.checks_in_order = catalog_order.Checks()
         self.checks.follow(self.checks_in_order)
@@ -280,11 +280,11 @@ class Tables:
 
     def _peer_watch_keys(self, touches: Callable[..., Iterable[Key]], *change: object) -> Iterable[Key]:
         """The watch keys of a change of imported data. They differ from those of the cluster's own data."""
-        return [imported(self.peer, key) for key in touches(*change)]
+        return [peer_key(self.peer, key) for key in touches(*change)]
 
     def note(self, *keys: Key) -> None:
         """Record touched watch keys that cannot be determined any more at the end of the batch."""
-        self.noted.extend([imported(self.peer, key) for key in keys] if self.peer else keys)
+        self.noted.extend([peer_key(self.peer, key) for key in keys] if self.peer else keys)
 
     def all(self) -> tuple[Table[Any, Any], ...]:
         """Every table."""
@@ -345,7 +345,7 @@ class Tables:
         for service in self._services_on(key):
             yield from self._instance_keys(service)
 
-    def _check_touched(self, key: Pair, before: HealthCheck | None, after: HealthCheck | None) -> Iterator[Key]:
+    def _check_watch_keys(self, key: Pair, before: HealthCheck | None, after: HealthCheck | None) -> Iterator[Key]:
         yield ("table", "checks")
         yield ("node", key[0])
         yield ("node-checks", key[0])

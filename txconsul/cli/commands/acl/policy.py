@@ -31,12 +31,12 @@ def _load_rules(call: Call) -> str:
 
     @raise Failed: it cannot be read.
     """
-    from txconsul.acl.rule_warnings import remarks
+    from txconsul.acl.rule_warnings import warnings_for_rules
 
     argument: str = call.flags["rules"]
     text = load_text(argument, call.stdin)
     where = f"{argument[1:]}, " if argument.startswith("@") else ""
-    for remark in remarks(text):
+    for remark in warnings_for_rules(text):
         call.print_error(f"Warning: {where}{remark}")
     return text
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.acl.token_policies import synthetic
+from txconsul.acl.token_policies import synthetic_policy
 from txconsul.cli.commands.acl.format import datacenters, token_head
 from txconsul.cli.commands.acl.object_requests import Item
 from txconsul.cli.go_error_messages import go_quoted
@@ -89,7 +89,7 @@ def _link_lines(holder: Item, policies: dict[str, Item], indent: str) -> Iterato
 
 def _synthetic_policy_lines(template: str, name: str, indent: str) -> Iterator[str]:
     templated = ACLTemplatedPolicy(template_name=template, template_variables=ACLTemplatedPolicyVariables(name=name))
-    policy = synthetic(templated)
+    policy = synthetic_policy(templated)
     if policy is not None:
         yield from _rule_lines(policy.description, policy.rules.removeprefix("\n"), indent)
 

@@ -99,7 +99,7 @@ def _run_proxy(call: Call, id: str, settings: Settings | None) -> None:
     import time
     from random import Random
 
-    from txconsul.agent.logs.formatting import begin
+    from txconsul.agent.logs.formatting import start_logging
     from txconsul.net.direct import DirectNetwork
     from txconsul.net.interfaces import global_reactor
     from txconsul.process import handle_signals, monotonic, raise_file_limit
@@ -109,7 +109,7 @@ def _run_proxy(call: Call, id: str, settings: Settings | None) -> None:
 
     reactor = global_reactor()
     monotonic(reactor)
-    begin(call.flags["log-level"], call.flags["log-json"], None)
+    start_logging(call.flags["log-level"], call.flags["log-json"], None)
     agent = AgentClient(DirectNetwork(reactor), call.settings())
     proxy = Proxy(agent, Random(), time.time, settings=settings, id=id, files=raise_file_limit())
     if call.flags["register"] and settings is not None and settings.public is not None:

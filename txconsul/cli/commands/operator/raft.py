@@ -180,7 +180,7 @@ def _show_data(call: Call, directory: DataDirectory, node_id: str) -> Configurat
 
     @return: that configuration.
     """
-    from txconsul.consensus.startup import last_known
+    from txconsul.consensus.startup import read_log_and_configuration
     from txconsul.records.operator.snapshot import SnapshotMeta
     from txconsul.records.raft.log import Suffrage
     from txconsul.storage.disk_thread import Inline
@@ -188,7 +188,9 @@ def _show_data(call: Call, directory: DataDirectory, node_id: str) -> Configurat
     from txconsul.storage.snapshots import SnapshotStore
 
     metas = SnapshotStore(str(directory.snapshots), Inline()).list()
-    log, latest = last_known(SegmentLog(str(directory.raft), Inline()), metas[0] if metas else SnapshotMeta())
+    log, latest = read_log_and_configuration(
+        SegmentLog(str(directory.raft), Inline()), metas[0] if metas else SnapshotMeta()
+    )
     if not log.last:
         raise Failed(f"The server of {directory.path} has no data: there is nothing to recover")
     call.print(f"Server {node_id}\nNewest entry: term {log.last_term}, index {log.last}\n")
