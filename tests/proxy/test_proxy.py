@@ -243,7 +243,7 @@ class ProxyTests(SynchronousTestCase):
             if ports == [8181]:
                 self.run_proxy(self.web, id="web-proxy")
             self.cluster.advance(1)
-            self.assertEqual([port for port in (8181, 8182) if self.web.bound("TCP", "127.0.0.1", port)], ports)
+            self.assertEqual([port for port in (8181, 8182) if self.web.port_at("TCP", "127.0.0.1", port)], ports)
             for port in ports:
                 self.assertEqual(self.visit(b"a", port).heard, b"A")
 
@@ -268,7 +268,7 @@ class ProxyTests(SynchronousTestCase):
 
         def listening() -> list[bool]:
             places = (("127.0.0.1", 8181), ("127.0.0.1", 8443), ("10.9.0.2", 8443))
-            return [bool(self.web.bound("TCP", *place)) for place in places]
+            return [bool(self.web.port_at("TCP", *place)) for place in places]
 
         self.patch(AgentClient, "follow", follow_late)
         self.run_proxy(self.web, id="web-proxy")
@@ -315,7 +315,7 @@ class ProxyTests(SynchronousTestCase):
         for value, problem in (("127.0.0.1:8125", "object"), ({"statsd_address": 8125}, "statsd_address")):
             public = Public("10.9.0.1", 8443, ("127.0.0.1", 80))
             proxy = self.run_proxy(self.db, Settings("db", public, telemetry=value))
-            self.assertTrue(self.db.bound("TCP", "10.9.0.1", 8443))
+            self.assertTrue(self.db.port_at("TCP", "10.9.0.1", 8443))
             self.assertRegex("\n".join(self.logged), f"telemetry: .*{problem}")
             self.cluster.result(proxy.stopService())
 

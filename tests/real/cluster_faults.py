@@ -74,7 +74,7 @@ class Asked:
             return False
 
 
-class Keeping(Workload):
+class DurableWrites(Workload):
     """
     Writes keys that no other client writes.
 
@@ -90,14 +90,14 @@ class Keeping(Workload):
     async def step(self) -> None:
         """See L{Workload}."""
         value = self._world.next_value()
-        answer = await self.ask("PUT", f"/v1/kv/kept/{value}", value)
-        if answer.status == 200 and answer.json() is True:
+        response = await self.request("PUT", f"/v1/kv/kept/{value}", value)
+        if response.status == 200 and response.json() is True:
             self.acknowledged.add(value)
 
-    async def look(self, key: str) -> None:
+    async def final_check(self, key: str) -> None:
         """Remove the existing keys. The remaining ones were lost."""
-        answer = await self.ask("GET", "/v1/kv/kept/?recurse&consistent")
-        self.acknowledged -= {entry["Key"].removeprefix("kept/") for entry in answer.json()}
+        response = await self.request("GET", "/v1/kv/kept/?recurse&consistent")
+        self.acknowledged -= {entry["Key"].removeprefix("kept/") for entry in response.json()}
 
 
 class World:
@@ -117,7 +117,7 @@ class World:
         self._histories = {kind: History() for kind in WORKLOADS}
         self._clients = [
             kind(self, number, Random(f"{kind.name} {number} {seed}"), self._histories.get(kind, History()))
-            for kind in (*WORKLOADS, Keeping)
+            for kind in (*WORKLOADS, DurableWrites)
             for number in range(CLIENTS)
         ]
         self._keys: list[tuple[Workload, str]] = []
@@ -230,7 +230,7 @@ class World:
             flush=True,
         )
 
-    async def _looked(self, client: Workload, key: str) -> bool:
+    async def _can_check(self, client: Workload, key: str) -> bool:
         try:
             await client.final_check(key)
         except (Refused, Lost):
@@ -240,11 +240,11 @@ class World:
     async def _judge(self) -> None:
         """Check that no acknowledged write is lost, and that the histories are linearizable."""
         for client, key in self._keys:
-            await self.until(f"{key} can be read", lambda client=client, key=key: self._looked(client, key))
-        keeping = [client for client in self._clients if isinstance(client, Keeping)]
+            await self.until(f"{key} can be read", lambda client=client, key=key: self._can_check(client, key))
+        keeping = [client for client in self._clients if isinstance(client, DurableWrites)]
         kept = sum(len(client.acknowledged) for client in keeping)
         for client in keeping:
-            await self.until("all keys can be read", lambda client=client: self._looked(client, ""))
+            await self.until("all keys can be read", lambda client=client: self._can_check(client, ""))
         lost = sorted(value for client in keeping for value in client.acknowledged)
         print(f"{kept} writes of keys of their own were acknowledged, {len(lost)} of them are lost")
         if lost:

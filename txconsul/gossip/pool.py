@@ -12,13 +12,13 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from os import urandom
 from random import Random
 from typing import Any, TypeVar
-from warnings import warn
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from txconsul.deprecation import FormerName
 from txconsul.driver import Driver
 from txconsul.errors import Unavailable
 from txconsul.gossip.files import KeyringFile, SnapshotFile
@@ -224,17 +224,6 @@ class GossipPool(Service):
                 yield file.close()
 
     @property
-    def heard(self) -> Callable[[serf.Event], object]:
-        """The former name of C{on_event}."""
-        warn("GossipPool.heard is now called on_event", DeprecationWarning, stacklevel=2)
-        return self.on_event
-
-    @heard.setter
-    def heard(self, on_event: Callable[[serf.Event], object]) -> None:
-        warn("GossipPool.heard is now called on_event", DeprecationWarning, stacklevel=2)
-        self.on_event = on_event
-
-    @property
     def address(self) -> tuple[str, int]:
         """The address and port at which others reach this node."""
         addr, port = self.core.swim.me.address
@@ -428,6 +417,8 @@ class GossipPool(Service):
         """The core had input: handle its outputs at the end of this turn."""
         if self._driver is not None:
             self._driver.schedule_drain()
+
+    heard = FormerName("on_event")
 
 
 def _coalescers(

@@ -312,7 +312,7 @@ class RequestReader:
             self._request.keep_alive = False
 
     def abandon(self) -> None:
-        """Stop reading: free all memory, and call the sink of an incomplete body once."""
+        """Stop reading: free all memory, and tell the sink of an incomplete body that it was abandoned."""
         request, self._request = self._request, None
         self._data = b""
         self._body = None

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from zope.interface import implementer
 
+from txconsul.deprecation import FormerName
 from txconsul.interfaces import IMetricSink
 from txconsul.metrics.instruments import (
     Aggregate,
@@ -287,6 +288,9 @@ class Metrics:
             else:
                 rows.append(Exposed("counter", name, labels, count, help=help))
         return rows
+
+    exposed = FormerName("prometheus_metrics")
+    reported = FormerName("statsd_metrics")
 
 
 def _row(name: str, labels: Labels, aggregate: Aggregate) -> dict[str, object]:

@@ -24,6 +24,7 @@ from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFact
 from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
 
+from txconsul.deprecation import FormerName
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import PORT_MAX
 from txconsul.net.memory_ports import ConnectionAttempt, DatagramPort, Port, StreamPort, is_loopback
@@ -359,3 +360,5 @@ class MemoryNetwork:
         self.alive = False
         if silent:
             del self.wire.hosts[self.name]
+
+    bound = FormerName("port_at")

@@ -120,7 +120,7 @@ class NameLost(NamedTuple):
 
 class RingChanged(NamedTuple):
     """
-    A query has changed the keyring. Save it, then call L{SerfNode.keyring_saved<txconsul.serf.node.SerfNode.keys_kept>}
+    A query has changed the keyring. Save it, then call L{txconsul.serf.node.SerfNode.keyring_saved}
     with C{key}, which responds to the query.
     """
 

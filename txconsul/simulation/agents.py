@@ -285,7 +285,7 @@ class AgentsWorld:
         return True
 
     def _check_histories(self, _: float) -> None:
-        """Check that the histories are linearizable."""
+        """Check that the histories are linearizable, and that the followers of key events missed none."""
         for kind, history in self.histories.items():
             operations = history.finish()
             try:

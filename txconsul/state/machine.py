@@ -8,6 +8,7 @@ from typing import BinaryIO, Protocol
 
 from zope.interface import implementer
 
+from txconsul.deprecation import FormerName
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import IStateMachine
 from txconsul.records.command import IGNORABLE
@@ -131,6 +132,8 @@ class StateMachine:
             self.later(steps, seconds)
         if self.observer is not None:
             self.observer.replaced()
+
+    carry_out = FormerName("apply_decoded")
 
 
 def _run_all_steps(steps: Iterator[object], seconds: float) -> None:

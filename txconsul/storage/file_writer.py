@@ -70,13 +70,13 @@ class FileWriter:
         for path, content in changes.items():
             self._queued.pop(path, None)
             self._queued[path] = content
-        self._start()
+        self._write_queued_if_idle()
 
     def flush(self) -> Deferred[None]:
         """Return a Deferred that fires when all changes up to now are made, or have failed."""
         return self.write({})
 
-    def _start(self) -> None:
+    def _write_queued_if_idle(self) -> None:
         if self._busy or not (self._queued or self._waiting):
             return
         self._busy = True
@@ -99,7 +99,7 @@ class FileWriter:
             else:
                 done.errback(WriteFailed(reason))
         self._busy = False
-        self._start()
+        self._write_queued_if_idle()
 
 
 def _make_changes(changes: Changes) -> dict[Path, str]:

@@ -26,6 +26,7 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from txconsul.codec import gomsgpack, json
+from txconsul.deprecation import FormerName
 from txconsul.errors import BadRequest, Corrupt, DiskFailed
 from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore
 from txconsul.records.operator.snapshot import SnapshotMeta
@@ -363,3 +364,5 @@ class SnapshotStore:
             return None
         except OSError as error:
             raise DiskFailed(f"{DiskFailed.text}: {path}: {error.strerror}") from None
+
+    written = FormerName("add_complete")

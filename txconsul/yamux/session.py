@@ -337,7 +337,7 @@ class Session:
                 raise _Misbehaved(f"a frame of the unknown type {kind}")
 
     def _on_data(self, flags: int, id: int, length: int, now: float) -> None:
-        stream = self._stream_of_frame(flags, id, now)
+        stream = self._apply_syn_or_ack(flags, id, now)
         self._frame_left = length
         if stream is None:
             return
@@ -355,7 +355,7 @@ class Session:
             self._on_fin(stream)
 
     def _on_window_update(self, flags: int, id: int, length: int, now: float) -> None:
-        stream = self._stream_of_frame(flags, id, now)
+        stream = self._apply_syn_or_ack(flags, id, now)
         if stream is None:
             return
         if length:
@@ -369,8 +369,8 @@ class Session:
         elif flags & _FIN and not stream.over:
             self._on_fin(stream)
 
-    def _stream_of_frame(self, flags: int, id: int, now: float) -> Stream | None:
-        """Return the stream of a frame; None if it is closed and the frame can be ignored."""
+    def _apply_syn_or_ack(self, flags: int, id: int, now: float) -> Stream | None:
+        """Open a frame's stream on SYN, or confirm it on ACK, and return it; None if the frame can be ignored."""
         if flags & _SYN:
             return self._on_syn(id)
         stream = self.streams.get(id)

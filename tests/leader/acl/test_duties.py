@@ -20,7 +20,7 @@ from txconsul.records.query import Context
 
 
 class BeginningTests(SynchronousTestCase):
-    """L{ACLBeginning<txconsul.leader.acl.initialization.ACLInitialization>}."""
+    """L{txconsul.leader.acl.initialization.ACLInitialization}."""
 
     def test_once(self) -> None:
         """Existing objects are not written again."""

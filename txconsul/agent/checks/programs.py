@@ -145,7 +145,7 @@ class Program:
             self._close_output()
 
     def connectionLost(self, reason: Failure) -> None:
-        """The output is closed, or the reactor stops."""
+        """Read the remaining output, and close the pipe. Called when the output ends or the reactor stops."""
         size = -1
         while size != self.output.size and not self._out.closed:
             size = self.output.size

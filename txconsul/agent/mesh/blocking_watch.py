@@ -76,7 +76,7 @@ class BlockingWatch(Generic[T]):
                 await deferLater(self._clock, PAUSE_SECONDS)
 
     def _record_failure(self, error: Exception) -> None:
-        """Keep the first error of an outage, so that it is reported once. A refusal is not part of an outage."""
+        """Store and report the first error of an outage. L{PermissionDenied} counts apart, and discards the value."""
         is_refusal = isinstance(error, PermissionDenied)
         if self.error is not None and is_refusal == isinstance(self.error, PermissionDenied):
             return

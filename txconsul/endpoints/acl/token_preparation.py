@@ -103,7 +103,7 @@ def prepare_update(token: ACLToken, store: Store, leader: LeaderContext) -> ACLT
     """
     Validate the change of a token, and return the command that stores it.
 
-    @raise InvalidRequest: it does not exist, or this field cannot be changed.
+    @raise InvalidRequest: the token does not exist, or an immutable field was changed.
     """
     accessor = token.accessor_id
     if not is_uuid(accessor):

@@ -95,13 +95,13 @@ def apply(
     change: IntentionMutation | None
     match request.op:
         case "create":
-            change = _create_mutation(intention, permissions, leader)
+            change = _mutation_for_create(intention, permissions, leader)
         case "update":
-            change = _update_mutation(store, intention, permissions, leader)
+            change = _mutation_for_update(store, intention, permissions, leader)
         case "upsert":
-            change = yield from _upsert_mutation(store, intention, permissions)
+            change = yield from _mutation_for_upsert(store, intention, permissions)
         case "delete":
-            change = _delete_mutation(store, intention, permissions)
+            change = _mutation_for_delete(store, intention, permissions)
         case unknown:
             raise InvalidRequest(f"Invalid Intention operation: {unknown}")
     if change is None:
@@ -119,7 +119,9 @@ def _require_write(intention: Intention, permissions: WritePermissions) -> None:
         raise PermissionDenied() from None
 
 
-def _create_mutation(intention: Intention, permissions: WritePermissions, leader: LeaderContext) -> IntentionMutation:
+def _mutation_for_create(
+    intention: Intention, permissions: WritePermissions, leader: LeaderContext
+) -> IntentionMutation:
     _require_write(intention, permissions)
     if intention.id:
         raise InvalidRequest("ID must be empty when creating a new intention")
@@ -129,7 +131,7 @@ def _create_mutation(intention: Intention, permissions: WritePermissions, leader
     )
 
 
-def _update_mutation(
+def _mutation_for_update(
     store: Store, intention: Intention, permissions: WritePermissions, leader: LeaderContext
 ) -> IntentionMutation:
     existing = store.intentions.with_id(intention.id)
@@ -141,7 +143,7 @@ def _update_mutation(
     return IntentionMutation(id=intention.id, value=_legacy_source(intention, leader))
 
 
-def _upsert_mutation(store: Store, intention: Intention, permissions: WritePermissions) -> Steps[IntentionMutation]:
+def _mutation_for_upsert(store: Store, intention: Intention, permissions: WritePermissions) -> Steps[IntentionMutation]:
     if intention.id:
         raise InvalidRequest("ID must not be specified")
     _require_write(intention, permissions)
@@ -160,7 +162,7 @@ def _upsert_mutation(store: Store, intention: Intention, permissions: WritePermi
     )
 
 
-def _delete_mutation(store: Store, intention: Intention, permissions: WritePermissions) -> IntentionMutation | None:
+def _mutation_for_delete(store: Store, intention: Intention, permissions: WritePermissions) -> IntentionMutation | None:
     """@return: None if there is nothing to delete."""
     if intention.id:
         existing = store.intentions.with_id(intention.id)

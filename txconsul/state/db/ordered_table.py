@@ -59,12 +59,12 @@ class TreeFollower(Generic[R]):
     __slots__ = ()
 
     def move(self, key: bytes, before: R | None, after: R | None) -> None:
-        """Handle the change of a row."""
+        """Follow the change of one row; None stands for no row."""
         raise NotImplementedError
 
-    def move_tree(self, rows: list[R], find: Callable[[bytes], R | None]) -> None:
+    def on_prefix_changed(self, rows: list[R], find: Callable[[bytes], R | None]) -> None:
         """
-        Handle rows that were deleted, or put back, with a tree. This may come later than other changes of their keys.
+        Follow the deletion of all rows below a prefix, or its rollback. It may come after later changes of them.
 
         @param find: returns the present row of a key.
         """
@@ -227,6 +227,6 @@ class OrderedTable(Table[bytes, R]):
                 else:
                     rows[key] = row
             for follower in followers:
-                follower.move_tree(changed, ordered.get)
+                follower.on_prefix_changed(changed, ordered.get)
             yield
         self._settling -= 1

@@ -41,7 +41,7 @@ class ExpiringKeys(TreeFollower[DirEntry]):
             if self._first() == (new, key):
                 self._note(NEXT_EXPIRY)
 
-    def move_tree(self, rows: list[DirEntry], find: Callable[[bytes], DirEntry | None]) -> None:
+    def on_prefix_changed(self, rows: list[DirEntry], find: Callable[[bytes], DirEntry | None]) -> None:
         for row in rows:
             if row.expires_at:
                 self.move(row.key, row, None)

@@ -1,0 +1,32 @@
+"""Former names of attributes."""
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.deprecation import FormerName
+from txconsul.gossip import GossipPool
+from txconsul.metrics.metrics import Metrics
+from txconsul.net.memory import MemoryNetwork
+from txconsul.state.machine import StateMachine
+from txconsul.storage.snapshots import SnapshotStore
+
+
+class FormerNameTests(SynchronousTestCase):
+    def test_readAndWritten(self) -> None:
+        class Thing:
+            old = FormerName("new")
+
+        thing = Thing()
+        thing.old = 1
+        self.assertEqual((thing.new, thing.old), (1, 1))
+        self.assertEqual([warning["message"] for warning in self.flushWarnings()], ["Thing.old is now called new"] * 2)
+
+    def test_released(self) -> None:
+        for owner, name in [
+            (GossipPool, "heard"),
+            (Metrics, "exposed"),
+            (Metrics, "reported"),
+            (MemoryNetwork, "bound"),
+            (StateMachine, "carry_out"),
+            (SnapshotStore, "written"),
+        ]:
+            self.assertIsInstance(getattr(owner, name), FormerName)
