@@ -23,8 +23,8 @@ PACKAGE = Path(__file__).resolve().parent.parent / "txconsul"
 PACKAGES = {
     0: ["records", "codec", "language", "interfaces", "metrics", "errors", "deprecation"],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
-    2: ["net", "children", "storage"],
-    3: ["process", "driver", "consensus", "gossip", "rpc", "yamux", "grpc", "http"],
+    2: ["net", "children", "storage", "plugins"],
+    3: ["process", "driver", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],
     4: ["door", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
     6: ["agent", "leader", "providers", "proxy", "simulation", "testing", "cli", "client", "tap", "__main__"],

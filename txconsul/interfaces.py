@@ -24,6 +24,7 @@ __all__ = [
     "ISnapshotStore",
     "IStableStore",
     "IStateMachine",
+    "ITransportProvider",
 ]
 
 
@@ -80,6 +81,26 @@ class INetwork(Interface):
             C{stopProtocol()} if the reactor closes the socket for that.
         @return: a Deferred firing with an L{IListeningPort}, or failing with
             L{twisted.internet.error.CannotListenError}.
+        """
+
+
+class ITransportProvider(Interface):
+    """
+    A way for agents to reach each other, or for clients to reach an agent. It is a Twisted plugin. The block
+    C{transports} of the configuration selects one for each link.
+    """
+
+    name = Attribute("The first word of the setting.")
+
+    def network(options, below, context):
+        """
+        Create the network of a link. This is also called to validate a configuration, so it must not open anything.
+
+        @param options: the setting's other words, C{key=value}, as a dict of strings.
+        @param below: the default L{INetwork}, which the new one may wrap or return.
+        @param context: a L{txconsul.transports.TransportContext}.
+        @return: an L{INetwork}. It has no method to stop it: it releases what it holds when its ports stop listening.
+        @raise ValueError: an option is invalid, or the transport cannot carry this link; the text gives the reason.
         """
 
 

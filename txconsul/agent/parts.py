@@ -34,6 +34,7 @@ from txconsul.agent.introspection.host_info import CPUTimes, DiskUsage, host_gau
 from txconsul.agent.introspection.operator_doctor import Examiner
 from txconsul.agent.introspection.profiles import Profiles
 from txconsul.agent.joining.retry_join_setup import server_addresses
+from txconsul.agent.links import make_links
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.http import http_routes, http_settings
@@ -136,14 +137,22 @@ class AgentParts(MultiService, ABC):
         self._telemetry = self._make_telemetry()
         self._telemetry.setServiceParent(self)
         self._rng = environment.fork_random()
+        self.tls = InternalTLS(configuration)
+        self._links = links = make_links(configuration, network, self.tls, self._telemetry.metrics, lambda *_: None)
         self.pools = self._make_pools()
         self.pools.setServiceParent(self)
         PoolMetrics(self.pools, self._telemetry.metrics, configuration.datacenter, self._clock).setServiceParent(self)
         host = configuration.rpc_bind.host
-        self.tls = InternalTLS(configuration)
-        self._grpc_tls = GRPCTLSPort(configuration, network)
+        self._grpc_tls = GRPCTLSPort(configuration, links.clients)
         self._watch_expiry()
-        self._dialer = Dialer(network, self.tls.outgoing, bind_address="" if is_wildcard(host) else host)
+        self._dialer = Dialer(
+            links.rpc,
+            self.tls.outgoing,
+            bind_address="" if is_wildcard(host) else host,
+            network_to=lambda datacenter: (
+                links.rpc if datacenter in ("", configuration.datacenter) else links.wan_calls
+            ),
+        )
         self.routing = self._make_routing()
         self.routing.setServiceParent(self)
         self._coalescer = QueryCoalescer(
@@ -317,6 +326,8 @@ class AgentParts(MultiService, ABC):
             self._configuration,
             self._stores.node_id,
             self._network,
+            lan_network=self._links.lan,
+            wan_network=self._links.wan_gossip,
             failed=self._failed,
             random=self._environment.fork_random(),
             entropy=self._environment.random.randbytes,
@@ -370,6 +381,7 @@ class AgentParts(MultiService, ABC):
             self._stores,
             self._network,
             self._environment,
+            rpc_network=self._links.rpc,
             dialer=self._dialer,
             tls=self.tls,
             grpc_tls=self._grpc_tls,
@@ -423,6 +435,7 @@ class AgentParts(MultiService, ABC):
             self._network,
             self._environment,
             self._api,
+            ports_network=self._links.clients,
             dns_door=with_token(self.cache, lambda: self.tokens.dns, configuration.acl),
             proxies=ProxySources(
                 self._registrations,

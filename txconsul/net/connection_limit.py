@@ -61,7 +61,7 @@ class ConnectionLimit:
 
     def apply_to(self, factory: IProtocolFactory) -> IProtocolFactory:
         """Wrap a protocol factory. With TLS, wrap the TLS factory, so that unfinished handshakes count."""
-        return _LimitedFactory(self, factory)
+        return factory if isinstance(factory, _LimitedFactory) else _LimitedFactory(self, factory)
 
     def is_reached(self) -> bool:
         """Whether the next connection must be refused."""

@@ -60,13 +60,22 @@ def no_tls(datacenter: str) -> None:
 class Dialer:
     """Opens connections to server ports."""
 
-    def __init__(self, network: INetwork, secure: Secure = no_tls, *, bind_address: str = "") -> None:
+    def __init__(
+        self,
+        network: INetwork,
+        secure: Secure = no_tls,
+        *,
+        bind_address: str = "",
+        network_to: Callable[[str], INetwork] | None = None,
+    ) -> None:
         """
         @param network: an L{INetwork<txconsul.interfaces.INetwork>}.
         @param secure: called for each connection.
         @param bind_address: the local address of connections; empty for the system's choice.
+        @param network_to: returns the network that reaches a datacenter; by default C{network} reaches all.
         """
         self._network = network
+        self._network_to = network_to or (lambda datacenter: network)
         self._warnings = ThrottledLog(network.clock)
         self._secure = secure
         self._bind_address = bind_address
@@ -98,7 +107,9 @@ class Dialer:
         description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
             description += f":bindAddress={escape_argument(self._bind_address)}"
-        connecting: Deferred[object] = self._network.connect(description, factory_for(lambda: first))
+        connecting: Deferred[object] = self._network_to(peer.datacenter).connect(
+            description, factory_for(lambda: first)
+        )
         if secured is not None:
             ready = secured.ready
             connecting.addCallback(lambda _: ready)

@@ -38,6 +38,7 @@ from txconsul.agent.configuration.sections.cluster import (
 from txconsul.agent.configuration.sections.definitions import CHECK, LOCALITY, SERVICE
 from txconsul.agent.configuration.sections.kv_replication import ROWS, ReplicationBlock
 from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
+from txconsul.agent.configuration.sections.transports import Transports
 from txconsul.agent.configuration.setting_declaration import (
     Networks,
     Rate,
@@ -310,6 +311,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     performance: Performance = section("performance.")
     raft: RaftSettings = section("raft_")
     kv_events: KVEvents = section("kv_events.")
+    transports: Transports = section("transports.")
     kv_replication: _KVReplication = setting("Keys that the servers replicate from other datacenters.")
     snapshot_agent: SnapshotAgent = section("snapshot_agent.")
     tls: TLS = section()

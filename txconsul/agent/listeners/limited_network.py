@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from copy import copy
+
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory
 from zope.interface import implementer
@@ -43,6 +45,14 @@ class LimitedNetwork:
         total = sum(SHARES[name] for name in self._limits)
         for name, limit in self._limits.items():
             limit.maximum = max(half * SHARES[name] // total, 1)
+
+    def with_same_limits(self, network: INetwork) -> INetwork:
+        """Apply these limits to a transport's network, which may open sockets of its own."""
+        if network is self:
+            return self
+        limited = copy(self)
+        limited._network = network
+        return limited
 
     def _has_spare(self) -> bool:
         return sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values()) < self._spare

@@ -67,6 +67,7 @@ class Listeners:
         environment: Environment,
         api: API,
         *,
+        ports_network: INetwork,
         dns_door: IDoor,
         proxies: ProxySources,
         server: ServerContext | None,
@@ -77,6 +78,7 @@ class Listeners:
         auditing: Auditing,
     ) -> None:
         """
+        @param ports_network: has the ports; C{network} reaches DNS recursors.
         @param dns_door: handles the queries of the DNS server.
         @param proxies: the data for the xDS server.
         @param server: has the certificate authority; None in a client agent.
@@ -99,7 +101,7 @@ class Listeners:
         self._auditing = auditing
         self._log_level = configuration.log.level
         self._bodies = Bodies(api.settings)
-        self._ports = Ports(network, configuration.unix_sockets)
+        self._ports = Ports(ports_network, configuration.unix_sockets)
         self._http: HTTPFactory | None = None
         self._countings: list[RequestCounting] = []
         self._https: HTTPSOptions | None = None

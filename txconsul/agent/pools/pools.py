@@ -74,6 +74,8 @@ class Pools(MultiService):
         node_id: str,
         network: INetwork,
         *,
+        lan_network: INetwork | None = None,
+        wan_network: INetwork | None = None,
         failed: Callable[[Failure], object],
         random: Random,
         entropy: Callable[[int], bytes] = os.urandom,
@@ -84,6 +86,7 @@ class Pools(MultiService):
     ) -> None:
         """
         @param node_id: the node's UUID.
+        @param network: resolves names. It also carries each pool that has no C{lan_network} or C{wan_network}.
         @param failed: called once if a pool cannot be opened.
         @param entropy: returns random bytes, for nonces.
         @param directory: for snapshots and keys; empty for none.
@@ -107,6 +110,7 @@ class Pools(MultiService):
         self._opening: Deferred[object] = succeed(None)
         self.wan_rules = WANRules(configuration.datacenter)
         self.lan = self._pool(
+            lan_network or network,
             configuration.node_name,
             "local",
             configuration.serf_lan_bind,
@@ -123,6 +127,7 @@ class Pools(MultiService):
             and configuration.serf_wan_advertise is not None
         ):
             self.wan = self._pool(
+                wan_network or network,
                 wan_name_of(configuration.node_name, configuration.datacenter),
                 "remote",
                 configuration.serf_wan_bind,
@@ -138,6 +143,7 @@ class Pools(MultiService):
 
     def _pool(
         self,
+        network: INetwork,
         name: str,
         file: str,
         bind: Address,
@@ -153,7 +159,7 @@ class Pools(MultiService):
         configuration = self._configuration
         keyring, keyring_file = self._keys(file)
         pool = GossipPool(
-            self._network,
+            network,
             name,
             settings=settings,
             host=bind.host,

@@ -69,6 +69,7 @@ class ServerDelegate(MultiService):
         network: INetwork,
         environment: Environment,
         *,
+        rpc_network: INetwork,
         dialer: Dialer,
         tls: InternalTLS,
         grpc_tls: GRPCTLSPort,
@@ -83,6 +84,7 @@ class ServerDelegate(MultiService):
         get_agent: Callable[[], AgentContext],
     ) -> None:
         """
+        @param rpc_network: has the server port.
         @param grpc_tls: the port for cluster peers.
         @param registration: the catalog entry of this node.
         @param failed: called once if the server cannot continue.
@@ -91,7 +93,7 @@ class ServerDelegate(MultiService):
         self._configuration = configuration
         self._now_utc = environment.now_utc
         self._pools = pools
-        self.port = OwnPort(configuration, stores.node_id, network, dialer, tls, failed=failed, metrics=metrics)
+        self.port = OwnPort(configuration, stores.node_id, rpc_network, dialer, tls, failed=failed, metrics=metrics)
         group = ServersOfPool(pools.lan, configuration.datacenter, routing.stats)
         self.server: Server = Server(
             server_settings(configuration, stores.node_id, registration),

@@ -1,0 +1,6 @@
+"""The transports that come with txconsul."""
+
+from txconsul.transports.providers import DirectTransport, TwistedTransport
+
+direct = DirectTransport()
+twisted = TwistedTransport()

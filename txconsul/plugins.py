@@ -1,0 +1,95 @@
+"""
+Find Twisted plugins by their names, and verify them against their interfaces.
+
+The plugins that come with txconsul are looked at first. So no other package can replace them, and an agent that uses
+only these does not search Python's path at its start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from importlib import import_module
+from typing import Generic, TypeVar
+
+from zope.interface import Invalid
+from zope.interface.verify import verifyObject
+
+from txconsul.errors import TxconsulError
+from txconsul.interfaces import IAddressProvider, ICheckKind, ITransportProvider
+
+Plugin = TypeVar("Plugin")
+
+
+class PluginError(TxconsulError):
+    """A plugin is not installed, or cannot be used."""
+
+
+@dataclass(frozen=True)
+class PluginKind(Generic[Plugin]):
+    """
+    The plugins of one interface. Each has a C{name}.
+
+    @ivar noun: what they are called in messages.
+    @ivar built_in: the module in C{twisted.plugins} with those that come with txconsul; empty for none.
+    """
+
+    interface: type[Plugin]
+    noun: str
+    built_in: str = ""
+
+    def installed(self) -> Iterator[tuple[str, Plugin]]:
+        """All plugins with their names, not verified. After the built-in ones, this reads directories."""
+        own = self._own()
+        yield from ((_name_of(plugin), plugin) for plugin in own)
+        from twisted.plugin import getPlugins
+
+        for plugin in getPlugins(self.interface):  # type: ignore[type-var]
+            if not any(plugin is other for other in own):
+                yield _name_of(plugin), plugin
+
+    def names(self) -> list[str]:
+        """The names of all installed plugins, sorted."""
+        return sorted({name for name, _ in self.installed()})
+
+    def find(self, name: str) -> Plugin | None:
+        """
+        The plugin with this name; None if there is none.
+
+        @raise PluginError: it does not provide the whole interface.
+        """
+        plugin = next((plugin for its_name, plugin in self.installed() if its_name == name), None)
+        if plugin is not None:
+            self.verify(plugin)
+        return plugin
+
+    def get(self, name: str) -> Plugin:
+        """
+        Like L{find}, for a plugin that must exist.
+
+        @raise PluginError: there is none; the text lists the installed ones.
+        """
+        plugin = self.find(name)
+        if plugin is None:
+            raise PluginError(f"unknown {self.noun} {name!r}; installed: {', '.join(self.names()) or 'none'}")
+        return plugin
+
+    def verify(self, plugin: Plugin) -> None:
+        """@raise PluginError: an attribute or a method is missing, or a method has the wrong parameters."""
+        try:
+            verifyObject(self.interface, plugin)
+        except Invalid as error:
+            raise PluginError(f"the {self.noun} {_name_of(plugin)!r} is broken: {error}") from None
+
+    def _own(self) -> list[Plugin]:
+        values = vars(import_module(f"twisted.plugins.{self.built_in}")).values() if self.built_in else ()
+        return [value for value in values if self.interface.providedBy(value)]  # type: ignore[attr-defined]
+
+
+def _name_of(plugin: object) -> str:
+    return str(getattr(plugin, "name", type(plugin).__name__))
+
+
+TRANSPORTS: PluginKind[ITransportProvider] = PluginKind(ITransportProvider, "transport", "txconsul_transports")
+ADDRESS_PROVIDERS: PluginKind[IAddressProvider] = PluginKind(IAddressProvider, "address provider", "txconsul_providers")
+CHECKS: PluginKind[ICheckKind] = PluginKind(ICheckKind, "health check")
