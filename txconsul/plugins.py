@@ -7,8 +7,8 @@ only these does not search Python's path at its start.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 from importlib import import_module
 from typing import Generic, TypeVar
 
@@ -32,11 +32,20 @@ class PluginKind(Generic[Plugin]):
 
     @ivar noun: what they are called in messages.
     @ivar built_in: the module in C{twisted.plugins} with those that come with txconsul; empty for none.
+    @ivar given: see L{including}.
     """
 
     interface: type[Plugin]
     noun: str
     built_in: str = ""
+    given: tuple[object, ...] = ()
+
+    def including(self, plugins: Iterable[object]) -> PluginKind[Plugin]:
+        """
+        The same kind, with plugins that a program gave to its agent: C{configuration.plugins}. They need not be
+        installed, and come before all others. Those of other interfaces are ignored.
+        """
+        return replace(self, given=tuple(plugins))
 
     def installed(self) -> Iterator[tuple[str, Plugin]]:
         """All plugins with their names, not verified. After the built-in ones, this reads directories."""
@@ -83,7 +92,7 @@ class PluginKind(Generic[Plugin]):
 
     def _own(self) -> list[Plugin]:
         values = vars(import_module(f"twisted.plugins.{self.built_in}")).values() if self.built_in else ()
-        return [value for value in values if self.interface.providedBy(value)]  # type: ignore[attr-defined]
+        return [value for value in (*self.given, *values) if self.interface.providedBy(value)]  # type: ignore[attr-defined]
 
 
 def _name_of(plugin: object) -> str:
