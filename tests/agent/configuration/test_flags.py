@@ -25,16 +25,16 @@ class FlagTests(SynchronousTestCase):
     """What each flag sets."""
 
     def test_allOfConsuls(self) -> None:
-        """All flags of Consul's agent exist, and a short one of ours that is not listed."""
+        """All flags of Consul's agent exist; of ours C{-transport}, and a short one that is not listed."""
         listed = {flag.name for flag in AGENT_FLAGS if not flag.hidden}
-        self.assertEqual(listed, set(NAMES.split()))
+        self.assertEqual(listed, {*NAMES.split(), "transport"})
         self.assertEqual({flag.name for flag in AGENT_FLAGS if flag.hidden}, {"dc"})
 
     def test_everyFlagSetsAKeyOfItsType(self) -> None:
         """The value of each flag has the type of its key."""
         samples = ((OPTIONAL_BOOL, "true"), (OPTIONAL_INT, "3"), (OPTIONAL_DURATION, "90s"), (PAIRS, "a:b"))
         for flag in AGENT_FLAGS:
-            sample = next((text for kind, text in samples if kind is flag.kind), "x")
+            sample = next((text for kind, text in samples if kind is flag.kind), "lan=x")
             flags = agent_flags([f"-{flag.name}={sample}"])
             decoded = decode(flags.values, json=False)
             self.assertEqual((decoded.values, decoded.unknown), (flags.values, []), flag.name)

@@ -14,6 +14,7 @@ from typing import Any
 
 from txconsul.agent.configuration.deprecated import OLD_KEYS
 from txconsul.agent.configuration.schema import SETTINGS
+from txconsul.agent.configuration.sections.transports import LINKS, NAME
 from txconsul.agent.configuration.setting_declaration import Setting
 from txconsul.agent.configuration.value_types import BOOL, DURATION, INT, STRING, STRING_MAP, STRINGS
 from txconsul.language.duration import format_duration
@@ -25,6 +26,7 @@ from txconsul.language.go.flags import (
     OPTIONAL_STRING,
     PAIRS,
     Flag,
+    FlagError,
     parse,
 )
 from txconsul.language.go.flags import STRING as TEXT
@@ -93,7 +95,25 @@ AGENT_FLAGS: tuple[Flag, ...] = (
     Flag("join", LIST, "Older spelling of -retry-join. May be repeated."),
     Flag("join-wan", LIST, "Older spelling of -retry-join-wan. May be repeated."),
     Flag("non-voting-server", OPTIONAL_BOOL, "Older spelling of -read-replica."),
+    Flag(
+        "transport",
+        LIST,
+        f"Transport of a link ({', '.join(LINKS)}), as 'LINK=NAME key=value ...'. May be repeated.",
+    ),
 )
+
+
+def _split_transport(argument: str) -> tuple[str, str]:
+    """Split the value of C{-transport} into the link and its setting. The error omits options, which may be secret."""
+    link, separator, setting = argument.partition("=")
+    link = link.strip()
+    if not separator or link not in LINKS:
+        problem = f"unknown link {link!r}" if separator and NAME.fullmatch(link) else "the link is missing"
+        raise FlagError(
+            f"invalid value for flag -transport: {problem}; write 'LINK=NAME key=value ...' with one of the links"
+            f" {', '.join(LINKS)}"
+        )
+    return link, setting
 
 
 def agent_flags(arguments: Sequence[str]) -> AgentFlags:
@@ -116,6 +136,9 @@ def agent_flags(arguments: Sequence[str]) -> AgentFlags:
             block = block.setdefault(step, {})
         block[last] = format_duration(value) if key in SETTINGS and SETTINGS[key].type.kind == DURATION else value
         origins[key] = f"-{name}"
+    for link, setting in map(_split_transport, parsed["transport"]):
+        values.setdefault("transports", {})[link] = setting
+        origins[f"transports.{link}"] = "-transport"
     warnings = []
     for name, old in _OLD.items():
         if values.get(old):

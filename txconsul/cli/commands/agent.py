@@ -21,11 +21,11 @@ def run(call: Call) -> int:
 
           $ txconsul agent -server -bootstrap-expect=1 -data-dir=/var/lib/txconsul
     """
-    flags = agent_flags(call.arguments)
     from txconsul.agent.configuration import load
     from txconsul.agent.listeners.early_http import open_early
 
     try:
+        flags = agent_flags(call.arguments)
         configuration = load(flags, for_start=True)
         early = open_early(configuration)  # before the other imports, which take a while
 

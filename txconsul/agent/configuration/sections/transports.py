@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from typing import NamedTuple
 
+from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.setting_declaration import Section, setting
+
+#: The keys of the block.
+LINKS = ("lan", "rpc", "wan", "clients")
+DEFAULT_TRANSPORT = "direct"
+
+#: The name of a transport or of an option. Errors quote no other words, because a URL may contain a password.
+NAME = re.compile(r"\w[\w.-]*", re.ASCII)
+_SECRET_KEY = re.compile("key|token|secret|pass|auth|credential", re.IGNORECASE)
 
 
 class TransportChoice(NamedTuple):
@@ -15,15 +25,66 @@ class TransportChoice(NamedTuple):
     options: dict[str, str]
 
 
+def may_be_secret(key: str, value: str) -> bool:
+    """Whether an option is named like a secret, or is a URL."""
+    return bool(_SECRET_KEY.search(key)) or "://" in value
+
+
+def parse_choice(text: str) -> TransportChoice:
+    """
+    Parse C{NAME key=value ...}, with the quotes of a shell.
+
+    @raise ValueError: it has another form. The text contains no value of an option.
+
+    >>> parse_choice("relay url=http://relay/?a=b note='two words'")
+    TransportChoice(name='relay', options={'url': 'http://relay/?a=b', 'note': 'two words'})
+    """
+    try:
+        name, *words = shlex.split(text) or [""]
+    except ValueError:
+        raise ValueError("a quote is not closed, or a backslash is at the end") from None
+    if not NAME.fullmatch(name):
+        raise ValueError("the value must begin with the name of a transport")
+    options: dict[str, str] = {}
+    for number, word in enumerate(words, 1):
+        key, separator, value = word.partition("=")
+        if not separator or not NAME.fullmatch(key):
+            # After a secret, the word may be the rest of it.
+            can_quote = NAME.fullmatch(word) and not any(may_be_secret(*option) for option in options.items())
+            raise ValueError(f"{name}: option {repr(word) if can_quote else number} is not of the form key=value")
+        if key in options:
+            raise ValueError(f"{name}: option {key!r} is given twice")
+        options[key] = value
+    return TransportChoice(name, options)
+
+
+def installed_transports() -> str:
+    """The end of each error about a transport."""
+    from txconsul.plugins import TRANSPORTS
+
+    return f"installed transports: {', '.join(TRANSPORTS.names())}"
+
+
 class Transports(Section, frozen=True, kw_only=True):
     """C{transports}: for each link, C{NAME key=value ...}."""
 
-    lan: str = setting("[Transport](transports.md) of LAN gossip.", default="direct")
-    rpc: str = setting("Transport of the server port: Raft and calls inside the datacenter.", default="direct")
-    wan: str = setting("Transport of WAN gossip and of calls to other datacenters.", default="direct")
-    clients: str = setting("Transport of the listeners for HTTP, DNS and gRPC.", default="direct")
+    lan: str = setting("[Transport](transports.md) of LAN gossip.", default=DEFAULT_TRANSPORT)
+    rpc: str = setting("Transport of the server port: Raft and calls inside the datacenter.", default=DEFAULT_TRANSPORT)
+    wan: str = setting("Transport of WAN gossip and of calls to other datacenters.", default=DEFAULT_TRANSPORT)
+    clients: str = setting("Transport of the listeners for HTTP, DNS and gRPC.", default=DEFAULT_TRANSPORT)
+
+    @staticmethod
+    def derive_fields(values: Values) -> dict[str, object]:
+        for link in LINKS:
+            key = f"transports.{link}"
+            if values.string(key) == DEFAULT_TRANSPORT:
+                continue
+            try:
+                parse_choice(values.string(key))
+            except ValueError as error:
+                raise values.refusal(f"{key}: {error}; {installed_transports()}", key) from None
+        return {}
 
     def choice(self, link: str) -> TransportChoice:
         """The transport of a link."""
-        name, *words = shlex.split(getattr(self, link))
-        return TransportChoice(name, {key: value for key, _, value in (word.partition("=") for word in words)})
+        return parse_choice(getattr(self, link))
