@@ -73,6 +73,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     @ivar origins: dotted key to the file or flag that set it.
     @ivar files: the configuration files that were read, and the directories that were given.
     @ivar warnings: for the user, in order.
+    @ivar plugins: those that a program gave to its agent, for C{PluginKind.including}.
     """
 
     node_name: str = setting(
@@ -349,3 +350,4 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     origins: Mapping[str, str]
     files: tuple[str, ...]
     warnings: tuple[str, ...]
+    plugins: tuple[object, ...] = ()
