@@ -18,6 +18,7 @@ __all__ = [
     "ILogStore",
     "IMetricSink",
     "INetwork",
+    "IRaftStoreProvider",
     "IRaftTransport",
     "ISnapshotReceiver",
     "ISnapshotSink",
@@ -277,6 +278,36 @@ class ISnapshotStore(Interface):
 
         @return: a Deferred firing when the deletion is durable, or failing with
             L{DiskFailed<txconsul.errors.DiskFailed>}.
+        """
+
+
+class IRaftStoreProvider(Interface):
+    """
+    A backend for a server's Raft log, term and vote. It is a Twisted plugin, selected by C{raft_logstore.backend}.
+
+    The agent records in the data directory which backend has the data. It refuses to start with another one, or if the
+    stores are empty although they were not before.
+    """
+
+    name = Attribute("What the setting says: letters, digits, C{-} and C{_}. It is stored, so it must never change.")
+
+    def validate(options):
+        """
+        Validate the options, without opening anything. This is called before L{open}, and by C{txconsul validate}.
+
+        @param options: C{raft_logstore.options}, a dict of strings.
+        @raise ValueError: an option is invalid. The text is logged: it gives the reason, and has no secret.
+        """
+
+    def open(options, context):
+        """
+        Open the stores, or create empty ones. This may block. It is called when a server is made, and by C{txconsul
+        operator raft recover}, which only reads and runs no reactor.
+
+        @param options: as for L{validate}.
+        @param context: a L{txconsul.storage.backend.StoreContext}.
+        @return: a L{txconsul.storage.backend.RaftStores}. The caller closes it.
+        @raise Corrupt: the data is damaged; the message has the name of the file. Any exception ends the start.
         """
 
 

@@ -16,7 +16,7 @@ from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
 from txconsul.errors import TxconsulError
-from txconsul.interfaces import IAddressProvider, ICheckKind, ITransportProvider
+from txconsul.interfaces import IAddressProvider, ICheckKind, IRaftStoreProvider, ITransportProvider
 
 Plugin = TypeVar("Plugin")
 
@@ -100,5 +100,6 @@ def _name_of(plugin: object) -> str:
 
 
 TRANSPORTS: PluginKind[ITransportProvider] = PluginKind(ITransportProvider, "transport", "txconsul_transports")
+RAFT_BACKENDS: PluginKind[IRaftStoreProvider] = PluginKind(IRaftStoreProvider, "Raft backend", "txconsul_stores")
 ADDRESS_PROVIDERS: PluginKind[IAddressProvider] = PluginKind(IAddressProvider, "address provider", "txconsul_providers")
 CHECKS: PluginKind[ICheckKind] = PluginKind(ICheckKind, "health check")
