@@ -26,10 +26,10 @@ from txconsul.errors import PeerMisbehaved, Unreachable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import escape_argument, factory_for
+from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.half_close import HalfClosableTLSFactory
-from txconsul.rpc.protocol_switch import ProtocolSwitch
 from txconsul.rpc.server_port_protocols import FirstByte
 
 #: Seconds within which a connection must be established (Consul's default dial timeout).

@@ -19,11 +19,11 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.half_close import HalfClosableTLS, HalfClosableTLSFactory
-from txconsul.rpc.protocol_switch import ProtocolSwitch
 
 #: Seconds within which a new connection must send its first byte (Consul's C{rpc_handshake_timeout}).
 HANDSHAKE_TIMEOUT = 5.0
