@@ -9,7 +9,7 @@ C{agent_flags} reads the command line, L{load} everything else::
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -40,21 +40,26 @@ def load(
     *,
     host: HostInfo | None = None,
     defaults: Mapping[str, object] | None = None,
+    settings: str = "",
     for_start: bool = False,
+    plugins: Iterable[object] = (),
 ) -> Configuration:
     """
     Read, merge, resolve and validate a configuration.
 
     @param host: host name, interfaces and limits; those of this machine by default.
     @param defaults: keys and values as in a file, overridden by any file or flag.
+    @param settings: JSON from a program that runs an agent; it counts as the last file.
     @param for_start: also validate what only a starting agent validates, such as the log level.
+    @param plugins: that the agent can use although they are not installed.
     @raise ConfigurationError: it cannot be used. The message names the key, and the file or flag that set it.
     """
     if flags.rest:
         raise ConfigurationError(f"Unexpected extra arguments: [{' '.join(flags.rest)}]")
     host = host or HostInfo()
-    sources = collect(flags, defaults or {})
+    sources = collect(flags, defaults or {}, settings)
     configuration, values = build(sources, flags.dev, host)
+    configuration = msgspec.structs.replace(configuration, plugins=tuple(plugins))
     validate(configuration, values, host)
     if for_start:
         validate_for_start(configuration)

@@ -30,6 +30,8 @@ from txconsul.language.text_file_decoding import BadText, decode_text
 
 #: Definitions of ten thousand services are about 3 MiB.
 FILE_BYTES_MAX = 16 * 1024 * 1024
+#: The name of a program's settings in messages.
+_PROGRAM = "the configuration of make_agent"
 
 #: Keys of Consul Enterprise, which have no effect, and the names in their warnings.
 _ENTERPRISE = (
@@ -77,11 +79,12 @@ class MergedSources:
             self.origins.update(dict.fromkeys(leaves(values), name))
 
 
-def collect(flags: AgentFlags, caller_defaults: Mapping[str, object]) -> MergedSources:
+def collect(flags: AgentFlags, caller_defaults: Mapping[str, object], settings: str = "") -> MergedSources:
     """
     Read and merge all sources.
 
     @param caller_defaults: the caller's defaults, which files override.
+    @param settings: JSON from a program, which overrides the files.
     @raise ConfigurationError: a file cannot be read or parsed, or has a key that is not known, or a wrong type.
     """
     if flags.config_format not in ("", "hcl", "json"):
@@ -107,6 +110,7 @@ def collect(flags: AgentFlags, caller_defaults: Mapping[str, object]) -> MergedS
                 listed[file] = _add_file(sources, file, flags.config_format) if has_format else None
             except ConfigurationError as error:
                 listed[file] = error
+    _add_source(sources, _Source(_PROGRAM, "json", settings))
     _warn_enterprise(flags.values, sources.warnings)
     sources.add(values)
     sources.origins.update(flags.origins)
@@ -163,7 +167,7 @@ def _add_source(sources: MergedSources, source: _Source) -> dict[str, object]:
     places = KeyLines(source.text)
 
     def place(key: str) -> str:
-        line = places.line(key)
+        line = source.name != _PROGRAM and places.line(key)
         return f" (line {line})" if line else ""
 
     def warn(problem: str) -> None:
