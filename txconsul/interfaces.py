@@ -20,6 +20,7 @@ __all__ = [
     "INetwork",
     "IRaftStoreProvider",
     "IRaftTransport",
+    "ISecureNetwork",
     "ISnapshotReceiver",
     "ISnapshotSink",
     "ISnapshotStore",
@@ -83,6 +84,13 @@ class INetwork(Interface):
         @return: a Deferred firing with an L{IListeningPort}, or failing with
             L{twisted.internet.error.CannotListenError}.
         """
+
+
+class ISecureNetwork(INetwork):
+    """
+    A network that itself encrypts all connections and datagrams, and verifies the other side, as mutual TLS does. It
+    has no further methods. A WAN link on such a network gets no warning about missing TLS.
+    """
 
 
 class ITransportProvider(Interface):

@@ -7,9 +7,11 @@ only these does not search Python's path at its start.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from importlib import import_module
+from types import ModuleType
 from typing import Generic, TypeVar
 
 from zope.interface import Invalid
@@ -80,7 +82,8 @@ class PluginKind(Generic[Plugin]):
         """
         plugin = self.find(name)
         if plugin is None:
-            raise PluginError(f"unknown {self.noun} {name!r}; installed: {', '.join(self.names()) or 'none'}")
+            installed = ", ".join(self.names()) or "none"
+            raise PluginError(f"unknown {self.noun} {name!r}; installed: {installed}{describe_import_errors()}")
         return plugin
 
     def verify(self, plugin: Plugin) -> None:
@@ -93,6 +96,31 @@ class PluginKind(Generic[Plugin]):
     def _own(self) -> list[Plugin]:
         values = vars(import_module(f"twisted.plugins.{self.built_in}")).values() if self.built_in else ()
         return [value for value in (*self.given, *values) if self.interface.providedBy(value)]  # type: ignore[attr-defined]
+
+
+def import_plugin_modules() -> Iterator[tuple[str, ModuleType | str]]:
+    """Import the modules in C{twisted.plugins}, except Twisted's own. Yield each name with the module or its error."""
+    import pkgutil
+
+    from twisted import plugins
+
+    own = os.path.dirname(plugins.__file__)
+    for info in pkgutil.iter_modules(plugins.__path__):
+        if info.name.startswith(("twisted_", "cred_")) and os.path.exists(os.path.join(own, f"{info.name}.py")):
+            continue
+        name = f"twisted.plugins.{info.name}"
+        try:
+            module = import_module(name)
+        except (Exception, SystemExit) as error:
+            yield name, f"{type(error).__name__}: {error}"
+        else:
+            yield name, module
+
+
+def describe_import_errors() -> str:
+    """For the end of an error about an unknown plugin: the modules that may have it, but cannot be imported."""
+    errors = [(name, result) for name, result in import_plugin_modules() if isinstance(result, str)]
+    return "".join(f"; {name} cannot be imported: {error}" for name, error in errors)
 
 
 def _name_of(plugin: object) -> str:
