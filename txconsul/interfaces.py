@@ -11,11 +11,16 @@ from zope.interface import Attribute, Interface
 
 __all__ = [
     "IAddressProvider",
+    "IAuthMethod",
+    "IAuthMethodFactory",
     "ICAProvider",
+    "ICAProviderFactory",
     "ICaller",
     "ICheck",
     "ICheckKind",
     "ILogStore",
+    "IMetricExporter",
+    "IMetricExporterFactory",
     "IMetricSink",
     "INetwork",
     "IRaftStoreProvider",
@@ -406,15 +411,50 @@ class IStateMachine(Interface):
         """
 
 
+class ICAProviderFactory(Interface):
+    """
+    A type of certificate authority (CA). It is a Twisted plugin, which every server of the datacenter must have.
+    C{connect.ca_provider} selects it, and C{Provider} in C{/v1/connect/ca/configuration}.
+    """
+
+    name = Attribute("What C{ca_provider} says.")
+
+    def validate(config, is_primary):
+        """
+        Validate a configuration, without any I/O. This is called before each L{provider}, and when an agent reads its
+        configuration, possibly in a thread.
+
+        @param config: C{ca_config} or C{Config}, a dict of JSON values. It also has the settings of all authorities,
+            such as C{LeafCertTTL}, which are validated already.
+        @param is_primary: whether it is for the primary datacenter.
+        @raise ValueError: it is invalid. The text gives the reason, and is shown to clients.
+        """
+
+    def provider(config, context):
+        """
+        Create the authority for a valid configuration. This is called for each operation, so it must be fast and open
+        nothing. Keep connections and caches in the factory, and lasting data in C{context.storage}.
+
+        @param config: as for L{validate}.
+        @param context: a L{txconsul.providers.ca_context.CAContext}.
+        @return: an L{ICAProvider}.
+        """
+
+
 class ICAProvider(Interface):
     """
-    A certificate authority (CA) for the service mesh. Only the leader calls it, except for C{vouch}. The awaitables
-    fail with classes of L{txconsul.errors}.
+    A certificate authority (CA) for the service mesh, with one configuration. Only the leader calls it, except for
+    C{vouch}. Calls may overlap.
+
+    The awaitables fail with classes of L{txconsul.errors}, whose text clients see. The text of other exceptions is only
+    logged. A call is cancelled after 30 seconds. A certificate is refused unless it has the requested key and names,
+    and is issued under the active root.
     """
 
     def root():
         """
-        Return the root certificate. The first call creates it.
+        Return the root certificate. The first call creates it; later ones return the same, on any server. Only the CA
+        of the primary datacenter gets this call. A change of the configuration rotates the root if it is another one.
 
         @return: an awaitable of its PEM.
         """
@@ -474,9 +514,65 @@ class ICAProvider(Interface):
 
     def forget():
         """
-        The CA is not used any more, on any server: it may delete its data.
+        The CA is not used any more, on any server: it may delete its data. The data of a configuration with another
+        root or intermediate certificate must stay, so name it after the settings that determine the key.
 
         @return: an awaitable.
+        """
+
+
+class IAuthMethodFactory(Interface):
+    """
+    A type of auth method. It is a Twisted plugin, which every server of the datacenter must have. C{Type} of an auth
+    method selects it.
+    """
+
+    name = Attribute("What C{Type} says.")
+
+    def method(config, context):
+        """
+        Create an auth method, without any I/O. This is called to validate a definition, and again when a leader first
+        uses it. The leader keeps it until the definition changes, and then drops it without notice.
+
+        @param config: the definition's C{Config}, a dict of JSON values.
+        @param context: a L{txconsul.providers.auth_context.AuthMethodContext}.
+        @return: an L{IAuthMethod}.
+        @raise ValueError: the configuration is invalid. The text gives the reason, and is shown to clients.
+        """
+
+
+class IAuthMethod(Interface):
+    """
+    Tells who a bearer token belongs to. Binding rules then decide on the permissions.
+
+    Calls may overlap, and are cancelled after 45 seconds. Clients see the text of the classes of L{txconsul.errors}.
+    The text of other exceptions is only logged.
+    """
+
+    fields = Attribute(
+        "What selectors can refer to: a dict from names, which may have dots, to their types. It is not empty. The"
+        " types are C{str}, C{list[str]}, C{dict[str, str]} and C{dict[str, list[str]]}."
+    )
+    variables = Attribute(
+        "What bind names can contain as C{${NAME}}: a list with names of fields of the type C{str}, and C{FIELD.KEY}"
+        " for fields of the type C{dict[str, str]}. The value of a missing key is empty."
+    )
+
+    def check():
+        """
+        Verify that the method can work, before its definition is stored. It may contact other servers.
+
+        @return: an awaitable. If it fails, usually with L{txconsul.errors.InvalidRequest}, the definition is refused.
+        """
+
+    def identify(token):
+        """
+        Verify a bearer token.
+
+        @param token: a string from a client that is not authenticated. It may be empty.
+        @return: an awaitable of a dict with a value for each of C{fields}, and nothing else. For an invalid token, it
+            fails with L{txconsul.errors.PermissionDenied} or L{txconsul.errors.InvalidRequest}. Any other result or
+            failure refuses the login, too.
         """
 
 
@@ -556,6 +652,46 @@ class IMetricSink(Interface):
         @param read: returns L{txconsul.metrics.metrics.Gauge}s. It is called every ten seconds and for each request for
             metrics, so it should be fast.
         """
+
+
+class IMetricExporterFactory(Interface):
+    """A type of destination for metrics. It is a Twisted plugin. An entry of C{telemetry.sinks} selects it."""
+
+    name = Attribute("The first word of the entry.")
+
+    def exporter(options, network):
+        """
+        Create an exporter. This is also called to validate a configuration, so it must not open anything.
+
+        @param options: the entry's other words, C{key=value}, as a dict of strings.
+        @param network: an L{INetwork}, with its clock.
+        @return: an L{IMetricExporter}.
+        @raise ValueError: an option is unknown or invalid; the text gives the reason.
+        """
+
+
+class IMetricExporter(Interface):
+    """Sends an agent's metrics to one destination. It is called in the reactor's thread, and must not block."""
+
+    def connect():
+        """
+        Verify that the destination can be reached. This is called at the start, and only if
+        C{telemetry.retry_failed_connection} is false.
+
+        @return: an awaitable. If it fails or takes over 45 seconds, the agent does not start.
+        """
+
+    def send(metrics):
+        """
+        Send the metrics of an interval of ten seconds. Connect first if necessary.
+
+        @param metrics: a tuple of L{txconsul.metrics.metrics.Reported}. All exporters share it: do not change it.
+        @return: an awaitable. Until it is complete, further intervals are dropped, so it must end at some time. A
+            failure is logged, and the next interval is sent as usual.
+        """
+
+    def close():
+        """The agent stops, and has cancelled a pending call: close all connections."""
 
 
 class ICaller(Interface):

@@ -18,7 +18,15 @@ from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
 from txconsul.errors import TxconsulError
-from txconsul.interfaces import IAddressProvider, ICheckKind, IRaftStoreProvider, ITransportProvider
+from txconsul.interfaces import (
+    IAddressProvider,
+    IAuthMethodFactory,
+    ICAProviderFactory,
+    ICheckKind,
+    IMetricExporterFactory,
+    IRaftStoreProvider,
+    ITransportProvider,
+)
 
 Plugin = TypeVar("Plugin")
 
@@ -58,6 +66,10 @@ class PluginKind(Generic[Plugin]):
         for plugin in getPlugins(self.interface):  # type: ignore[type-var]
             if not any(plugin is other for other in own):
                 yield _name_of(plugin), plugin
+
+    def without_search(self) -> list[tuple[str, Plugin]]:
+        """Like L{installed}, but only the given and the built-in plugins. This reads no directories."""
+        return [(_name_of(plugin), plugin) for plugin in self._own()]
 
     def names(self) -> list[str]:
         """The names of all installed plugins, sorted."""
@@ -129,5 +141,10 @@ def _name_of(plugin: object) -> str:
 
 TRANSPORTS: PluginKind[ITransportProvider] = PluginKind(ITransportProvider, "transport", "txconsul_transports")
 RAFT_BACKENDS: PluginKind[IRaftStoreProvider] = PluginKind(IRaftStoreProvider, "Raft backend", "txconsul_stores")
+CA_PROVIDERS: PluginKind[ICAProviderFactory] = PluginKind(ICAProviderFactory, "CA provider", "txconsul_factories")
+AUTH_METHODS: PluginKind[IAuthMethodFactory] = PluginKind(IAuthMethodFactory, "auth method type", "txconsul_factories")
+METRIC_EXPORTERS: PluginKind[IMetricExporterFactory] = PluginKind(
+    IMetricExporterFactory, "metric sink", "txconsul_factories"
+)
 ADDRESS_PROVIDERS: PluginKind[IAddressProvider] = PluginKind(IAddressProvider, "address provider", "txconsul_providers")
 CHECKS: PluginKind[ICheckKind] = PluginKind(ICheckKind, "health check")
