@@ -70,15 +70,12 @@ class HTTPClientProtocol(Protocol):
     def connectionMade(self) -> None:
         self.usable = True
 
-    def request(
-        self, data: bytes, *, body_size_max: int = sys.maxsize, head_only: bool = False, tunnel: bool = False
-    ) -> Deferred[Response]:
+    def request(self, data: bytes, *, body_size_max: int = sys.maxsize, head_only: bool = False) -> Deferred[Response]:
         """
         Send a request.
 
         @param body_size_max: bytes of the response's body that are kept: the last ones.
         @param head_only: the response has no body, whatever its headers say (C{HEAD}).
-        @param tunnel: after a status of 2xx the connection carries another protocol (C{CONNECT}).
         @return: fails with L{PeerMisbehaved} if the response is malformed, or with the reason for which the connection
             was lost. Cancelling it closes the connection.
         """
@@ -89,7 +86,6 @@ class HTTPClientProtocol(Protocol):
         self._response = response
         self._parser = httptools.HttpResponseParser(self)
         self._head_only = head_only
-        self._tunnel = tunnel
         self._body_size_max = body_size_max
         self._reason = b""
         self._headers: dict[str, str] = {}
@@ -146,9 +142,7 @@ class HTTPClientProtocol(Protocol):
         """The end of the headers."""
         status = self._parser.get_status_code()
         self._is_final = not 100 <= status < 200  # interim responses: RFC 9110, section 15.2
-        if self._is_final and self._tunnel and 200 <= status < 300:
-            self._finish(keep=True)
-        elif self._is_final and self._head_only:
+        if self._is_final and self._head_only:
             self._finish(keep=False)
 
     def on_body(self, data: bytes) -> None:

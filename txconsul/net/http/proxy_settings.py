@@ -3,7 +3,7 @@ The proxy of an HTTP request, from the variables C{HTTP_PROXY}, C{HTTPS_PROXY} a
 
 Addresses of this host are never requested through a proxy.
 
-Source: the documentation of Go's C{net/http.ProxyFromEnvironment}; RFC 9110, section 9.3.6 (CONNECT).
+Source: the documentation of Go's C{net/http.ProxyFromEnvironment}.
 """
 
 from __future__ import annotations
@@ -11,21 +11,20 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from urllib.parse import SplitResult, unquote, urlsplit
+from urllib.parse import SplitResult, unquote, unquote_to_bytes, urlsplit
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IProtocolFactory
+from twisted.python.failure import Failure
 
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import CannotDial, Connect, Target, as_go_error, factory_for
-from txconsul.net.http.http1 import HTTPClientProtocol
+from txconsul.net.dialing import CannotDial, Connect, Target
+from txconsul.net.tunnels import Proxy, ProxyError, open_tunnel
 
 PORTS = {"http": 80, "https": 443}
 #: Means every host in C{NO_PROXY}.
 EVERY = "*"
-#: Bytes that are kept of a proxy's refusal.
-REFUSAL_BYTES_MAX = 1024
 
 
 def proxy_for(url: SplitResult, environment: Mapping[str, str]) -> SplitResult | None:
@@ -109,23 +108,18 @@ def authorization(url: SplitResult) -> str:
 
 def tunnel(network: INetwork, proxy: SplitResult) -> Connect:
     """Return a function for L{txconsul.net.dialing.dial} that connects through an HTTP proxy, with C{CONNECT}."""
+    host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
+    user = None if proxy.username is None else unquote_to_bytes(proxy.username)
+    settings = Proxy("http", host, port, user, unquote_to_bytes(proxy.password or ""))
 
-    async def connect(target: Target, factory: IProtocolFactory) -> IProtocol:
-        host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
-        client = await network.connect(Target(host, port).description(), factory_for(HTTPClientProtocol))
-        where = f"[{target.host}]:{target.port}" if ":" in target.host else f"{target.host}:{target.port}"
-        lines = [f"CONNECT {where} HTTP/1.1", f"Host: {where}"]
-        if proxy.username is not None:
-            lines.append(f"Proxy-Authorization: {authorization(proxy)}")
-        request = "\r\n".join((*lines, "", "")).encode()
-        response = await client.request(request, body_size_max=REFUSAL_BYTES_MAX, tunnel=True).addErrback(as_go_error)
-        if not 200 <= response.status < 300:
-            client.close()
-            raise CannotDial(response.reason or str(response.status))
-        protocol = factory.buildProtocol(client.transport.getPeer())
-        assert protocol is not None
-        protocol.makeConnection(client.transport)
-        client.dataReceived, client.connectionLost = protocol.dataReceived, protocol.connectionLost
-        return protocol
+    def connect(target: Target, factory: IProtocolFactory) -> Deferred[IProtocol]:
+        return open_tunnel(network, settings, target.host, target.port, factory).addErrback(_as_go_refusal)
 
-    return lambda target, factory: Deferred.fromCoroutine(connect(target, factory))
+    return connect
+
+
+def _as_go_refusal(reason: Failure) -> Failure:
+    """Go's programs show only the reason phrase of a proxy's refusal."""
+    if isinstance(reason.value, ProxyError) and reason.value.phrase:
+        raise CannotDial(reason.value.phrase)
+    return reason
