@@ -23,7 +23,7 @@ class StoresTests(TestCase):
     async def written(self, hcl: str) -> tuple[list[int], int, str]:
         """Write a log. Return the sizes of its segments, the number of cached entries, and the node ID."""
         directory = self.mktemp()
-        configuration = load(agent_flags([f"-data-dir={directory}", "-hcl", hcl]), host=host_info())
+        configuration = load(agent_flags(["-server", f"-data-dir={directory}", "-hcl", hcl]), host=host_info())
         stores = open_stores(configuration, reactor, lambda: RANDOM)
         log: Any = stores.log
         log.append(entries(1, 3, size=10))

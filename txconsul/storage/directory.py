@@ -7,6 +7,7 @@ The data directory: its lock, its format version and its layout.
   - C{serf/}: the members and keys of the gossip pools.
   - C{kv-events/}: the history of the keys' changes, if the server has one.
   - C{raft/}: the segments of the log; C{raft/vote}: term and vote; C{raft/snapshots/}: snapshots.
+  - C{raft/backend} and C{raft/backends/NAME/}: in place of segments and vote, if the Raft backend is a plugin.
 """
 
 from __future__ import annotations
@@ -25,6 +26,8 @@ from txconsul.storage.file_system import DiskErrors, Files, replace_file
 
 #: The version of this layout. It increases when older programs would misread a directory.
 FORMAT = 1
+#: The version if the Raft backend is a plugin. Older programs would not see its data, and start with an empty log.
+PLUGIN_FORMAT = 2
 #: The largest accepted format file, lock or node id.
 _TEXT_BYTES_MAX = 4096
 #: Seconds between two attempts to lock a directory.
@@ -49,10 +52,13 @@ class DataDirectory:
     @ivar path: the directory.
     @ivar raft: the directory of the log's segments.
     @ivar vote: the file with term and vote.
+    @ivar backend_marker: the file that names the Raft backend, if that is a plugin.
+    @ivar backends: has the directory of that plugin.
     @ivar snapshots: the directory of the snapshots.
     @ivar serf: the directory of the gossip pools' files.
     @ivar kv_events: the directory of the history of the keys' changes. Only a server with this history has it.
     @ivar node_id: the file with the node's UUID.
+    @ivar format: the version of the layout, after L{open}.
     """
 
     def __init__(self, path: str | Path) -> None:
@@ -60,10 +66,13 @@ class DataDirectory:
         self.path = Path(path).absolute()
         self.raft = self.path / "raft"
         self.vote = self.raft / "vote"
+        self.backend_marker = self.raft / "backend"
+        self.backends = self.raft / "backends"
         self.snapshots = self.raft / "snapshots"
         self.serf = self.path / "serf"
         self.kv_events = self.path / "kv-events"
         self.node_id = self.path / "node-id"
+        self.format = FORMAT
         self._lock: int | None = None
 
     def open(self, patience: float = 0.0) -> None:
@@ -92,6 +101,14 @@ class DataDirectory:
         except BaseException:
             self.close()
             raise
+
+    def create_for_plugin(self, name: str) -> None:
+        """Make older programs refuse this directory, then create that of a Raft backend. May raise L{OSError}."""
+        if self.format != PLUGIN_FORMAT:
+            self._write_format(PLUGIN_FORMAT)
+        for part in (self.backends, self.backends / name):
+            part.mkdir(mode=0o700, exist_ok=True)
+            sync_directory(part.parent)
 
     def close(self) -> None:
         """Unlock the directory. Has no effect if it is not locked."""
@@ -135,18 +152,23 @@ class DataDirectory:
                         f"data directory {self.path}: raft/{name} is Consul's own; take a snapshot of that server "
                         "and restore it here, with another data directory"
                     )
-            replace_text(path, f"{FORMAT}\n")
+            self._write_format(PLUGIN_FORMAT if self.backend_marker.exists() or self.backends.exists() else FORMAT)
             return
         if not text.strip().isascii() or not text.strip().isdigit() or int(text) < 1:
             raise DirectoryRefused(
                 f"{path}: not a format number: {text[:20]!r}. If no newer txconsul has used this directory, delete only"
                 " this file"
             )
-        if int(text) > FORMAT:
+        if int(text) > PLUGIN_FORMAT:
             raise DirectoryRefused(
                 f"data directory {self.path} has format {int(text)}, written by a newer txconsul; "
-                f"this one reads formats up to {FORMAT}"
+                f"this one reads formats up to {PLUGIN_FORMAT}"
             )
+        self.format = int(text)
+
+    def _write_format(self, version: int) -> None:
+        replace_text(self.path / "format", f"{version}\n")
+        self.format = version
 
 
 def _try_lock(descriptor: int) -> bool:

@@ -105,6 +105,12 @@ class RaftSettings(Section, frozen=True, kw_only=True):
     leader_lease_timeout: float = setting(
         "", "ConsulRaftLeaderLeaseTimeout", "500ms", key="consul.raft.leader_lease_timeout", dev="20ms", fixed=True
     )
+    backend: str = setting(
+        "Where a server stores its log: the name of a plugin, or `default`, `boltdb` or `wal`, which all mean"
+        " txconsul's own format. A server refuses the data of another backend.",
+        key="raft_logstore.backend",
+    )
+    backend_options: Mapping[str, str] = setting("Options for a backend of a plugin.", key="raft_logstore.options")
     segment_bytes: int = setting(
         "Size of each segment file of the Raft log, in MiB.",
         "",

@@ -61,10 +61,6 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
         reload=True,
     ),
     Setting(
-        "`boltdb` or `wal`, as in Consul. Both mean the same here: txconsul has a log format of its own.",
-        key="raft_logstore.backend",
-    ),
-    Setting(
         "Accepted, but never off: log entries have checksums, which are verified whenever they are read.",
         key="raft_logstore.verification.enabled",
         type=Type(BOOL),

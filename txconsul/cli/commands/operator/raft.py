@@ -11,7 +11,7 @@ from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.tables import table
 from txconsul.errors import TxconsulError
-from txconsul.language.go.flags import BOOL, STRING, Flag
+from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
 
 if TYPE_CHECKING:
     from txconsul.records.raft.log import Configuration
@@ -133,6 +133,7 @@ that it has. Then, for each other server, whether it was left or is new:
 @command(
     Flag("address", STRING, "With -alone: the new address of the server, IP:port, if it has changed."),
     Flag("alone", BOOL, "Make this server the only one at its next start, with all its data."),
+    Flag("backend-option", KEY_VALUES, "One of the server's raft_logstore.options, as key=value. May be repeated."),
     Flag("data-dir", STRING, "Data directory of an agent that does not run."),
 )
 def recover(call: Call) -> None:
@@ -180,17 +181,22 @@ def _show_data(call: Call, directory: DataDirectory, node_id: str) -> Configurat
 
     @return: that configuration.
     """
+    from twisted.internet.task import Clock
+
+    from txconsul.agent.server.backends import OpenBackend, find_backend
     from txconsul.consensus.startup import read_log_and_configuration
     from txconsul.records.operator.snapshot import SnapshotMeta
     from txconsul.records.raft.log import Suffrage
+    from txconsul.storage.backend_marker import BUILT_IN, stored_backend
     from txconsul.storage.disk_thread import Inline
-    from txconsul.storage.segments import SegmentLog
-    from txconsul.storage.snapshots import SnapshotStore
 
-    metas = SnapshotStore(str(directory.snapshots), Inline()).list()
-    log, latest = read_log_and_configuration(
-        SegmentLog(str(directory.raft), Inline()), metas[0] if metas else SnapshotMeta()
-    )
+    backend = find_backend(stored_backend(directory) or BUILT_IN, call.flags["backend-option"])
+    stores = OpenBackend(directory, backend, Clock(), lambda name: Inline())
+    try:
+        metas = stores.snapshots.list()
+        log, latest = read_log_and_configuration(stores.log, metas[0] if metas else SnapshotMeta())
+    finally:
+        stores.close()
     if not log.last:
         raise Failed(f"The server of {directory.path} has no data: there is nothing to recover")
     call.print(f"Server {node_id}\nNewest entry: term {log.last_term}, index {log.last}\n")

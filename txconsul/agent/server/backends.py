@@ -1,0 +1,202 @@
+"""Chooses the backend of Raft's stores, and opens it in a data directory."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, NamedTuple
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from zope.interface.verify import verifyObject
+
+from txconsul.errors import TxconsulError
+from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
+from txconsul.plugins import RAFT_BACKENDS, PluginError
+from txconsul.storage.backend import RaftStores, StoreContext
+from txconsul.storage.backend_marker import BUILT_IN, MarkerFile, MarkingLog, MarkingStableStore, refuse_other_backend
+from txconsul.storage.directory import DataDirectory, DirectoryRefused
+from txconsul.storage.disk_thread import Worker
+from txconsul.storage.segment_backend import BUILT_IN_NAMES, SegmentBackend
+from txconsul.storage.segments import TAIL_BYTES_MAX
+from txconsul.storage.snapshots import SnapshotStore
+
+if TYPE_CHECKING:
+    from txconsul.agent.configuration import Configuration
+
+#: The name of a backend is also that of its directory.
+_NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
+
+_log = Logger("txconsul.storage")
+
+
+class Backend(NamedTuple):
+    """A provider, with what the configuration says about it. See L{StoreContext} for C{cache_bytes}."""
+
+    provider: IRaftStoreProvider
+    options: Mapping[str, str]
+    cache_bytes: int = TAIL_BYTES_MAX
+
+    @property
+    def is_built_in(self) -> bool:
+        return isinstance(self.provider, SegmentBackend)
+
+
+def configured_backend(configuration: Configuration) -> Backend | None:
+    """
+    The backend of a server. None for a client agent: it has no log, so the plugin need not be installed.
+
+    @raise PluginError: the backend is not installed, is broken, or refuses its options.
+    """
+    if not configuration.server:
+        return None
+    raft = configuration.raft
+    backend = find_backend(raft.backend or BUILT_IN, raft.backend_options, configuration.plugins)
+    if backend.is_built_in:
+        backend = backend._replace(options={"segment_bytes": str(raft.segment_bytes)})
+    return backend._replace(cache_bytes=0) if raft.disable_log_cache else backend
+
+
+def validate_backend(configuration: Configuration, warn: Callable[[str], object]) -> None:
+    """@raise PluginError: see L{configured_backend}."""
+    backend = configured_backend(configuration)
+    if backend is None:
+        return
+    if backend.is_built_in and configuration.raft.backend_options:
+        warn("raft_logstore.options has no effect on the built-in backend")
+    if not backend.is_built_in and not configuration.data_dir:
+        warn(f"raft_logstore.backend {backend.provider.name!r} has no effect without data_dir: the log is in memory")
+
+
+def find_backend(name: str, options: Mapping[str, str], plugins: Iterable[object] = ()) -> Backend:
+    """
+    Find a provider, and validate its options. The built-in one takes none from users.
+
+    @param plugins: those that a program gave to its agent.
+    @raise PluginError: it is not installed, is broken, or refuses the options.
+    """
+    provider = RAFT_BACKENDS.including(plugins).get(name)
+    if isinstance(provider, SegmentBackend):
+        return Backend(provider, {})
+    if name != provider.name or not _NAME.fullmatch(name) or name in BUILT_IN_NAMES:
+        raise PluginError(
+            f"a Raft backend cannot be named {provider.name!r}: use up to 64 letters, digits, '-' and '_', and none of"
+            f" {', '.join(BUILT_IN_NAMES)}"
+        )
+    with _naming_errors(provider):
+        provider.validate(dict(options))
+    return Backend(provider, options)
+
+
+class OpenBackend:
+    """The stores of a backend in a data directory, with their threads."""
+
+    log: ILogStore
+    stable: IStableStore
+    snapshots: ISnapshotStore
+
+    def __init__(
+        self,
+        directory: DataDirectory,
+        backend: Backend | None,
+        reactor: IReactorTime,
+        new_worker: Callable[[str], Worker],
+    ) -> None:
+        """
+        @param directory: it is open.
+        @param backend: None for a client agent. It never writes a log, so it accepts the data of any backend.
+        @param new_worker: see L{StoreContext}.
+        @raise DirectoryRefused: the directory has data of another backend, or the backend has lost its data.
+        @raise Corrupt: a file is damaged; the text names it.
+        @raise PluginError: the plugin failed.
+        """
+        self._create_worker = new_worker
+        self._workers: list[Worker] = []
+        if backend is None:
+            backend = find_backend(BUILT_IN, {})
+        else:
+            refuse_other_backend(directory, BUILT_IN if backend.is_built_in else backend.provider.name)
+        provider = backend.provider
+        marker = None if backend.is_built_in else MarkerFile(directory, provider.name)
+        context = StoreContext(
+            directory=directory.raft if marker is None else directory.backends / provider.name,
+            reactor=reactor,
+            new_worker=self._new_worker,
+            cache_bytes=backend.cache_bytes,
+        )
+        self._provider = provider
+        self._stores: RaftStores | None = None
+        try:
+            with _naming_errors(provider):
+                self._stores = stores = _verified(provider.open(dict(backend.options), context))
+                self.log, self.stable = stores.log, stores.stable
+                self.snapshots = self._open_snapshots(directory, stores)
+                if marker is not None:
+                    marker.verify(self.log, self.stable, self.snapshots)
+                    self.log = MarkingLog(stores.log, marker, self._new_worker("raft marker"))
+                    self.stable = MarkingStableStore(stores.stable, marker)
+        except BaseException:
+            self.close()
+            raise
+
+    def publish_metrics(self, metrics: IMetricSink) -> None:
+        """@raise PluginError: the plugin failed."""
+        assert self._stores is not None
+        with _naming_errors(self._provider):
+            self._stores.publish_metrics(metrics)
+
+    def close(self) -> Deferred[None]:
+        """Close the stores, then their threads. Errors are logged."""
+        return Deferred.fromCoroutine(self._close())
+
+    async def _close(self) -> None:
+        for close in () if self._stores is None else (self.log.close, self._stores.close):
+            try:
+                await close()
+            except Exception:
+                _log.failure("Cannot close the Raft backend {name}", name=self._provider.name)
+        for worker in self._workers:
+            await worker.close()
+
+    def _new_worker(self, name: str) -> Worker:
+        self._workers.append(self._create_worker(name))
+        return self._workers[-1]
+
+    def _open_snapshots(self, directory: DataDirectory, stores: RaftStores) -> ISnapshotStore:
+        if stores.snapshots is None:
+            snapshots = SnapshotStore(str(directory.snapshots), self._new_worker("snapshots"))
+            snapshots.set_aside_damaged(stores.log)
+            return snapshots
+        if any(directory.snapshots.iterdir()):
+            raise DirectoryRefused(
+                f"{directory.snapshots} has this server's snapshots, but the Raft backend {self._provider.name!r} now"
+                " has a snapshot store of its own. Use its earlier version and options"
+            )
+        return stores.snapshots
+
+
+def _verified(stores: object) -> RaftStores:
+    """@raise Exception: the result of a provider's C{open} is not what the interface says."""
+    if not isinstance(stores, RaftStores):
+        raise TypeError(f"open returned {type(stores).__name__}, not RaftStores")
+    verifyObject(ILogStore, stores.log)
+    verifyObject(IStableStore, stores.stable)
+    if stores.snapshots is not None:
+        verifyObject(ISnapshotStore, stores.snapshots)
+    return stores
+
+
+@contextmanager
+def _naming_errors(provider: IRaftStoreProvider) -> Iterator[None]:
+    """Convert a plugin's exceptions to a L{PluginError} with its name. Those of txconsul have their own texts."""
+    try:
+        yield
+    except TxconsulError:
+        raise
+    except Exception as error:
+        if isinstance(provider, SegmentBackend):
+            raise
+        reason = str(error) if isinstance(error, ValueError) else f"{type(error).__name__}: {error}"
+        raise PluginError(f"the Raft backend {provider.name!r} cannot be used: {reason}") from error
