@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import cached_property
+
 import msgspec
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.python.failure import Failure
@@ -20,6 +22,18 @@ from txconsul.agent.watches.watch_definitions import configured_watches
 
 class Agent(AgentParts):
     """One agent, as a Twisted service. See L{AgentParts} for its arguments and attributes."""
+
+    _is_stopping = False
+
+    @cached_property
+    def listening(self) -> Deferred[None]:
+        """Fires when all ports are open."""
+        return Deferred()
+
+    @cached_property
+    def ready(self) -> Deferred[object]:
+        """Fires when all ports are open, and a server knows a leader or a client has found a server."""
+        return DeferredList([self.listening, self.delegate.ready])  # type: ignore[return-value]
 
     # ---- reloading ----
 
@@ -102,6 +116,8 @@ class Agent(AgentParts):
         await self.pools.when_open()
         if self._auto_encrypt is not None:
             await self._auto_encrypt.first
+        if self._is_stopping:
+            return
         configuration = self.reloading.current
         self._registrations.load(configuration.services, configuration.checks)
         self._loaded.callback(None)
@@ -116,6 +132,7 @@ class Agent(AgentParts):
                 exhausted=self._failed,
             )
             joins.setServiceParent(self)
+            self.listening.callback(None)
 
     def _servers_ready(self, _: object) -> None:
         if not self._configuration.retry_join:  # otherwise that calls this
@@ -128,16 +145,19 @@ class Agent(AgentParts):
 
     def stopService(self) -> Deferred[None]:
         """Close the ports, finish the requests under way, and close everything else."""
+        self._is_stopping = True
         self._environment.notify("STOPPING=1")
         self._log.info("Stopping")
         return Deferred.fromCoroutine(self._stop())
 
     async def _stop(self) -> None:
         self.reloading.stop()
-        if self.running:
-            await self._stop_parts()
-        await self._file_writer.flush()
-        await self._stores.close()
+        try:
+            if self.running:
+                await self._stop_parts()
+            await self._file_writer.flush()
+        finally:
+            await self._stores.close()
         self._log.info("Stopped")
 
     async def _stop_parts(self) -> None:

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import gc
 import os
+import resource
 import socket
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from random import Random, SystemRandom
 from typing import Literal
 from uuid import UUID
@@ -66,23 +67,26 @@ class Environment:
         return str(UUID(bytes=self.random.randbytes(16), version=4))
 
 
+def shared_process() -> Environment:
+    """The environment of the present process, if that belongs to an application: nothing of it is changed."""
+    return Environment(
+        SystemRandom(),
+        time.time_ns,
+        socket.gethostname(),
+        begin=lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+        notify=lambda state: None,
+        nameserver=system_nameserver,
+        environment=os.environ,
+        busy_seconds=time.thread_time,
+    )
+
+
 def this_process() -> Environment:
-    """The environment of the present process."""
+    """The environment of the present process, if that belongs to the agent."""
     freezer = GarbageCollector()
 
     def begin() -> int:
         configure_collector(freezer)
         return raise_file_limit()
 
-    return Environment(
-        SystemRandom(),
-        time.time_ns,
-        socket.gethostname(),
-        begin,
-        notify,
-        system_nameserver,
-        gc.callbacks,
-        freezer.wrote,
-        os.environ,
-        time.thread_time,
-    )
+    return replace(shared_process(), begin=begin, notify=notify, collector_callbacks=gc.callbacks, wrote=freezer.wrote)

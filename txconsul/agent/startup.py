@@ -1,4 +1,4 @@
-"""Makes an agent from its configuration, for C{txconsul agent} and C{twist txconsul}."""
+"""Makes an agent from its configuration, for C{txconsul agent}, C{twist txconsul} and C{make_agent}."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent
 from txconsul.agent.configuration import Configuration
-from txconsul.agent.environment import this_process
+from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.errors import Corrupt, TxconsulError
+from txconsul.interfaces import INetwork
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
@@ -87,6 +88,32 @@ def open_stores(configuration: Configuration, reactor: IReactor, new_id: Callabl
     )
 
 
+def open_agent(
+    configuration: Configuration,
+    reactor: IReactor,
+    network: INetwork,
+    environment: Environment,
+    failed: Callable[[Failure], object],
+    ended: Callable[[], object],
+    reread: Callable[[], Configuration] | None = None,
+    change_log_level: Callable[[str], object] | None = None,
+) -> Agent:
+    """
+    Open the stores, and make an agent with them. Its C{stopService} closes them. See
+    L{AgentParts<txconsul.agent.parts.AgentParts>} for the parameters.
+
+    @raise TxconsulError: the data directory cannot be used, or its state is too old.
+    @raise OSError: the data directory cannot be read or written.
+    """
+    check_last_seen(configuration, environment.now_utc())
+    stores = open_stores(configuration, reactor, environment.new_id)
+    try:
+        return Agent(configuration, stores, network, environment, failed, reread, change_log_level, ended)
+    except BaseException:
+        stores.close()
+        raise
+
+
 def assemble(
     configuration: Configuration,
     reactor: Any,
@@ -96,38 +123,37 @@ def assemble(
     early: Mapping[str, socket.socket] | None = None,
 ) -> Agent:
     """
-    Make an agent that runs on this machine.
+    Make an agent that has this process for itself.
 
     @param stop: ends the process with a failure status; called at most once.
     @param reread: reads the configuration again, for a reload; it may raise L{TxconsulError}.
     @param change_log_level: changes the log level, for a reload.
     @param early: see L{open_early<txconsul.agent.listeners.early_http.open_early>}.
-    @raise TxconsulError: the data directory cannot be used, or its state is too old.
-    @raise OSError: the data directory cannot be read or written.
+    @raise TxconsulError: see L{open_agent}, like C{OSError}.
     """
-    environment = this_process()
-    check_last_seen(configuration, environment.now_utc())
-    stores = open_stores(configuration, reactor, environment.new_id)
-
     failures: list[Failure] = []
 
     def on_failure(reason: Failure) -> None:
         failures.append(reason)
-        if len(failures) > 1:  # one cause often has several effects, and the process is already stopping
-            return
-        if isinstance(reason.value, TxconsulError | OSError | CannotListenError):
-            _log.error("The agent cannot continue: error={error}", error=explain_error(reason.value))
-        else:
-            _log.failure("The agent cannot continue", failure=reason)
-        stop()
+        if len(failures) == 1:  # one cause often has several effects, and the process is already stopping
+            log_failure(reason)
+            stop()
 
     def on_left() -> None:
         stop_once(reactor)
 
     network = DirectNetwork(reactor, early=early)
-    agent = Agent(configuration, stores, network, environment, on_failure, reread, change_log_level, on_left)
+    agent = open_agent(configuration, reactor, network, this_process(), on_failure, on_left, reread, change_log_level)
     LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
     return agent
+
+
+def log_failure(reason: Failure) -> None:
+    """Log the error that ends an agent. Only an unexpected one gets a traceback."""
+    if isinstance(reason.value, TxconsulError | OSError | CannotListenError):
+        _log.error("The agent cannot continue: error={error}", error=explain_error(reason.value))
+    else:
+        _log.failure("The agent cannot continue", failure=reason)
 
 
 def explain_error(error: BaseException) -> str:

@@ -1,0 +1,269 @@
+"""Agents inside an application's process, on real sockets."""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import re
+import resource
+import signal
+import sys
+import threading
+from pathlib import Path
+from typing import Any
+
+from twisted.application.service import IService, MultiService
+from twisted.internet import reactor
+from twisted.internet.defer import gatherResults
+from twisted.internet.protocol import Factory
+from twisted.internet.utils import getProcessOutputAndValue
+from twisted.logger import capturedLogs, formatEvent, globalLogPublisher
+from twisted.trial.unittest import SynchronousTestCase, TestCase
+from zope.interface import implementer
+from zope.interface.verify import verifyObject
+
+from tests.real.process import own_address
+from tests.waiting import DEADLINE_SECONDS, eventually
+from txconsul import make_agent
+from txconsul.embedding import AgentService
+from txconsul.errors import ConfigurationError, TxconsulError, Unavailable
+from txconsul.interfaces import ITransportProvider
+from txconsul.net.direct import DirectNetwork
+from txconsul.net.http.client import request
+from txconsul.storage.directory import DataDirectory
+from txconsul.testing.contracts.networks import Collector
+from txconsul.testing.free_ports import FreePorts
+
+ROOT = Path(__file__).resolve().parents[1]
+SERVER = {"server": True, "bootstrap_expect": 1}
+
+
+def process_state() -> dict[str, object]:
+    """What an agent must leave as it is, also while it runs."""
+    return {
+        "signals": [signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)],
+        "collector": (gc.get_threshold(), gc.get_freeze_count() > 0, list(gc.callbacks)),
+        "files": resource.getrlimit(resource.RLIMIT_NOFILE),
+        "observers": list(globalLogPublisher._observers),
+        "reactor": (reactor.seconds, reactor._poller),
+    }
+
+
+@implementer(ITransportProvider)
+class Recording:
+    """A transport that is not installed."""
+
+    name = "recording"
+
+    def __init__(self) -> None:
+        self.links: list[str] = []
+
+    def network(self, options: dict[str, str], below: Any, context: Any) -> Any:
+        self.links.append(context.link)
+        return below
+
+
+class ValidationTests(SynchronousTestCase):
+    """C{make_agent} refuses what a normal start refuses."""
+
+    def test_refused(self) -> None:
+        """Each error is a ConfigurationError that names the cause."""
+        for text, configuration, arguments in [
+            ("invalid config key colour", {"colour": 1}, {}),
+            ("Invalid log level", {"log_level": "loud"}, {}),
+            ("VerifyIncoming", {"verify_incoming": True}, {}),  # an old key is not ignored
+            ("type set", {"retry_join": {"a"}}, {}),
+            ("must be a dict", "agent.hcl", {}),
+            ("-colour", {}, {"flags": ["-colour"]}),
+            ("list of strings", {}, {"flags": "-dev"}),
+            ("provides no interface", {}, {"plugins": [Recording]}),
+            ("network is broken", {}, {"network": object()}),
+        ]:
+            error = self.assertRaises(ConfigurationError, make_agent, configuration, **{"flags": ["-dev"], **arguments})
+            self.assertIn(text, str(error))
+
+    def test_neverStarted(self) -> None:
+        """An agent that was not started holds nothing, and can be stopped."""
+        directory, threads = Path(self.mktemp()), set(threading.enumerate())
+        agent = make_agent({**SERVER, "data_dir": directory, "bind_addr": "127.0.0.1"})
+        verifyObject(IService, agent)
+        self.assertEqual(list(directory.iterdir()), [])
+        self.assertLessEqual(set(threading.enumerate()), threads)
+        ready = agent.when_ready()
+        self.failureResultOf(agent.reload(), Unavailable)
+        self.successResultOf(agent.stopService())
+        self.failureResultOf(ready, Unavailable)
+
+
+class RunningTests(TestCase):
+    """Trial also verifies that no socket and no timer remains in the reactor."""
+
+    timeout = DEADLINE_SECONDS
+
+    def make(self, keys: dict[str, Any], **arguments: Any) -> AgentService:
+        host, _ = own_address()
+        keys = {
+            "node_name": host.replace(".", "-"),
+            "bind_addr": host,
+            "client_addr": host,
+            "data_dir": self.mktemp(),
+            "performance": {"raft_multiplier": 1, "leave_drain_time": "1ms"},
+            "leave_on_terminate": False,
+            **keys,
+        }
+        agent = make_agent(keys, **arguments)
+        self.addCleanup(agent.stopService)
+        return agent
+
+    async def start(self, keys: dict[str, Any], **arguments: Any) -> AgentService:
+        agent = self.make(keys, **arguments)
+        agent.startService()
+        await agent.when_ready()
+        return agent
+
+    async def ask(self, agent: AgentService, method: str, target: str, body: bytes = b"") -> bytes:
+        response = await request(DirectNetwork(reactor), f"tcp:{agent.addresses['http'][0]}", method, target, body)
+        self.assertEqual(response.status, 200, response.body)
+        return response.body
+
+    async def test_twoAgents(self) -> None:
+        """A server and a client agent work in one process, change nothing in it, and leave nothing behind."""
+        before, threads = process_state(), set(threading.enumerate())
+        plugin = Recording()
+        server = await self.start({**SERVER, "transports": {"rpc": "twisted"}})
+        client = await self.start(
+            {"retry_join": server.addresses["serf_lan"], "transports": {"lan": "recording"}}, plugins=[plugin]
+        )
+        await self.ask(client, "PUT", "/v1/kv/a", b"1")
+        self.assertEqual(await self.ask(server, "GET", "/v1/kv/a?raw"), b"1")
+        self.assertEqual(set(plugin.links), {"lan"})
+        self.assertEqual(process_state(), before)
+        idle = [
+            await DirectNetwork(reactor).connect(f"tcp:{server.addresses[port][0]}", Factory.forProtocol(Collector))
+            for port in ("http", "dns", "server", "serf_lan")
+        ]
+        await self.ask(server, "GET", "/v1/status/leader")
+        await gatherResults([client.stopService(), server.stopService(), *(connection.ended for connection in idle)])
+        self.assertLessEqual(set(threading.enumerate()), threads)
+
+    async def test_restart(self) -> None:
+        """A stopped agent starts again, with its ports and its data. A running one refuses that."""
+        agent = await self.start(SERVER)
+        self.assertRaises(RuntimeError, agent.startService)
+        await self.ask(agent, "PUT", "/v1/kv/a", b"1")
+        await agent.stopService()
+        agent.startService()
+        await agent.when_ready()
+        self.assertEqual(await self.ask(agent, "GET", "/v1/kv/a?raw"), b"1")
+
+    async def test_stopDuringStart(self) -> None:
+        """The agent can be stopped at once, and then has released its data directory."""
+        directory = self.mktemp()
+        agent = self.make({**SERVER, "data_dir": directory})
+        agent.startService()
+        ready = agent.when_ready()
+        await agent.stopService()
+        self.failureResultOf(ready, Unavailable)
+        unlocked = DataDirectory(directory)
+        unlocked.open()
+        unlocked.close()
+
+    async def test_failure(self) -> None:
+        """A port that is in use stops only this service, and the application gets the error."""
+        application, agent = MultiService(), self.make(SERVER)
+        agent.setServiceParent(application)
+        port = reactor.listenTCP(8500, Factory(), interface=agent.addresses["http"][0].partition(":")[0])
+        self.addCleanup(port.stopListening)
+        application.startService()
+        for waiting in (agent.when_ready(), agent.when_stopped()):
+            error = await self.assertFailure(waiting, TxconsulError)
+            self.assertIn("Failed to listen for HTTP", str(error))
+        self.assertEqual((agent.running, application.running), (False, True))
+        await application.stopService()
+
+    async def test_unusableDirectory(self) -> None:
+        """An error of the data directory is reported in the same way."""
+        directory = Path(self.mktemp())
+        agent = self.make({**SERVER, "data_dir": directory})
+        (directory / "format").write_text("of another program")
+        agent.startService()
+        self.assertIn(directory.name, str(await self.assertFailure(agent.when_ready(), TxconsulError)))
+
+    async def test_leave(self) -> None:
+        """A leave over HTTP stops the service. A client agent also leaves when the application stops it."""
+        fast = {"gossip_lan": {"gossip_interval": "10ms"}}
+        server = await self.start({**SERVER, **fast})
+        keys = {"retry_join": server.addresses["serf_lan"], **fast}
+        asked, stopped, leaving = [await self.start({**keys, "leave_on_terminate": n == 1}) for n in range(3)]
+        ended = gatherResults([asked.when_stopped(), stopped.stopService(), leaving.leave()])
+        await self.ask(asked, "PUT", "/v1/agent/leave")
+        await ended
+
+        async def all_have_left() -> bool:
+            members = json.loads(await self.ask(server, "GET", "/v1/agent/members"))
+            return sorted(member["Status"] for member in members) == [1, 3, 3, 3]
+
+        await eventually(all_have_left)
+
+    async def test_reload(self) -> None:
+        """Files are read again, and the dict overrides them. The log says which settings are not used."""
+        file = Path(self.mktemp() + ".hcl")
+        file.write_text('node_meta { a = "1", b = "1" }')
+        with capturedLogs() as events:
+            agent = await self.start(
+                {**SERVER, "node_meta": {"b": "dict"}, "log_json": True}, flags=["-config-file", str(file)]
+            )
+        self.assertIn("not used for it: log_json", "".join(map(formatEvent, events)))
+        file.write_text('node_meta { a = "2", b = "2" }')
+        await agent.reload()
+        meta = json.loads(await self.ask(agent, "GET", "/v1/agent/self"))["Meta"]
+        self.assertEqual((meta["a"], meta["b"]), ("2", "dict"))
+
+    async def test_ownNetwork(self) -> None:
+        """A client agent without servers listens, on the application's network, and is not ready."""
+        network = FreePorts(reactor)
+        self.addCleanup(network.close)
+        agent = self.make({}, network=network)
+        agent.startService()
+        await agent.when_listening()
+        response = await request(network, f"tcp:127.0.0.1:{network.port(8500)}", "GET", "/v1/agent/members")
+        self.assertEqual(response.status, 200)
+        self.assertNoResult(agent.when_ready().addErrback(lambda _: None))
+
+
+class DocumentationTests(TestCase):
+    """The examples of docs/extending.md, each in a process of its own."""
+
+    timeout = DEADLINE_SECONDS
+
+    def write_example(self, number: int, name: str, end: str = "") -> str:
+        """Write an example, with an address that no other test uses."""
+        section = (ROOT / "docs" / "extending.md").read_text().partition("## An agent in your application")[2]
+        code = re.findall(r"```python\n(.*?)```", section, re.DOTALL)[number]
+        directory = Path(self.mktemp()).absolute()
+        directory.mkdir()
+        (directory / name).write_text(code.replace("127.0.0.1", own_address()[0]) + end)
+        return str(directory / name)
+
+    async def run_python(self, *arguments: str) -> bytes:
+        environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+        directory = os.path.dirname(arguments[-1])
+        output, errors, status = await getProcessOutputAndValue(sys.executable, arguments, environment, directory)
+        self.assertEqual(status, 0, errors)
+        return output
+
+    async def test_asyncio(self) -> None:
+        """The program runs on the reactor for asyncio."""
+        program = (
+            "from twisted.internet import asyncioreactor as r; r.install(); import sys; exec(open(sys.argv[1]).read())"
+        )
+        self.assertIn(b"blue", await self.run_python("-c", program, self.write_example(0, "program.py")))
+
+    async def test_tac(self) -> None:
+        """The application of the .tac file ends when its agent has stopped."""
+        file = self.write_example(1, "app.tac", "agent.when_ready().addCallback(lambda _: agent.stopService())\n")
+        program = "from twisted.scripts.twistd import run; run()"
+        output = await self.run_python("-c", program, "--pidfile=", "-ny", file)
+        self.assertIn(b"Leadership is established", output)
+        self.assertNotIn(b"Traceback", output)

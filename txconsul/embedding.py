@@ -1,0 +1,339 @@
+"""Run an agent inside a Twisted application."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+from zope.interface import Invalid, providedBy
+from zope.interface.verify import verifyObject
+
+from txconsul.agent.agent import Agent
+from txconsul.agent.configuration import Configuration, agent_flags, load
+from txconsul.agent.environment import shared_process
+from txconsul.agent.startup import log_failure, open_agent
+from txconsul.agent.startup_validation import validate_configuration
+from txconsul.errors import ConfigurationError, Unavailable
+from txconsul.interfaces import INetwork
+from txconsul.language.go.flags import FlagError, HelpRequested
+from txconsul.net.direct import DirectNetwork
+from txconsul.net.interfaces import global_reactor
+from txconsul.net.nested_reactor import NestedReactor
+
+__all__ = ["AgentService", "make_agent"]
+
+#: Settings of the log's output, which belongs to the application.
+_LOG_KEYS = ("enable_syslog", "log_file", "log_json", "log_level")
+
+_log = Logger("txconsul.agent")
+
+
+def make_agent(
+    configuration: Mapping[str, object],
+    *,
+    flags: Sequence[str] = (),
+    plugins: Iterable[object] = (),
+    network: INetwork | None = None,
+    reactor: IReactorTime | None = None,
+) -> AgentService:
+    """
+    Validate a configuration as C{txconsul agent} does, and return an agent that is not started yet. This creates the
+    data directory, and opens nothing.
+
+    The agent leaves the process as it is: signal handlers, log observers, the garbage collector, the limit of open
+    files and the reactor's clock. It never stops the reactor, and does not notify systemd.
+
+    @param configuration: keys and values as in a configuration file in JSON. Paths may be C{os.PathLike}. It counts as
+        the last file.
+    @param flags: those of C{txconsul agent}, such as C{["-dev"]} or C{["-config-dir", "/etc/consul.d"]}.
+    @param plugins: objects that provide interfaces of plugins. The configuration selects them by their names. They need
+        not be installed, and come before installed ones with the same name.
+    @param network: replaces the operating system's sockets, for everything that the agent does. Its clock becomes the
+        agent's, and must be monotonic. The agent closes its ports on it, and nothing else.
+    @param reactor: by default the global one. It must support threads and C{IReactorFDSet}.
+    @raise ConfigurationError: the configuration, a flag, a plugin or the network cannot be used.
+    """
+    reactor = global_reactor() if reactor is None else reactor
+    plugins = tuple(plugins)
+    _verify_arguments(configuration, flags, plugins, network)
+    try:
+        settings = json.dumps(configuration, default=_json_value, allow_nan=False)
+        parsed_flags = agent_flags(list(flags))
+    except (TypeError, ValueError, FlagError, HelpRequested) as error:
+        raise ConfigurationError(f"invalid configuration: {error}") from None
+
+    def read() -> Configuration:
+        return validate_configuration(load(parsed_flags, settings=settings, for_start=True, plugins=plugins), reactor)
+
+    return AgentService(read, reactor, network)
+
+
+def _verify_arguments(configuration: object, flags: object, plugins: Iterable[object], network: object) -> None:
+    if not isinstance(configuration, Mapping):
+        raise ConfigurationError("the configuration must be a dict; name files with flags=['-config-file', PATH]")
+    if isinstance(flags, str):
+        raise ConfigurationError("flags must be a list of strings")
+    for plugin in plugins:
+        if not list(providedBy(plugin)):
+            raise ConfigurationError(f"the plugin {plugin!r} provides no interface: pass an instance of an implementer")
+    if network is not None:
+        try:
+            verifyObject(INetwork, network)
+        except Invalid as error:
+            raise ConfigurationError(f"the network is broken: {error}") from None
+
+
+def _json_value(value: object) -> object:
+    if isinstance(value, Mapping):
+        return dict(value)
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    raise TypeError(f"a value of type {type(value).__name__} is not possible in a configuration file")
+
+
+class AgentService(Service):
+    """
+    An agent as an C{IService}; L{make_agent} creates it. Call its methods in the reactor's thread.
+
+    If the agent fails or leaves, the service stops by itself; see L{when_stopped}. After a stop it can be started
+    again. Cancelling one of its Deferreds has no effect on the agent.
+    """
+
+    def __init__(self, read: Callable[[], Configuration], reactor: IReactorTime, network: INetwork | None) -> None:
+        """Use L{make_agent} instead."""
+        self._read = read
+        self._reactor = reactor
+        self._network = network
+        self._configuration = read()
+        self._run = _Run(self._on_stopping)
+
+    @property
+    def addresses(self) -> Mapping[str, Sequence[str]]:
+        """
+        The configured addresses on which the agent listens, such as C{{"http": ["127.0.0.1:8500"], ...}}. The keys are
+        those of the block C{ports}: C{http}, C{https}, C{dns}, C{grpc}, C{grpc_tls}, C{server}, C{serf_lan} and
+        C{serf_wan}. A disabled port has an empty list. A Unix socket is given by its path.
+        """
+        configuration = self._configuration
+        wan = configuration.serf_wan_bind
+        addresses = {
+            "http": configuration.http_addresses,
+            "https": configuration.https_addresses,
+            "dns": configuration.dns_addresses,
+            "grpc": configuration.grpc_addresses,
+            "grpc_tls": configuration.grpc_tls_addresses,
+            "server": [configuration.rpc_bind] if configuration.server else [],
+            "serf_lan": [configuration.serf_lan_bind],
+            "serf_wan": [wan] if configuration.server and wan is not None else [],
+        }
+        return {name: [str(address) for address in addresses[name]] for name in addresses}
+
+    def startService(self) -> None:
+        """
+        Lock and read the data directory, which blocks, and start the agent. An error is logged, and reported by
+        L{when_ready} and L{when_stopped}.
+
+        @raise RuntimeError: the agent is running, or its stop is not complete.
+        @raise ConfigurationError: after a stop the configuration is read again, and it has become invalid.
+        """
+        if self._run.is_over:
+            self._configuration = self._read()
+            self._run = _Run(self._on_stopping)
+        elif self._run.has_started:
+            raise RuntimeError("the agent is still running")
+        super().startService()
+        if ignored := [key for key in _LOG_KEYS if key in self._configuration.origins]:
+            _log.warn(
+                "The application decides about the log's output; not used for it: {keys}", keys=", ".join(ignored)
+            )
+        self._run.start(self._configuration, self._read, self._reactor, self._network)
+
+    def stopService(self) -> Deferred[None]:
+        """
+        Stop as at SIGTERM: with C{leave_on_terminate}, the default of client agents, the agent leaves first.
+
+        @return: a Deferred firing when its ports, connections, threads, timers and data directory are released. It
+            does not fail.
+        """
+        stopped = self.when_stopped().addErrback(lambda _: None)
+        self._run.terminate()
+        return stopped
+
+    def leave(self) -> Deferred[None]:
+        """
+        Leave the cluster as C{txconsul leave} does, and stop.
+
+        @return: the same as L{when_stopped}.
+        """
+        stopped = self.when_stopped()
+        self._run.leave()
+        return stopped
+
+    def reload(self) -> Deferred[None]:
+        """
+        Read the configuration files and certificates again, as at SIGHUP.
+
+        @return: a Deferred firing when they are in use. It fails with a L{TxconsulError<txconsul.errors.TxconsulError>}
+            if they are invalid, or if the agent does not run.
+        """
+        agent = self._run.agent
+        if agent is None or not self.running:
+            return fail(Unavailable("the agent is not running"))
+        return agent.reloading.reload()
+
+    def when_listening(self) -> Deferred[None]:
+        """@return: a Deferred firing when all ports are open. It fails like that of L{when_ready}."""
+        return self._run.listening.wait()
+
+    def when_ready(self) -> Deferred[None]:
+        """
+        Wait until all ports are open, and a server knows a leader or a client agent has found a server. There is no
+        timeout.
+
+        @return: a Deferred. If the agent stops before that, it fails with the agent's error, or else with
+            L{Unavailable<txconsul.errors.Unavailable>}.
+        """
+        return self._run.ready.wait()
+
+    def when_stopped(self) -> Deferred[None]:
+        """
+        @return: a Deferred firing when the agent has stopped and has released everything. If an error has ended the
+            agent, it fails with that.
+        """
+        return self._run.stopped.wait()
+
+    def _on_stopping(self) -> None:
+        super().stopService()
+
+
+class _Outcome:
+    """Something that succeeds or fails once, and that any number of callers wait for."""
+
+    def __init__(self) -> None:
+        self.has_fired = False
+        self._failure: Failure | None = None
+        self._waiting: list[Deferred[None]] = []
+
+    def wait(self) -> Deferred[None]:
+        if self.has_fired:
+            return succeed(None) if self._failure is None else fail(self._failure)
+        self._waiting.append(Deferred())
+        return self._waiting[-1]
+
+    def fire(self, failure: Failure | None = None) -> None:
+        if self.has_fired:
+            return
+        self.has_fired, self._failure = True, failure
+        waiting, self._waiting = self._waiting, []
+        for deferred in waiting:
+            if failure is None:
+                deferred.callback(None)
+            else:
+                deferred.errback(failure)
+
+
+class _Run:
+    """
+    One agent, from its start to its stop. What the agent reports is handled in the next turn, so that no code of the
+    application, and no stop, runs in the middle of the agent's own work.
+    """
+
+    def __init__(self, on_stopping: Callable[[], object]) -> None:
+        self.listening, self.ready, self.stopped = _Outcome(), _Outcome(), _Outcome()
+        self.agent: Agent | None = None
+        self.is_over = False
+        self._on_stopping = on_stopping
+        self._reactor: NestedReactor | None = None
+        self._failure: Failure | None = None
+        self._is_terminating = self._is_stopping = False
+
+    @property
+    def has_started(self) -> bool:
+        return self._reactor is not None
+
+    def start(
+        self,
+        configuration: Configuration,
+        reread: Callable[[], Configuration],
+        outer: IReactorTime,
+        network: INetwork | None,
+    ) -> None:
+        self._reactor = reactor = NestedReactor(outer)
+        network = DirectNetwork(reactor) if network is None else network
+        try:
+            agent = open_agent(configuration, reactor, network, shared_process(), self._on_failure, self._stop, reread)
+        except Exception:
+            self._on_failure(Failure())
+            return
+        self.agent = agent
+
+        def report(outcome: _Outcome) -> None:
+            if not self._is_stopping:
+                outcome.fire()
+
+        agent.listening.addCallback(lambda _: reactor.callLater(0, report, self.listening))
+        agent.ready.addCallback(lambda _: reactor.callLater(0, report, self.ready))
+        agent.startService()
+
+    def terminate(self) -> None:
+        if self._is_terminating:
+            return
+        self._is_terminating = True
+        self._on_stopping()
+        agent = self._serving_agent()
+        left = None if agent is None else agent.leaving.leave_at(signal.SIGTERM)
+        if left is None:
+            self._stop()
+        else:
+            left.addBoth(lambda _: self._stop())
+
+    def leave(self) -> None:
+        agent = self._serving_agent()
+        if agent is None:
+            self._stop()
+        else:
+            agent.leaving.leave()
+
+    def _serving_agent(self) -> Agent | None:
+        """The agent, if it has completed its start and does not stop."""
+        return self.agent if self.listening.has_fired and not self._is_stopping else None
+
+    def _on_failure(self, reason: Failure) -> None:
+        if self._failure is None:  # one cause often has several effects
+            self._failure = reason
+            log_failure(reason)
+        self._stop()
+
+    def _stop(self) -> None:
+        if self._is_stopping:
+            return
+        self._is_stopping = True
+        self._on_stopping()
+        if self._reactor is None:
+            self._report_stop()
+        else:
+            self._reactor.callLater(0, Deferred.fromCoroutine, self._release(self._reactor))
+
+    async def _release(self, reactor: NestedReactor) -> None:
+        agent, self.agent = self.agent, None
+        try:
+            if agent is not None:
+                await agent.stopService()
+        except Exception:
+            self._on_failure(Failure())
+        await reactor.close()
+        self._report_stop()
+
+    def _report_stop(self) -> None:
+        reason = self._failure or Failure(Unavailable("the agent has stopped"))
+        self.is_over = True
+        self.listening.fire(reason)
+        self.ready.fire(reason)
+        self.stopped.fire(self._failure)
