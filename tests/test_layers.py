@@ -27,7 +27,10 @@ PACKAGES = {
     3: ["process", "driver", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],
     4: ["door", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
-    6: ["agent", "leader", "providers", "proxy", "simulation", "testing", "cli", "client", "tap", "__main__"],
+    6: [
+        *("agent", "leader", "providers", "proxy", "simulation", "testing"),
+        *("cli", "client", "embedding", "tap", "__main__"),
+    ],
 }
 LAYERS = {name: number for number, names in PACKAGES.items() for name in names}
 
@@ -176,6 +179,7 @@ class LayerTests(SynchronousTestCase):
         for module, path in modules().items():
             if module in (
                 "txconsul.net.interfaces",  # only defines global_reactor
+                "txconsul.embedding",
                 "txconsul.tap",
                 "txconsul.gossip.tap",
                 "txconsul.cli.commands.agent",
