@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+from zope.interface import Invalid
+from zope.interface.verify import verifyObject
+
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.merged_values import Values
-from txconsul.agent.listeners.limited_network import LimitedNetwork
+from txconsul.agent.configuration.sections.transports import LINKS, installed_transports, may_be_secret
 from txconsul.errors import TxconsulError
-from txconsul.interfaces import IMetricSink, INetwork
-from txconsul.plugins import TRANSPORTS
+from txconsul.interfaces import IMetricSink, INetwork, ITransportProvider
+from txconsul.net.tls.certificates import TLSUnusable
+from txconsul.plugins import TRANSPORTS, PluginError, describe_import_errors
 from txconsul.transports.context import AgentTLS, Link, ServerName, Traffic, TransportContext
+
+
+class TransportFileError(ConfigurationError):
+    """A transport cannot read a file. The same configuration may work on another machine."""
 
 
 class Links(NamedTuple):
@@ -31,23 +41,35 @@ class Links(NamedTuple):
     clients: INetwork
 
 
+#: What each field of L{Links} is for.
+_USES: tuple[tuple[Link, Traffic], ...] = (
+    ("lan", "gossip"),
+    ("rpc", "calls"),
+    ("wan", "gossip"),
+    ("wan", "calls"),
+    ("clients", "requests"),
+)
+
+
 def make_links(
     configuration: Configuration,
-    below: LimitedNetwork,
+    below: INetwork,
     tls: AgentTLS,
     metrics: IMetricSink,
-    server_at: Callable[[str, int], ServerName | None],
+    server_at: Callable[[str, int], ServerName | None] = lambda host, port: None,
 ) -> Links:
     """
     Ask the configured transports for their networks. Nothing is opened.
 
-    @raise ConfigurationError: a transport is not installed, or refuses its options.
+    @raise ConfigurationError: a transport is not installed, is broken, or refuses its options.
+    @raise TransportFileError: there is no such error, but a transport cannot read a file.
     """
-
-    def make(link: Link, traffic: Traffic) -> INetwork:
+    networks, file_errors = [], []
+    providers = {link: _find_provider(configuration, link) for link in LINKS}
+    for link, traffic in _USES:
         if link == "wan" and not configuration.server:
-            return below
-        choice = configuration.transports.choice(link)
+            networks.append(below)
+            continue
         context = TransportContext(
             link=link,
             traffic=traffic,
@@ -59,15 +81,78 @@ def make_links(
             server_at=server_at,
         )
         try:
-            return below.with_same_limits(TRANSPORTS.get(choice.name).network(dict(choice.options), below, context))
-        except (TxconsulError, ValueError) as error:
-            key = f"transports.{link}"
-            raise Values({}, dict(configuration.origins)).refusal(f"{key}: {choice.name}: {error}", key) from error
+            networks.append(_make_network(configuration, providers[link], below, context))
+        except TransportFileError as error:
+            file_errors.append(error)
+    if file_errors:
+        raise file_errors[0]
+    return Links(*networks)
 
-    return Links(
-        lan=make("lan", "gossip"),
-        rpc=make("rpc", "calls"),
-        wan_gossip=make("wan", "gossip"),
-        wan_calls=make("wan", "calls"),
-        clients=make("clients", "requests"),
-    )
+
+def has_wan_link(configuration: Configuration) -> bool:
+    """Whether the agent is in the WAN pool."""
+    return configuration.server and configuration.serf_wan_bind is not None
+
+
+def transports_in_use(configuration: Configuration) -> dict[str, str]:
+    """The name of each link's transport. Options are left out, because any of them may be a secret."""
+    links = [link for link in LINKS if link != "wan" or has_wan_link(configuration)]
+    return {link: configuration.transports.choice(link).name for link in links}
+
+
+def _find_provider(configuration: Configuration, link: str) -> ITransportProvider:
+    name = configuration.transports.choice(link).name
+    try:
+        provider = TRANSPORTS.including(configuration.plugins).find(name)
+    except PluginError as error:
+        raise _refusal(configuration, link, str(error)) from None
+    if provider is None:
+        raise _refusal(configuration, link, f"unknown transport {name!r}{describe_import_errors()}")
+    return provider
+
+
+def _make_network(
+    configuration: Configuration, provider: ITransportProvider, below: INetwork, context: TransportContext
+) -> INetwork:
+    name, options = configuration.transports.choice(context.link)
+    try:
+        network: INetwork = provider.network(dict(options), below, context)
+    except (Exception, SystemExit) as error:  # a plugin may raise anything
+        reason = str(error)
+        if not isinstance(error, TxconsulError | ValueError | OSError):
+            reason = f"the transport is broken: {type(error).__name__}: {error}"
+        refusal = _refusal(configuration, context.link, f"{name}: {_hide_secrets(reason, options)}")
+        if isinstance(error, OSError | TLSUnusable) or isinstance(error.__context__, OSError | TLSUnusable):
+            refusal = TransportFileError(str(refusal), refusal.key, refusal.file)
+        raise refusal from None  # the original text may have a secret
+    try:
+        if network is not below:
+            verifyObject(INetwork, network, tentative=True)
+    except Invalid:
+        reason = f"{name}: the transport is broken: its result, a {type(network).__name__}, does not provide INetwork"
+        raise _refusal(configuration, context.link, reason) from None
+    return network
+
+
+def _hide_secrets(text: str, options: Mapping[str, str]) -> str:
+    """
+    Remove secret values, and the passwords of URLs, from a plugin's error.
+
+    >>> _hide_secrets("bad: http://me:s3cret@proxy, t0ken", {"url": "http://me:s3cret@proxy", "token": "t0ken"})
+    'bad: http://me:hidden@proxy, hidden'
+    """
+    for key, value in options.items():
+        if may_be_secret(key, "") and not key.endswith(("file", "path")):
+            secret = value
+        else:
+            credentials = value.rpartition("@")[0].split("://", 1)[-1]
+            secret = credentials.split(":", 1)[-1]
+        for form in (secret, repr(secret)[1:-1]) if secret else ():
+            text = re.sub(rf"(?<!\w){re.escape(form)}(?!\w)", "hidden", text)
+    return text
+
+
+def _refusal(configuration: Configuration, link: str, reason: str) -> ConfigurationError:
+    key = f"transports.{link}"
+    message = f"{key}: {reason}; {installed_transports(configuration.plugins)}"
+    return Values({}, dict(configuration.origins)).refusal(message, key)

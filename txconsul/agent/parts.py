@@ -34,7 +34,7 @@ from txconsul.agent.introspection.host_info import CPUTimes, DiskUsage, host_gau
 from txconsul.agent.introspection.operator_doctor import Examiner
 from txconsul.agent.introspection.profiles import Profiles
 from txconsul.agent.joining.retry_join_setup import server_addresses
-from txconsul.agent.links import make_links
+from txconsul.agent.links import Links, make_links, transports_in_use
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.http import http_routes, http_settings
@@ -55,6 +55,8 @@ from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
 from txconsul.agent.pools.metrics import PoolMetrics
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.recent_user_events import UserEvents
+from txconsul.agent.pools.wan_encryption import WANEncryption
+from txconsul.agent.pools.wan_servers import WANServers
 from txconsul.agent.remote_exec import RemoteExec
 from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.default_token import with_token
@@ -138,8 +140,13 @@ class AgentParts(MultiService, ABC):
         self._telemetry.setServiceParent(self)
         self._rng = environment.fork_random()
         self.tls = InternalTLS(configuration)
-        self._links = links = make_links(configuration, network, self.tls, self._telemetry.metrics, lambda *_: None)
+        wan_servers = WANServers()
+        unlimited = make_links(configuration, network, self.tls, self._telemetry.metrics, wan_servers.server_at)
+        self._links = links = Links(*map(network.with_same_limits, unlimited))
         self.pools = self._make_pools()
+        if self.pools.wan is not None:
+            self.pools.listen(lambda pool, event: wan_servers.on_event(event) if pool is self.pools.wan else None)
+        self._wan_encryption = WANEncryption(configuration, unlimited, self.pools, self.tls)
         self.pools.setServiceParent(self)
         PoolMetrics(self.pools, self._telemetry.metrics, configuration.datacenter, self._clock).setServiceParent(self)
         host = configuration.rpc_bind.host
@@ -272,7 +279,7 @@ class AgentParts(MultiService, ABC):
     def _make_examiner(self) -> Examiner:
         return Examiner(
             self._configuration,
-            self._network,
+            self._links.lan,
             self._dialer,
             self.pools,
             self.routing,
@@ -283,6 +290,7 @@ class AgentParts(MultiService, ABC):
             refused=self.catalog.anti_entropy.refused,
             syncs=self.server.consensus.recent_syncs if self._configuration.server else lambda seconds: (),
             disk_usage=self._disk_usage,
+            unencrypted_wan=self._wan_encryption.unencrypted,
         )
 
     def _own_certificates(self) -> Iterator[tuple[str, Certificate]]:
@@ -351,11 +359,12 @@ class AgentParts(MultiService, ABC):
     def _make_introspection(self) -> Introspection:
         waiting = getattr(self._clock, "getDelayedCalls", list)
         profiles = Profiles(self._clock, self._environment.wall_ns, waiting)
+        transports = transports_in_use(self._configuration)
         return Introspection(
             agent_info(self._configuration, self._stores.node_id),
             lambda: debug_config(self.reloading.current, self._stores.node_id),
             lambda: None if self._configuration.disable_coordinates else self.context.position,
-            lambda: agent_stats(self.delegate, self.pools, self.local, self._running_checks),
+            lambda: agent_stats(self.delegate, self.pools, self.local, self._running_checks, transports),
             self._telemetry,
             self.pools,
             lambda: profiles if self.reloading.current.enable_debug or self._configuration.acl.enabled else None,

@@ -19,6 +19,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.sections.transports import LINKS
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.consensus import SnapshotPolicy
 from txconsul.driver import finish
@@ -76,6 +77,7 @@ class Reloading:
         """
         self._run_steps = run_steps
         self.current = configuration
+        self._transports = configuration.transports
         self._reread = reread
         self._parts = parts
         self._worker = worker or Inline()
@@ -112,6 +114,13 @@ class Reloading:
         self.current = configuration
         for warning in configuration.warnings:
             self._log.warn("{text}", text=warning)
+        for link in LINKS:
+            if configuration.transports.choice(link) != (in_use := self._transports.choice(link)):
+                self._log.warn(
+                    "A change of transports.{link} needs a restart; the agent keeps {name} with its options",
+                    link=link,
+                    name=in_use.name,
+                )
         self._log.info("The configuration was read again")
 
     async def _apply(self, configuration: Configuration, parts: Callable[[], Iterable[Part]]) -> None:

@@ -12,16 +12,20 @@ import os
 import pwd
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
+from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration import Configuration, load
 from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.flags import AgentFlags
 from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.sections.transports import DEFAULT_TRANSPORT
 from txconsul.agent.configuration.start_validation import validate_tls
+from txconsul.agent.links import TransportFileError, has_wan_link, make_links
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.local.check_settings import check_environment, check_limits
 from txconsul.agent.local.config_file_definitions import convert_definitions as configured_definitions
@@ -34,8 +38,10 @@ from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.dns.message import make_name
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
+from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.reactor import ReactorNetwork
+from txconsul.transports.context import AgentTLS
 
 #: Configuration keys, and the rule that checks them. The rule raises an error, or adds a warning.
 Rules = tuple[tuple[tuple[str, ...], Callable[[Configuration, INetwork, Callable[[str], object]], object]], ...]
@@ -58,6 +64,12 @@ def validate_configuration(configuration: Configuration, reactor: Any, *, here: 
     configuration, network = check(configuration), ReactorNetwork(reactor)
     warnings = [*configuration.warnings]
     apply_rules(configuration, network, _RULES, warnings.append)
+    try:
+        _validate_transports(configuration, network, warnings.append)
+    except TransportFileError as error:
+        if here:
+            raise
+        warnings.append(f"on this machine, an agent would not start: {error}")
     if here and configuration.data_dir:  # other settings may name files in it
         with suppress(OSError):  # reported when the agent opens the directory
             Path(configuration.data_dir).mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -83,6 +95,29 @@ def apply_rules(configuration: Configuration, network: INetwork, rules: Rules, w
             rule(configuration, network, warn)
         except (TxconsulError, ValueError, OSError) as error:
             raise Values({}, dict(configuration.origins)).refusal(str(error), *keys) from error
+
+
+class _LazyTLS:
+    """
+    The agent's TLS settings, which read their files when they are first used. So a transport can refuse its options on
+    a machine without these files.
+    """
+
+    def __init__(self, configuration: Configuration) -> None:
+        self._load = cache(lambda: InternalTLS(configuration))
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._load(), name)
+
+
+def _validate_transports(configuration: Configuration, network: INetwork, warn: Callable[[str], object]) -> None:
+    """Make the networks of all links, and discard them. @raise ConfigurationError: see L{make_links}."""
+    if configuration.transports.are_default:
+        return
+    if configuration.transports.wan != DEFAULT_TRANSPORT and not has_wan_link(configuration):
+        reason = "ports.serf_wan is disabled" if configuration.server else "only servers have a WAN link"
+        warn(f"transports.wan has no effect: {reason}")
+    make_links(configuration, network, cast(AgentTLS, _LazyTLS(configuration)), Metrics())
 
 
 def _check_domains(configuration: Configuration, *_: object) -> None:

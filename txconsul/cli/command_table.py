@@ -145,6 +145,7 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("peering", "generate-token"): Command("Make a token for another cluster", ".commands.peering:generate_token"),
     ("peering", "list"): Command("List the peerings", ".commands.peering:list_"),
     ("peering", "read"): Command("Show a peering", ".commands.peering:read"),
+    ("plugins",): Command("List the installed plugins", ".commands.plugins:run"),
     ("reload",): Command("Make the agent read its configuration again", ".commands.agent_control:reload"),
     ("rtt",): Command("Estimate the round trip time between two nodes", ".commands.rtt:run"),
     ("services",): Command("Register and export services"),

@@ -39,7 +39,10 @@ class TwistedTransport:
     name = "twisted"
 
     def network(self, options: Mapping[str, str], below: INetwork, context: TransportContext) -> INetwork:
-        from txconsul.net.reactor import ReactorNetwork
+        from twisted.internet.interfaces import IReactorSocket
+
+        from txconsul.transports.twisted_network import TwistedNetwork
 
         refuse_unknown_options(options)
-        return ReactorNetwork(below.clock)
+        # The clock of a simulated network has no sockets.
+        return TwistedNetwork(below) if IReactorSocket.providedBy(below.clock) else below

@@ -7,10 +7,8 @@ another one than is run; both orders are Consul's.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
-
-from twisted.plugin import getPlugins
 
 from txconsul.agent.checks.docker import DEFAULT_HOST, Daemon, DockerCheck, daemon_of
 from txconsul.agent.checks.grpc import GRPCCheck
@@ -23,6 +21,7 @@ from txconsul.interfaces import ICheck, ICheckKind, INetwork
 from txconsul.language.duration import SECOND
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.net.http.http2 import ALPN
+from txconsul.plugins import CHECKS, PluginError
 from txconsul.records.catalog.services import CheckType
 
 #: Default timeouts of a run, in seconds: of programs, and of all other checks.
@@ -71,17 +70,25 @@ def runs_as(definition: CheckType) -> str:
     return next((kind for kind in _RUN_ORDER if has_fields[kind]), "")
 
 
-def find_plugin(name: str) -> ICheckKind | None:
-    """The Twisted plugin for a check type; None if there is none. This reads directories."""
-    return next((kind for kind in getPlugins(ICheckKind) if kind.name == name), None)
+def find_plugin(name: str, given: Iterable[object] = ()) -> ICheckKind | None:
+    """
+    The Twisted plugin for a check type; None if there is none. This reads directories.
+
+    @param given: the plugins that a program gave to its agent.
+    @raise UnsupportedCheck: it is broken.
+    """
+    try:
+        return CHECKS.including(given).find(name)
+    except PluginError as error:
+        raise UnsupportedCheck(str(error)) from None
 
 
-def cached_plugins() -> Callable[[str], ICheckKind | None]:
+def cached_plugins(given: Sequence[object] = ()) -> Callable[[str], ICheckKind | None]:
     """Return a function like L{find_plugin} that does not search again for a plugin that it has found."""
     kinds: dict[str, ICheckKind] = {}
 
     def find(name: str) -> ICheckKind | None:
-        kind = kinds.get(name) or find_plugin(name)
+        kind = kinds.get(name) or find_plugin(name, given)
         if kind is not None:
             kinds[name] = kind
         return kind

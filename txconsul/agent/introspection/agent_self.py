@@ -158,9 +158,9 @@ def agent_info(configuration: Configuration, node_id: str) -> AgentInfo:
 
 
 def agent_stats(
-    delegate: Delegate, pools: Pools, local: LocalState, checks: RunningChecks
+    delegate: Delegate, pools: Pools, local: LocalState, checks: RunningChecks, transports: dict[str, str]
 ) -> dict[str, dict[str, str]]:
-    """Return C{Stats} of C{/v1/agent/self}, by topic."""
+    """Return C{Stats} of C{/v1/agent/self}, by topic. @param transports: their names, by link."""
     return {
         "agent": {
             "check_monitors": str(checks.count(ttl=False)),
@@ -177,6 +177,7 @@ def agent_stats(
         **delegate.stats(),
         "runtime": _runtime_stats(),
         **pools.stats(),
+        "transports": transports,
     }
 
 

@@ -88,11 +88,13 @@ class Examiner:
         refused: Mapping[str, str],
         syncs: Callable[[float], Sequence[float]],
         disk_usage: DiskUsage,
+        unencrypted_wan: Callable[[], tuple[str, ...]],
     ) -> None:
         """
+        @param network: that of LAN gossip.
         @param consensus: None in a client agent.
         @param certificates: those of this agent that nothing renews by itself.
-        @param refused: see L{AgentReport}.
+        @param refused, unencrypted_wan: see L{AgentReport}.
         @param syncs: for a maximum age in seconds, returns the durations of the Raft log's recent syncs.
         """
         self._configuration = configuration
@@ -107,6 +109,7 @@ class Examiner:
         self._refused = refused
         self._syncs = syncs
         self._disk_usage = disk_usage
+        self._unencrypted_wan = unencrypted_wan
 
     # ---- this agent ----
 
@@ -136,6 +139,8 @@ class Examiner:
             closed=tuple(closed),
             unanswered=self._silent_members(),
             refused=dict(islice(self._refused.items(), _REFUSED_MAX)),
+            lan_transport=configuration.transports.choice("lan").name,
+            unencrypted_wan=self._unencrypted_wan(),
         )
 
     def _mesh_root_lifetime(self) -> list[CertificateLife]:
@@ -144,7 +149,7 @@ class Examiner:
         return _active_root(context.store.tables.ca_roots.rows.values()) if context.status.is_leader else []
 
     def _silent_members(self) -> dict[str, int]:
-        """Return the number of unanswered UDP pings of each member that is alive."""
+        """Return the number of unanswered direct pings of each member that is alive."""
         pool = self._pools.lan.core.swim
         silent = {}
         for name, pings in pool.unanswered.items():

@@ -21,7 +21,8 @@ from txconsul.agent.monitoring.debug_config import without_secrets
 from txconsul.children import CannotStart
 from txconsul.errors import Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
-from txconsul.interfaces import IAddressProvider, INetwork
+from txconsul.interfaces import INetwork
+from txconsul.plugins import PluginError
 
 #: Timeout for a program or a provider, so that one that hangs does not block the other entries.
 SECONDS_MAX = 60.0
@@ -65,9 +66,11 @@ class Discovery:
     Runs programs and calls providers.
 
     @param start: starts programs; see L{txconsul.agent.checks.programs.program_starter}.
+    @param plugins: those that a program gave to its agent.
     """
 
-    def __init__(self, network: INetwork, start: Start) -> None:
+    def __init__(self, network: INetwork, start: Start, plugins: tuple[object, ...] = ()) -> None:
+        self._plugins = plugins
         self._network = network
         self._start = start
 
@@ -90,7 +93,10 @@ class Discovery:
         name = settings.pop("provider", "")
         if not name:
             raise CannotDiscover("discover: no provider")
-        provider: IAddressProvider | None = find_provider(name)
+        try:
+            provider = find_provider(name, self._plugins)
+        except PluginError as error:
+            raise CannotDiscover(f"discover: {error}") from None
         if provider is None:
             raise CannotDiscover(f"discover: unknown provider {name}")
         try:

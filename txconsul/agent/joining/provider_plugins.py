@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from twisted.internet.defer import Deferred
-from twisted.plugin import getPlugins
 
 from txconsul.interfaces import IAddressProvider, INetwork
+from txconsul.plugins import ADDRESS_PROVIDERS
 from txconsul.storage.disk_thread import DiskThread
 
 
-def find_provider(name: str) -> IAddressProvider | None:
-    """Return the provider with this name, or None."""
-    return next((provider for provider in getPlugins(IAddressProvider) if provider.name == name), None)
+def find_provider(name: str, given: Iterable[object] = ()) -> IAddressProvider | None:
+    """
+    Return the provider with this name, or None.
+
+    @param given: the plugins that a program gave to its agent.
+    @raise PluginError: it is broken.
+    """
+    return ADDRESS_PROVIDERS.including(given).find(name)
 
 
 def names() -> list[str]:
     """Return the names of all installed providers, sorted."""
-    return sorted({provider.name for provider in getPlugins(IAddressProvider)})
+    return ADDRESS_PROVIDERS.names()
 
 
 def in_thread(network: INetwork, work: Callable[[], list[str]]) -> Deferred[list[str]]:

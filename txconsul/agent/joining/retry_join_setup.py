@@ -43,7 +43,7 @@ def configured_joins(
     @param has_leader: whether this agent knows a leader, or cannot know.
     @param exhausted: called when a pool could not be joined after the maximum number of attempts; see L{RetryJoin}.
     """
-    find = Discovery(network, start).find
+    find = Discovery(network, start, configuration.plugins).find
     clock, joins = network.clock, MultiService()
     settings = JoinSettings(
         pool="LAN",
@@ -75,7 +75,7 @@ async def server_addresses(configuration: Configuration, network: INetwork, star
 
     @param start: starts programs; see L{Discovery}.
     """
-    find = Discovery(network, start).find
+    find = Discovery(network, start, configuration.plugins).find
     addresses: dict[str, None] = {}
     for entry in configuration.retry_join:
         try:

@@ -41,7 +41,7 @@ def check_environment(configuration: Configuration, network: INetwork) -> CheckE
         OutgoingTLS(*check_identity(configuration)),
         program_starter(network.clock),
         dict(os.environ),
-        cached_plugins(),
+        cached_plugins(configuration.plugins),
     )
 
 

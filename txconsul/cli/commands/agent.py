@@ -27,7 +27,8 @@ def run(call: Call) -> int:
     try:
         flags = agent_flags(call.arguments)
         configuration = load(flags, for_start=True)
-        early = open_early(configuration)  # before the other imports, which take a while
+        # Before the other imports, which take a while. Other transports are validated first, and open their own ports.
+        early = open_early(configuration) if configuration.transports.are_default else {}
 
         from twisted.internet import reactor
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from statistics import median_low
 
 from txconsul.language.duration import SECOND
-from txconsul.records.operator.doctor import MESH_ROOT, PORTS_TRIED, AgentReport, Examination, Finding
+from txconsul.records.operator.doctor import MESH_ROOT, PORTS_TRIED, WAN_REMEDIES, AgentReport, Examination, Finding
 
 #: A healthy disk syncs in a few milliseconds, a busy hard disk in some ten.
 SLOW_SYNC = SECOND // 10
@@ -26,6 +26,8 @@ FREE_SHARE, FREE_BYTES = 0.05, 1 << 30
 _DAY = 86400
 #: A certificate should be replaced this long before its end, or in the last part of its life if that is shorter.
 RENEW_SECONDS, RENEW_SHARE = 28 * _DAY, 0.4
+#: The transports that are known to send gossip by UDP. Older agents name none.
+_UDP_TRANSPORTS = ("", "direct", "twisted")
 #: The most names in one sentence.
 _NAMES_MAX = 5
 
@@ -42,12 +44,13 @@ def diagnose(examination: Examination) -> list[Finding]:
         _check_disk_space,
         _check_disk_speed,
         _check_ports,
-        _check_udp,
+        _check_gossip,
         _check_certificates,
         _check_permissions,
     ):
         for report in examination.reports:
             findings += rule(report, examination)
+    findings += _check_wan_encryption(examination)
     return findings
 
 
@@ -191,15 +194,38 @@ def _check_ports(report: AgentReport, examination: Examination) -> Iterator[Find
         )
 
 
-def _check_udp(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+def _check_gossip(report: AgentReport, examination: Examination) -> Iterator[Finding]:
     names = [node for node, pings in report.unanswered.items() if pings >= PINGS_MIN]
-    if names:
-        pings = min(report.unanswered[node] for node in names)
+    if not names:
+        return
+    pings = min(report.unanswered[node] for node in names)
+    if report.lan_transport not in _UDP_TRANSPORTS:
+        yield Finding(
+            problem="blocked-gossip",
+            cause=f"Gossip is blocked between {report.node} and {_join_names(names)}: the last {pings} pings by the "
+            f"transport {report.lan_transport} got no response, but the other side is alive.",
+            action="Allow this transport's traffic in both directions at the gossip port (ports.serf_lan, 8301 by "
+            "default), and look for errors in the logs of both agents.",
+        )
+    else:
         yield Finding(
             problem="blocked-udp",
             cause=f"UDP is blocked between {report.node} and {_join_names(names)}: the last {pings} gossip pings got "
             "no answer by UDP, but the other side is alive.",
             action="Allow UDP in both directions at the gossip port (ports.serf_lan, 8301 by default).",
+        )
+
+
+def _check_wan_encryption(examination: Examination) -> Iterator[Finding]:
+    """One finding for all servers, since they usually share their configuration."""
+    reports = [report for report in examination.reports if report.unencrypted_wan]
+    traffic = [name for name in WAN_REMEDIES if any(name in report.unencrypted_wan for report in reports)]
+    if traffic:
+        yield Finding(
+            problem="wan-without-tls",
+            cause=f"The WAN link of {_join_names([report.node for report in reports])} has no TLS, so others can read "
+            f"and change its {' and '.join(traffic)}.",
+            action=" ".join(WAN_REMEDIES[name] for name in traffic),
         )
 
 

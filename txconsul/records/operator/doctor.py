@@ -12,6 +12,12 @@ MESH_ROOT = "root certificate of the service mesh"
 PORTS_TRIED = 2
 #: The longest time for which requests are counted, in seconds.
 COUNTED_SECONDS_MAX = 60
+#: The traffic of the WAN link, and how to encrypt each.
+WAN_CALLS, WAN_GOSSIP = "calls", "gossip"
+WAN_REMEDIES = {
+    WAN_CALLS: "For calls, set certificates, verify_incoming and verify_outgoing in tls.internal_rpc.",
+    WAN_GOSSIP: 'For gossip, set transports.wan = "tls", or a key with encrypt and encrypt_verify_outgoing.',
+}
 
 
 class CertificateLife(Record, frozen=True):
@@ -53,10 +59,12 @@ class AgentReport(Record, frozen=True):
     @ivar disk_full: the last write found no space.
     @ivar disk_free: bytes that are left for the data directory, of C{disk_total}; both 0 if that is not known.
     @ivar closed: ports of living servers that refuse connections or do not respond.
-    @ivar unanswered: living members that do not respond to gossip by UDP, with the number of pings in a row.
+    @ivar unanswered: living members that do not respond to gossip packets, with the number of pings in a row.
     @ivar refused: what the agent may not write to the catalog, with the error.
     @ivar partial: a server of Consul, or of an older txconsul. Only its leader, its voters and the mesh's root
         certificate are known.
+    @ivar lan_transport: the name of the transport of LAN gossip; empty if it is not known.
+    @ivar unencrypted_wan: what this server sends to other datacenters without encryption: L{WAN_CALLS}, L{WAN_GOSSIP}.
     """
 
     node: str = ""
@@ -74,6 +82,8 @@ class AgentReport(Record, frozen=True):
     unanswered: Mapping[str, int] = {}
     refused: Mapping[str, str] = {}
     partial: bool = False
+    lan_transport: str = ""
+    unencrypted_wan: tuple[str, ...] = ()
 
 
 class SilentServer(Record, frozen=True):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from txconsul.agent.configuration.merged_values import Values
@@ -58,11 +59,11 @@ def parse_choice(text: str) -> TransportChoice:
     return TransportChoice(name, options)
 
 
-def installed_transports() -> str:
-    """The end of each error about a transport."""
+def installed_transports(plugins: Iterable[object] = ()) -> str:
+    """The end of each error about a transport. @param plugins: those that a program gave to its agent."""
     from txconsul.plugins import TRANSPORTS
 
-    return f"installed transports: {', '.join(TRANSPORTS.names())}"
+    return f"installed transports: {', '.join(TRANSPORTS.including(plugins).names())}"
 
 
 class Transports(Section, frozen=True, kw_only=True):
@@ -84,6 +85,11 @@ class Transports(Section, frozen=True, kw_only=True):
             except ValueError as error:
                 raise values.refusal(f"{key}: {error}; {installed_transports()}", key) from None
         return {}
+
+    @property
+    def are_default(self) -> bool:
+        """Whether all links use the default network."""
+        return all(getattr(self, link) == DEFAULT_TRANSPORT for link in LINKS)
 
     def choice(self, link: str) -> TransportChoice:
         """The transport of a link."""

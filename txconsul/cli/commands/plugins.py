@@ -1,0 +1,73 @@
+"""C{txconsul plugins}: list the installed plugins, without an agent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from txconsul import plugins
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.language.go.flags import STRING, Flag
+
+
+class _Row(NamedTuple):
+    """@ivar problem: why it cannot be used; empty if it can."""
+
+    kind: str
+    name: str
+    module: str
+    problem: str
+
+
+@command(Flag("format", STRING, "Output format, {pretty|json}.", default="pretty"))
+def run(call: Call) -> int:
+    """
+    Usage: txconsul plugins [options]
+
+      Lists the plugins that an agent of this installation can use: their kinds,
+      names and modules. The exit status is 2 if one is broken, cannot be
+      imported, or has the name of another.
+    """
+    if call.rest:
+        raise Failed(f"Too many arguments (expected 0, got {len(call.rest)})")
+    as_json = call.wants_json()
+    rows = list(_find_plugins())
+    if as_json:
+        import json
+
+        call.print(json.dumps([{key.title(): value for key, value in row._asdict().items()} for row in rows], indent=3))
+    else:
+        table = [("Kind", "Name", "Module", "Status"), *[(*row[:3], row.problem or "ok") for row in rows]]
+        widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+        for line in table:
+            call.print("  ".join(map(str.ljust, line, widths)).rstrip())
+    return 2 if any(row.problem for row in rows) else 0
+
+
+def _find_plugins() -> Iterator[_Row]:
+    modules = dict(plugins.import_plugin_modules())
+    origins = {
+        id(value): name
+        for name, module in reversed(modules.items())
+        if not isinstance(module, str)
+        for value in vars(module).values()
+    }
+    for kind in vars(plugins).values():
+        if not isinstance(kind, plugins.PluginKind):
+            continue
+        first: dict[str, object] = {}
+        rows = []
+        # A module that has a plugin under two names, or imports it from another, does not make it a second one.
+        for name, plugin in {id(plugin): (name, plugin) for name, plugin in kind.installed()}.values():
+            problem = ""
+            try:
+                kind.verify(plugin)
+            except plugins.PluginError as error:
+                problem = f"broken: {' '.join(str(error).partition(' is broken: ')[2].split())}"
+            if first.setdefault(name, plugin) is not plugin:
+                problem = f"not used: the name is taken by {origins.get(id(first[name]), 'another plugin')}"
+            rows.append(_Row(kind.noun, name, origins.get(id(plugin), type(plugin).__module__), problem))
+        yield from sorted(rows, key=lambda row: row.name)
+    for name, module in modules.items():
+        if isinstance(module, str):
+            yield _Row("-", "-", name, f"broken: cannot be imported: {' '.join(module.split())}")
