@@ -62,7 +62,7 @@ def serve(addresses: list[str], servers: list[str], directory: Path, profile: st
         flags = [f"-bind={host}", f"-client={host}", f"-node=client-{host.replace('.', '-')}", f"-data-dir={data}"]
         join_flags = [f"-retry-join={server}" for server in servers]
         configuration = load_and_validate(agent_flags([*flags, *join_flags, f"-hcl={service}"]), reactor)
-        stores = on_disk(configuration.data_dir, reactor, configuration.node_id)
+        stores = on_disk(configuration.data_dir, reactor, configuration.node_id, None)
         ClientAgent(configuration, stores, network, environment, _exit_on_failure).startService()
 
     class Commands(LineReceiver):  # type: ignore[misc]

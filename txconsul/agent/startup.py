@@ -19,6 +19,7 @@ from txconsul.agent.configuration import Configuration
 from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.monitoring.long_turns import LongTurns
+from txconsul.agent.server.backends import configured_backend
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.errors import Corrupt, TxconsulError
@@ -26,7 +27,6 @@ from txconsul.interfaces import INetwork
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
-from txconsul.storage.segments import TAIL_BYTES_MAX
 
 #: The machine's UUID, which only root may read; the installation's ID; one that lasts until the next boot.
 _ID_FILES = ("/sys/class/dmi/id/product_uuid", "/etc/machine-id", "/proc/sys/kernel/random/boot_id")
@@ -81,9 +81,8 @@ def open_stores(configuration: Configuration, reactor: IReactor, new_id: Callabl
         configuration.data_dir,
         reactor,
         configuration.node_id,
+        configured_backend(configuration),
         new_id=new_node_id,
-        segment_bytes=configuration.raft.segment_bytes,
-        tail_bytes_max=0 if configuration.raft.disable_log_cache else TAIL_BYTES_MAX,
         kv_events=kv_events,
     )
 

@@ -14,17 +14,19 @@ from threading import Event, Thread
 from typing import Any
 
 from twisted.internet.base import DelayedCall
-from twisted.internet.interfaces import IDelayedCall, IReactorFDSet, IReadDescriptor, IWriteDescriptor
+from twisted.internet.interfaces import IDelayedCall, IReadDescriptor, IWriteDescriptor
 from twisted.internet.posixbase import PosixReactorBase
 from twisted.internet.task import deferLater
 from twisted.python.threadpool import ThreadPool
 from zope.interface import implementer
 
+from txconsul.net.interfaces import IReactor
+
 #: How often a thread looks for overdue timers. They are at most this late after the wall clock was set back.
 WATCH_SECONDS = 0.1
 
 
-@implementer(IReactorFDSet)
+@implementer(IReactor)
 class NestedReactor(PosixReactorBase):
     """
     The outer reactor waits for the sockets, and has one delayed call for the next timer. If that reactor uses the wall
@@ -33,7 +35,7 @@ class NestedReactor(PosixReactorBase):
 
     def __init__(self, outer: Any, seconds: Callable[[], float] = time.monotonic) -> None:
         """
-        @param outer: any reactor with L{IReactorFDSet} and threads.
+        @param outer: any reactor with C{IReactorFDSet} and threads.
         @param seconds: the monotonic clock.
         """
         self._outer = outer

@@ -58,7 +58,6 @@ from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.log import Server as RaftServer
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.state.store import Store
-from txconsul.storage.log_metrics import LogCounts
 
 _NANOSECONDS = 1_000_000_000
 #: Seconds before a new leader with a full disk tries again to commit its first entry.
@@ -135,7 +134,7 @@ class Server(MultiService, Observer):
         wall, rng = (lambda: pack_time(environment.wall_ns())), environment.fork_random()
         group = group or Alone(settings.id, settings.name, settings.address)
         metrics, acl = metrics or Metrics(), acl or ACLContext()
-        (stores.counts or LogCounts()).publish(metrics)
+        stores.publish_metrics(metrics)
         lock_delays = LockDelays()
         self.machine = _Machine(metrics, clock.seconds, lock_delays)
         self.machine.wrote = environment.wrote

@@ -7,28 +7,27 @@ from __future__ import annotations
 import shutil
 import uuid
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from functools import partial
 from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.logger import Logger
 
+from txconsul.agent.server.backends import Backend, OpenBackend
 from txconsul.agent.server.peers_file import find_peers_file
 from txconsul.agent.snapshots.archive_verification import Verify, verify_in_child, verify_in_process
 from txconsul.consensus.startup import Recovery, read_log_and_configuration
 from txconsul.errors import Corrupt
-from txconsul.interfaces import ILogStore, ISnapshotStore, IStableStore
+from txconsul.interfaces import ILogStore, IMetricSink, ISnapshotStore, IStableStore
 from txconsul.net.interfaces import IReactor
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
 from txconsul.storage.log_metrics import LogCounts
-from txconsul.storage.log_segment_format import SEGMENT_BYTES
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
-from txconsul.storage.segments import TAIL_BYTES_MAX, SegmentLog
-from txconsul.storage.snapshots import SnapshotStore
-from txconsul.storage.stable import StableStore
+from txconsul.storage.segments import SegmentLog
 
 #: Seconds that a stopping server waits for an archive of a scheduled snapshot to be given up.
 ARCHIVES_SECONDS = 2.0
@@ -46,7 +45,7 @@ class Stores(NamedTuple):
     @ivar signing: makes keys and certificates, which may take seconds.
     @ivar close: closes everything, and the lock of the data directory last.
     @ivar recovery: the operator's C{peers.json} for this start, if there is one.
-    @ivar counts: what C{log} and C{stable} count; None in memory.
+    @ivar publish_metrics: adds the metrics of C{log} and C{stable}. In memory, they are all zero.
     @ivar archives: writes and verifies the archives of scheduled snapshots, which may take minutes.
     @ivar verify_archive: restores such an archive into an empty state.
     @ivar files: writes the agent's registrations and tokens, and reads the data directory for requests.
@@ -64,7 +63,7 @@ class Stores(NamedTuple):
     signing: Worker
     close: Callable[[], Deferred[None]]
     recovery: Recovery | None = None
-    counts: LogCounts | None = None
+    publish_metrics: Callable[[IMetricSink], None] = LogCounts().publish
     kv_events: ILogStore | None = None
     archives: Worker = Inline()
     verify_archive: Verify = verify_in_process
@@ -129,62 +128,51 @@ def on_disk(
     path: str,
     reactor: IReactor,
     node_id: str,
+    backend: Backend | None,
     *,
     new_id: Callable[[], str] = lambda: str(uuid.uuid4()),
-    segment_bytes: int = SEGMENT_BYTES,
-    tail_bytes_max: int = TAIL_BYTES_MAX,
     kv_events: bool = False,
 ) -> Stores:
     """
     The stores of a data directory, which is locked until they are closed.
 
     @param node_id: the configured UUID; empty for the stored one, or a new one.
+    @param backend: of Raft's stores; None for a client agent.
     @param new_id: returns a new UUID.
-    @param segment_bytes: see L{SegmentLog}, like C{tail_bytes_max}.
     @param kv_events: whether to keep a history of the keys' changes. If not, an earlier one is deleted.
     @raise DirectoryRefused: the directory cannot be used.
     @raise Corrupt: a file is damaged; the text names it.
+    @raise PluginError: the backend failed.
     """
     directory = DataDirectory(path)
     directory.open(LOCK_SECONDS)
-    try:
+    with ExitStack() as on_error:
+        on_error.callback(directory.close)
         stored_id = _stored_node_id(directory, is_configured=bool(node_id))
-        log_thread = DiskThread(reactor, "raft log")
-        snapshot_thread = DiskThread(reactor, "snapshots")
         gossip_thread = DiskThread(reactor, "gossip")
         threads = _Threads(reactor)
         vote_thread = DiskThread(reactor, "raft vote")
-        counts = LogCounts()
-        log = SegmentLog(
-            str(directory.raft), log_thread, segment_bytes=segment_bytes, tail_bytes_max=tail_bytes_max, counts=counts
-        )
-        if log.note:
-            _log.warn("{note}", note=log.note)
-        stable = StableStore(str(directory.vote), counts=counts)
-        snapshots = SnapshotStore(str(directory.snapshots), snapshot_thread)
-        snapshots.set_aside_damaged(log)
+        raft = OpenBackend(directory, backend, reactor, partial(DiskThread, reactor))
+        on_error.callback(raft.close)
         recovery = find_peers_file(directory.raft)
         effective_id = node_id.lower() or stored_id
         if not effective_id:
-            _refuse_group_without_id(directory, log, snapshots)
+            _refuse_group_without_id(directory, raft.log, raft.snapshots)
             effective_id = new_id()
         if effective_id != stored_id:
             store_node_id(directory.node_id, effective_id)
         history = _open_history(directory, reactor) if kv_events else None
         if not kv_events:
             _delete_history(directory)
-    except BaseException:
-        directory.close()
-        raise
+        on_error.pop_all()
 
     async def close() -> None:
         try:
             await threads.close_file_threads()
             await vote_thread.close()
-            await log.close()
+            await raft.close()
             if history is not None:
                 await history.close()
-            await snapshot_thread.close()
             await gossip_thread.close()
             await threads.signing.close()
         finally:
@@ -192,15 +180,15 @@ def on_disk(
 
     return Stores(
         effective_id,
-        log,
-        stable,
-        snapshots,
+        raft.log,
+        raft.stable,
+        raft.snapshots,
         str(directory.serf),
         gossip_thread,
         threads.signing,
         lambda: Deferred.fromCoroutine(close()),
         recovery,
-        counts,
+        raft.publish_metrics,
         history,
         threads.archives,
         verify_in_child,
@@ -247,7 +235,7 @@ def _open_history(directory: DataDirectory, reactor: IReactor) -> SegmentLog:
         return SegmentLog(str(path), thread)
 
 
-def _refuse_group_without_id(directory: DataDirectory, log: SegmentLog, snapshots: SnapshotStore) -> None:
+def _refuse_group_without_id(directory: DataDirectory, log: ILogStore, snapshots: ISnapshotStore) -> None:
     """@raise DirectoryRefused: the server has a Raft group under an ID that is missing."""
     metas = snapshots.list()
     if not metas and not log.last:
