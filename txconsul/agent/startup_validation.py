@@ -32,6 +32,7 @@ from txconsul.agent.local.config_file_definitions import convert_definitions as 
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.running_checks import validate_check
 from txconsul.agent.logs.file import log_path
+from txconsul.agent.server.backends import validate_backend
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches
@@ -194,6 +195,10 @@ _RULES: Rules = (
     (("recursors",), _check_dns),
     (("watches",), lambda configuration, *_: configured_watches(configuration.watches)),
     (("services", "checks"), _check_definitions),
+    (
+        ("raft_logstore.backend", "raft_logstore.options"),
+        lambda configuration, _, warn: validate_backend(configuration, warn),
+    ),
 )
 #: Rules that depend on files and users of the machine.
 _MACHINE_RULES: Rules = (
