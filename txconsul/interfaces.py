@@ -24,6 +24,7 @@ __all__ = [
     "IMetricSink",
     "INetwork",
     "IRaftStoreProvider",
+    "IQueuedDatagramTransport",
     "IRaftTransport",
     "ISecureNetwork",
     "ISnapshotReceiver",
@@ -96,6 +97,20 @@ class ISecureNetwork(INetwork):
     A network that itself encrypts all connections and datagrams, and verifies the other side, as mutual TLS does. It
     has no further methods. A WAN link on such a network gets no warning about missing TLS.
     """
+
+
+class IQueuedDatagramTransport(Interface):
+    """
+    Optional, for the C{transport} that L{INetwork.datagrams} gives to its receiver: datagrams travel over connections,
+    and may wait for them. Gossip leaves this time out of network coordinates.
+    """
+
+    def queueing_delay(address):
+        """
+        Called during C{datagramReceived}, with the sender's C{(host, port)}.
+
+        @return: the seconds that this datagram, and the last one sent to that address, have waited in the two agents.
+        """
 
 
 class ITransportProvider(Interface):
