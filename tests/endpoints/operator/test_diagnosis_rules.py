@@ -103,6 +103,12 @@ class RuleTests(SynchronousTestCase):
         self.assertEqual(problem, "blocked-udp")
         self.assertIn("n0, n1, n2, n3, n4 and 3 more: the last 3 gossip pings", cause)
 
+    def test_otherTransport(self) -> None:
+        """UDP is not blamed if gossip may not use it."""
+        for transport, expected in (("twisted", "blocked-udp"), ("tls", "blocked-gossip")):
+            ((problem, cause),) = self.found(unanswered={"c1": 3}, lan_transport=transport)
+            self.assertEqual((problem, "UDP" in cause), (expected, transport == "twisted"))
+
     def test_silentServer(self) -> None:
         """A server that does not report is named once, whichever ports are closed."""
         first, second, _ = HEALTHY.reports
