@@ -50,7 +50,9 @@ class LeavingTests(ProcessTestCase):
         own = self.ask("GET", "/v1/agent/self").json()
         self.assertEqual(own["Member"], member)
         self.assertEqual(own["Stats"]["serf_lan"]["members"], "1")
-        self.assertEqual(set(own["Stats"]), {"agent", "build", "consul", "raft", "runtime", "serf_lan", "serf_wan"})
+        self.assertEqual(
+            set(own["Stats"]), {"agent", "build", "consul", "raft", "runtime", "serf_lan", "serf_wan", "transports"}
+        )
         (found,) = self.ask("GET", "/v1/coordinate/datacenters").json()
         self.assertEqual([one["Node"] for one in found["Coordinates"]], ["one"])
         for path, status, words in (
