@@ -199,7 +199,7 @@ class MemoryAgent:
             **self.configuration,
         }
         host = HostInfo(hostname=lambda: self.name, interfaces=lambda: (), descriptors=lambda: FILES, environment={})
-        configuration = check(load(agent_flags([]), host=host, defaults=keys))
+        configuration = check(load(agent_flags([]), host=host, defaults=keys, plugins=self._cluster.plugins))
         return msgspec.structs.replace(configuration, data_dir="")
 
     # ---- requests ----

@@ -50,6 +50,7 @@ class MemoryCluster:
         seed: int = 1,
         conditions: Conditions | None = None,
         configuration: Mapping[str, object] | None = None,
+        plugins: Iterable[object] = (),
     ) -> None:
         """
         @param servers: the number of servers in each datacenter: C{server1} and so on; after the first datacenter,
@@ -57,8 +58,10 @@ class MemoryCluster:
         @param clients: the number of client agents in each datacenter, C{client1} and so on.
         @param conditions: of the network; by default half a millisecond each way, and no loss.
         @param configuration: for every agent: keys and values as in a configuration file.
+        @param plugins: that the agents can use although they are not installed.
         """
         self.seed = seed
+        self.plugins = tuple(plugins)
         self.clock = SimulatedClock(1000.0)
         self.wire = Wire(self.clock, Random(f"{seed} wire"), conditions)
         self.client = self.wire.host("test", CLIENT_ADDRESS)
