@@ -310,11 +310,6 @@ def _validate_federation(configuration: Configuration, values: Values) -> None:
 def _validate_raft(configuration: Configuration, values: Values) -> None:
     if not configuration.server:
         return
-    values.refuse_if(
-        values.string("raft_logstore.backend") not in ("", "default", "boltdb", "wal"),
-        "raft_logstore.backend must be one of 'boltdb' or 'wal'",
-        "raft_logstore.backend",
-    )
     key = "raft_logstore.wal.segment_size_mb"
     values.refuse_if(configuration.raft.segment_bytes < _MIB, f"{key} cannot be less than 1MB", key)
     values.refuse_if(configuration.raft.segment_bytes > 1024 * _MIB, f"{key} cannot be greater than 1024 (1GiB)", key)
