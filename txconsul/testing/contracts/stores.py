@@ -1,5 +1,5 @@
 """
-Tests that every provider of ILogStore, IStableStore and ISnapshotStore must pass.
+Tests that every provider of ILogStore, IStableStore, ISnapshotStore and IRaftStoreProvider must pass.
 
 A test case of your provider inherits one of these classes and C{SynchronousTestCase}. It defines how to create a store,
 and how to open it again as a new process would.
@@ -7,14 +7,22 @@ and how to open it again as a new process would.
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import Clock
 from zope.interface.verify import verifyObject
 
-from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore, IStableStore
+from txconsul.interfaces import ILogStore, IRaftStoreProvider, ISnapshotSink, ISnapshotStore, IStableStore
+from txconsul.metrics.metrics import Metrics
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
+from txconsul.storage.backend import RaftStores, StoreContext
+from txconsul.storage.disk_thread import Inline
 
 if TYPE_CHECKING:
     from twisted.trial.unittest import SynchronousTestCase as _TestCase
@@ -173,6 +181,17 @@ class LogStoreContract(_TestCase):
         log.append(entries(3, 1, term=3))
         reopened = self._sync_and_reopen(log)
         self.assertEqual([e.term for e in reopened.entries(1, 9, 1 << 20)], [1, 1, 3])
+
+    def test_truncateDuringSync(self) -> None:
+        """Entries that replace those of a running sync are not taken for durable when it ends."""
+        log = self.make_store()
+        log.append(entries(1, 5))
+        running = log.sync()
+        log.truncate_after(2)
+        log.append(entries(3, 2, term=2))
+        self.result(running)
+        for store in (log, self._sync_and_reopen(log)):
+            self.assertEqual(store.entries(1, 9, 1 << 20), entries(1, 2) + entries(3, 2, term=2))
 
     def test_truncateAll(self) -> None:
         """Truncation before the first entry leaves an empty log."""
@@ -353,3 +372,100 @@ class SnapshotStoreContract(_TestCase):
         _, stream = self.reopen(store).open(meta.id)
         self.assertEqual(stream.read(), b"")
         stream.close()
+
+
+class RaftStoreProviderContract(_TestCase):
+    """
+    Tests of an L{IRaftStoreProvider<txconsul.interfaces.IRaftStoreProvider>}. They are asynchronous, so the test case
+    inherits C{TestCase}. The stores themselves have the other contracts.
+
+    @ivar options: valid options, with which each test starts with empty stores.
+    """
+
+    options: Mapping[str, str] = {}
+
+    def make_provider(self) -> IRaftStoreProvider:
+        """The provider, as a new process would have it."""
+        raise NotImplementedError
+
+    def make_reactor(self) -> IReactorTime:
+        """The reactor of the context. Override this if the stores need a real one."""
+        return Clock()
+
+    def test_interface(self) -> None:
+        """It provides IRaftStoreProvider, with a name that can be that of a directory."""
+        provider = self.make_provider()
+        verifyObject(IRaftStoreProvider, provider)
+        self.assertRegex(provider.name, r"\A[A-Za-z0-9_-]{1,64}\Z")
+
+    def test_options(self) -> None:
+        """An unknown option is refused by its name. Its value, which may be a secret, is not shown."""
+        provider = self.make_provider()
+        provider.validate(dict(self.options))
+        error = self.assertRaises(ValueError, provider.validate, {**self.options, "no_such_option": "s3cret"})
+        self.assertIn("no_such_option", str(error))
+        self.assertNotIn("s3cret", str(error))
+
+    async def test_newStores(self) -> None:
+        """New stores provide their interfaces, are empty, and can publish their metrics."""
+        stores = self._open(self._new_directory())
+        self.addCleanup(self._close, stores)
+        self.assertIsInstance(stores, RaftStores)
+        verifyObject(ILogStore, stores.log)
+        verifyObject(IStableStore, stores.stable)
+        self.assertEqual((stores.log.first, stores.log.last, stores.stable.load()), (0, 0, (0, "")))
+        self.assertEqual(await stores.log.sync(), 0)
+        if stores.snapshots is not None:
+            verifyObject(ISnapshotStore, stores.snapshots)
+            self.assertEqual(list(stores.snapshots.list()), [])
+        stores.publish_metrics(Metrics())
+
+    async def test_restart(self) -> None:
+        """The data exists after the stores were closed."""
+        directory = self._new_directory()
+        stores = self._open(directory)
+        await self._write(stores)
+        await self._close(stores)
+        self._assert_written(directory)
+
+    async def test_crash(self) -> None:
+        """The data is in the files before the stores are closed: a copy of the directory has it."""
+        directory, copy = self._new_directory(), Path(self.mktemp()).absolute()
+        stores = self._open(directory)
+        await self._write(stores)
+        shutil.copytree(directory, copy)
+        await self._close(stores)
+        self._assert_written(copy)
+
+    def _new_directory(self) -> Path:
+        directory = Path(self.mktemp()).absolute()
+        directory.mkdir()
+        return directory
+
+    def _open(self, directory: Path) -> RaftStores:
+        context = StoreContext(
+            directory=directory, reactor=self.make_reactor(), new_worker=lambda name: Inline(), cache_bytes=1 << 20
+        )
+        stores: RaftStores = self.make_provider().open(dict(self.options), context)
+        return stores
+
+    def _close(self, stores: RaftStores) -> Deferred[None]:
+        closed: Deferred[None] = stores.log.close()
+        return closed.addCallback(lambda _: stores.close())
+
+    async def _write(self, stores: RaftStores) -> None:
+        stores.stable.store(2, "a" * 36)
+        stores.log.append(entries(1, 3, term=2))
+        await stores.log.sync()
+        if stores.snapshots is not None:
+            sink = stores.snapshots.create(2, 2, SERVERS, 1)
+            sink.write(b"state")
+            await sink.finish()
+
+    def _assert_written(self, directory: Path) -> None:
+        stores = self._open(directory)
+        self.addCleanup(self._close, stores)
+        self.assertEqual(stores.stable.load(), (2, "a" * 36))
+        self.assertEqual(stores.log.entries(1, 9, 1 << 20), entries(1, 3, term=2))
+        if stores.snapshots is not None:
+            self.assertEqual([meta.index for meta in stores.snapshots.list()], [2])
