@@ -66,7 +66,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     @ivar data_dir: empty only in development mode.
     @ivar bootstrap: this server may elect itself; C{bootstrap_expect} of 1 says the same.
     @ivar domain: as configured, usually with a dot at its end.
-    @ivar dns_addresses: for UDP and TCP alike.
+    @ivar dns_addresses: for TCP; those for UDP follow from them.
     @ivar services: definitions as in the file, validated; likewise C{checks}.
     @ivar retry_join: addresses, templates filled in.
     @ivar raw: all values by dotted key, as merged.
@@ -130,19 +130,35 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     )
     ports: Ports = section("ports.")
     http_addresses: tuple[Address, ...] = setting(
-        "Addresses for HTTP.", "HTTPAddrs", key="addresses.http", otherwise="`client_addr`"
+        "Addresses or [endpoint strings](transports.md#endpoint-strings) for HTTP.",
+        "HTTPAddrs",
+        key="addresses.http",
+        otherwise="`client_addr`",
     )
     https_addresses: tuple[Address, ...] = setting(
-        "Addresses for HTTPS.", "HTTPSAddrs", key="addresses.https", otherwise="`client_addr`"
+        "Addresses or endpoint strings for HTTPS.", "HTTPSAddrs", key="addresses.https", otherwise="`client_addr`"
     )
     dns_addresses: tuple[Address, ...] = setting(
-        "Addresses for DNS.", "DNSAddrs", key="addresses.dns", otherwise="`client_addr`"
+        "Addresses for DNS, or endpoint strings for its TCP.",
+        "DNSAddrs",
+        key="addresses.dns",
+        otherwise="`client_addr`",
     )
     grpc_addresses: tuple[Address, ...] = setting(
-        "Addresses for gRPC without TLS.", "GRPCAddrs", key="addresses.grpc", otherwise="`client_addr`"
+        "Addresses or endpoint strings for gRPC without TLS.",
+        "GRPCAddrs",
+        key="addresses.grpc",
+        otherwise="`client_addr`",
     )
     grpc_tls_addresses: tuple[Address, ...] = setting(
-        "Addresses for gRPC with TLS.", "GRPCTLSAddrs", key="addresses.grpc_tls", otherwise="`client_addr`"
+        "Addresses or endpoint strings for gRPC with TLS.",
+        "GRPCTLSAddrs",
+        key="addresses.grpc_tls",
+        otherwise="`client_addr`",
+    )
+    allow_proxy_protocol_from: Networks = setting(
+        "Networks (CIDR) of the load balancers that may connect to `haproxy:` addresses, and name the client.",
+        default=["127.0.0.1/32", "::1/128"],
     )
     rpc_bind: Address = computed_field("RPCBindAddr")
     rpc_advertise: Address = computed_field("RPCAdvertiseAddr")
