@@ -172,6 +172,7 @@ class GossipPool(Service):
             allows=self._protocol.allows,
             sent=lambda size: self.on_measured("serf.msgs.sent", size),
         )
+        node.swim.uses_udp = self._protocol.queues is None
         outputs: Mapping[type, Callable[[Any], object]] = {
             serf.MemberEvent: self._on_pool_event,
             serf.UserEventReceived: self._on_pool_event,

@@ -20,7 +20,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.driver import TimeSlicer
-from txconsul.interfaces import INetwork
+from txconsul.interfaces import INetwork, IQueuedDatagramTransport
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import Target, factory_for
 from txconsul.net.interfaces import IStreamTransport
@@ -69,6 +69,7 @@ class GossipProtocol(DatagramProtocol):
     @ivar wrapping: the pool's label and keys.
     @ivar streams: the open streams.
     @ivar counts: see L{GossipPool<txconsul.gossip.pool.GossipPool>}, like C{state_bytes}.
+    @ivar queues: the transport of packets if they travel over connections; None for UDP.
     """
 
     noisy = False
@@ -93,6 +94,7 @@ class GossipProtocol(DatagramProtocol):
         self.streams: set[Stream] = set()
         self.counts: Counter[str] = Counter()
         self.state_bytes = {"local": 0, "remote": 0}
+        self.queues: IQueuedDatagramTransport | None = None
         self._pool = pool
         self._network = network
         self._compress = compress
@@ -147,6 +149,9 @@ class GossipProtocol(DatagramProtocol):
 
     # ---- packets ----
 
+    def startProtocol(self) -> None:
+        self.queues = IQueuedDatagramTransport(self.transport, None)
+
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
         node, (host, port) = self._pool.node, addr[:2]
         if node is None:
@@ -164,12 +169,13 @@ class GossipProtocol(DatagramProtocol):
                 "gossip packet from {host}:{port} is damaged: {damage}", host=host, port=port, damage=printable(damage)
             )
         sender, now = (addr_of(host), port), self.clock.seconds()
+        queued = 0.0 if self.queues is None else self.queues.queueing_delay((host, port))
         for message in opened.messages:
             # An address that may not have a member may not announce one either.
             if isinstance(message, Alive) and not self.allows(sender[0]):
                 _log.debug("gossip: alive message from {host} is ignored: the address is not allowed", host=host)
                 continue
-            node.receive(message, sender, now)
+            node.receive(message, sender, now, queued)
         self._pool.schedule_drain()
 
     def send(self, packet: swim.Send) -> None:

@@ -10,13 +10,12 @@ INTERVAL = 60.0
 #: Maximum number of subjects. When it is reached, new subjects are not logged until old ones expire.
 SUBJECTS_MAX = 1024
 
-_log = Logger("txconsul.rpc")
-
 
 class ThrottledLog:
     """Logs warnings, at most one for each subject in L{INTERVAL} seconds."""
 
-    def __init__(self, clock: IReactorTime) -> None:
+    def __init__(self, clock: IReactorTime, namespace: str = "txconsul.rpc") -> None:
+        self._log = Logger(namespace)
         self._clock = clock
         self._logged: dict[object, float] = {}
 
@@ -37,5 +36,5 @@ class ThrottledLog:
         if subject in logged or len(logged) >= SUBJECTS_MAX:
             return False
         logged[subject] = now
-        _log.warn(text, **values)
+        self._log.warn(text, **values)
         return True

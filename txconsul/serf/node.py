@@ -169,9 +169,9 @@ class SerfNode:
         messages, self._outputs = self._outputs, []
         return messages
 
-    def receive(self, message: Message, sender: Address, now: float) -> None:
-        """Handle one message of a packet."""
-        self.swim.receive(message, sender, now)
+    def receive(self, message: Message, sender: Address, now: float, queued: float = 0.0) -> None:
+        """Handle one message of a packet; see L{SwimNode.receive}."""
+        self.swim.receive(message, sender, now, queued)
         if self.swim.has_output:  # most messages are known already
             self._handle_swim_outputs(now)
 

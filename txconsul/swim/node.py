@@ -97,6 +97,8 @@ class SwimNode:
         self.members = MemberTable(base or Base())
         self.random = random
         self.delegate = delegate
+        #: False if packets travel over connections. This only changes what is logged.
+        self.uses_udp = True
         self._room = timing.packet_bytes - overhead_bytes - _CHECKSUM_BYTES - _COMPOUND_BYTES
         self._outputs: list[Output] = []
         self.alarms = Alarms()
@@ -218,17 +220,18 @@ class SwimNode:
 
     # ---- incoming messages ----
 
-    def receive(self, message: Message, sender: Address, now: float) -> None:
+    def receive(self, message: Message, sender: Address, now: float, queued: float = 0.0) -> None:
         """
         Handle one message of a packet.
 
         @param sender: the packet's source address.
+        @param queued: seconds that it, and the packet to which it responds, have waited for connections.
         """
         match message:
             case Ping():
                 self._prober.on_ping(message, sender)
             case Ack():
-                self._prober.on_ack(message, now)
+                self._prober.on_ack(message, now, queued)
             case Alive():
                 self.membership.alive(message, now)
             case Suspect():

@@ -178,8 +178,12 @@ class Prober:
         if probe is not None and type(response) is Ack and response.seq_no == probe.number:
             probe.by_stream = True
 
-    def on_ack(self, ack: Ack, now: float) -> None:
-        """Handle the response to a ping, of this node or of another member."""
+    def on_ack(self, ack: Ack, now: float, queued: float) -> None:
+        """
+        Handle the response to a ping, of this node or of another member.
+
+        @param queued: seconds that are no part of the round trip.
+        """
         node, probe = self._node, self._probe
         if probe is not None and ack.seq_no == probe.number:
             self._probe = None
@@ -187,7 +191,8 @@ class Prober:
             node.emit(Probed(now - probe.sent))
             if probe.is_direct:
                 self.unanswered.pop(probe.member.name, None)
-                node.emit(Ponged(probe.member, now - probe.sent, ack.payload))
+                if queued <= now - probe.sent:
+                    node.emit(Ponged(probe.member, now - probe.sent - queued, ack.payload))
             return
         relay = self._relays.pop(ack.seq_no, None)
         if relay is not None:
@@ -208,7 +213,8 @@ class Prober:
         node.emit(Probed(now - probe.sent))
         if probe.by_stream:
             node.membership.awareness.change(-1)
-            node.emit(Problem(f"Member answers over TCP but not over UDP, check the network node={name}", True))
+            how = "answers over TCP but not over UDP" if node.uses_udp else "responds to streams but not to packets"
+            node.emit(Problem(f"Member {how}, check the network node={name}", True))
             return
         node.membership.awareness.change(probe.missing_nacks)
         node.emit(Problem(f"Suspecting member, no ping got a response node={name}", False))

@@ -49,6 +49,8 @@ _FRAME_HEAD_BYTES = 5
 _FIELDS_MAX = 1 << 10
 #: The unpacker's initial buffer, and the bytes that are read in one step. Most streams carry a few kilobytes.
 _BUFFER_BYTES = 1 << 14
+#: The first bytes of TLS records: an alert and a handshake (RFC 8446, section 5.1). No message has these types.
+_TLS_RECORDS = (21, 22)
 _SMALL = (Kind.PING, Kind.ACK, Kind.ERROR)
 #: Members that are written, read or merged in one step.
 STEP_NODES = 50
@@ -146,6 +148,11 @@ class StreamReader:
         data, wrapping = self._data, self._wrapping
         if not data:
             return False
+        if data[0] in _TLS_RECORDS:
+            raise BadGossip(
+                "incompatible transports: the other agent gossips over TLS (transport tls or proxy), and this one does "
+                "not; compare the block transports of both"
+            )
         label = b""
         if data[0] == Kind.LABEL:
             if len(data) < 2 or len(data) < 2 + data[1]:

@@ -10,10 +10,12 @@ from txconsul.interfaces import IMetricSink
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
+    from OpenSSL.SSL import Connection
     from twisted.internet.interfaces import IOpenSSLClientConnectionCreator
 
 Link = Literal["lan", "rpc", "wan", "clients"]
 Traffic = Literal["gossip", "calls", "requests"]
+Peers = Literal["datacenter", "servers"]
 
 
 class ServerName(NamedTuple):
@@ -21,6 +23,24 @@ class ServerName(NamedTuple):
 
     node: str
     datacenter: str
+
+
+class MutualTLS(Protocol):
+    """
+    Creates TLS connections in which both sides show the certificate of an agent; otherwise the handshake fails. Each
+    gets the agent's current certificate and CAs. Pass it to L{twisted.protocols.tls.TLSMemoryBIOFactory}, for either
+    side.
+    """
+
+    @property
+    def is_ready(self) -> bool:
+        """False until an agent with C{auto_encrypt} has its first certificate. No connection can be created before."""
+
+    def clientConnectionForTLS(self, tlsProtocol: object) -> Connection:
+        """See L{twisted.internet.interfaces.IOpenSSLClientConnectionCreator}."""
+
+    def serverConnectionForTLS(self, tlsProtocol: object) -> Connection:
+        """See L{twisted.internet.interfaces.IOpenSSLServerConnectionCreator}."""
 
 
 class AgentTLS(Protocol):
@@ -36,6 +56,17 @@ class AgentTLS(Protocol):
     def outgoing(self, datacenter: str) -> IOpenSSLClientConnectionCreator | None:
         """The settings for a connection to a server of a datacenter; None if the agent does not use TLS for that."""
 
+    def mutual(self, peers: Peers) -> MutualTLS:
+        """
+        The settings for mutual TLS with other agents, whatever C{verify_incoming} and C{verify_outgoing} say.
+        Certificates of mesh services and gateways are never accepted. Call this in C{network}, and keep the result.
+
+        @param peers: C{datacenter} accepts the servers and client agents of this datacenter, also those with
+            C{auto_encrypt}. C{servers} accepts the servers of all datacenters. The names in certificates from files
+            count only with C{verify_server_hostname}.
+        @raise ValueError: the agent has no suitable certificate or no CA, and gets none by C{auto_encrypt}.
+        """
+
 
 @dataclass(frozen=True, kw_only=True)
 class TransportContext:
@@ -49,6 +80,10 @@ class TransportContext:
         C{wan} has one network for gossip and one for calls. That for calls only connects: they arrive on C{rpc}.
     @ivar server_at: returns the server of the WAN pool whose gossip port or server port is at a host and a port; None
         if there is none. With it, a transport can choose a route by datacenter.
+    @ivar advertised: for gossip, the host and the port at which others reach this agent; otherwise None.
+    @ivar allowed_networks: for gossip, the networks in which members must be, as C{HOST/BITS}; empty for all. Gossip
+        checks the sender of each datagram against them, so a transport must not report a sender inside them for a
+        datagram that came from outside.
     """
 
     link: Link
@@ -59,3 +94,5 @@ class TransportContext:
     tls: AgentTLS
     metrics: IMetricSink
     server_at: Callable[[str, int], ServerName | None] = lambda host, port: None
+    advertised: tuple[str, int] | None = None
+    allowed_networks: tuple[str, ...] = ()

@@ -21,11 +21,13 @@ from twisted.internet.interfaces import IOpenSSLClientConnectionCreator
 from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
 
+from txconsul.agent.certificates.mutual_tls import MutualConnections, MutualSettings, identity_problem
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.door.agent_context import Introduction
-from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
+from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import protocol_arguments, server_options
+from txconsul.transports.context import Peers
 
 
 class InternalTLS:
@@ -34,6 +36,7 @@ class InternalTLS:
 
     @ivar incoming: for the server port; None without a certificate.
     @ivar insecure: the same for agents that have no certificate yet, without a client certificate (byte 7).
+    @ivar is_mutual: whether a transport uses L{mutual}.
     """
 
     _log = Logger("txconsul.agent")
@@ -46,6 +49,8 @@ class InternalTLS:
         self._received_server_cas: tuple[crypto.X509, ...] = ()
         self._received_verify_name = False
         self._mesh: tuple[crypto.X509, ...] = ()
+        self._agents_mesh: tuple[crypto.X509, ...] = ()
+        self.is_mutual = False
         self.prepare(configuration)()
 
     # ---- changes ----
@@ -60,6 +65,8 @@ class InternalTLS:
         settings = configuration.tls.internal_rpc
         own = identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
         protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites)
+        if self.is_mutual and not configuration.auto_encrypt.tls and (problem := identity_problem(own)):
+            raise TLSUnusable(f"transports: {problem}")
 
         def apply() -> None:
             self._configuration = configuration
@@ -106,6 +113,11 @@ class InternalTLS:
         @param authorities: all its root certificates. They replace the earlier ones.
         """
         self._mesh = tuple(authorities)
+        self.trust_agents(self._mesh)
+
+    def trust_agents(self, authorities: Iterable[crypto.X509]) -> None:
+        """Like L{trust}, but only for L{mutual}: for a client agent that has a certificate from files."""
+        self._agents_mesh = tuple(authorities)
         self._update_options()
 
     def _update_options(self) -> None:
@@ -127,6 +139,15 @@ class InternalTLS:
         caller = caller._replace(trusted=(*self._own.trusted, *self._received_server_cas))
         # An agent without a certificate may not have the CA's certificate yet.
         self._client = ClientTLS(caller, verify=bool(caller.trusted), min_version=version, cipher_suites=suites)
+        self._mutual = MutualSettings(
+            caller,
+            (*self._agents_mesh, *self._issued.trusted),
+            datacenter=self._configuration.datacenter,
+            domain=self._configuration.domain.removesuffix("."),
+            verify_names=self.verify_server_hostname,
+            min_version=version,
+            cipher_suites=tuple(suites),
+        )
         self._authorities = crypto.X509Store()
         self._authorities.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
         for authority in self._own.trusted:
@@ -166,6 +187,15 @@ class InternalTLS:
         if not self._configuration.tls.internal_rpc.verify_outgoing and not self._configuration.tls.automatic:
             return None
         return self._client.creator(self.server_name(datacenter) if self.verify_server_hostname else None)
+
+    # ---- transports ----
+
+    def mutual(self, peers: Peers) -> MutualConnections:
+        """See L{txconsul.transports.context.AgentTLS.mutual}."""
+        if not self._configuration.auto_encrypt.tls and (problem := identity_problem(self._own)):
+            raise ValueError(problem)
+        self.is_mutual = True
+        return MutualConnections(lambda: self._mutual, peers)
 
     # ---- the server port ----
 

@@ -19,6 +19,8 @@ from txconsul.serf.server_members import build_of, server_of
 PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
 #: Consul's version, a colon, and the release of txconsul. Consul's agents have their commit there, which is not used.
 BUILD = f"{CONSUL_VERSION}:txconsul-{__version__}"
+#: Says that a server has C{auto_encrypt.allow_tls}. Only transports with mutual TLS need it.
+AUTO_ENCRYPT_TAG = "auto_encrypt"
 #: From this version on, node ids must be unique.
 _UNIQUE_IDS_SINCE = (0, 8, 5)
 
@@ -66,6 +68,8 @@ def server_tags(configuration: Configuration, node_id: str, *, wan: bool = False
         if port > 0:
             tags[name] = str(port)
     tags |= tls_tags(configuration)
+    if not wan and configuration.auto_encrypt.allow_tls and not configuration.transports.are_default:
+        tags[AUTO_ENCRYPT_TAG] = "1"
     if configuration.bootstrap:
         tags["bootstrap"] = "1"
     if configuration.bootstrap_expect:

@@ -1,0 +1,92 @@
+"""Let a client agent with certificate files accept the agents that have their certificates from C{auto_encrypt}."""
+
+from __future__ import annotations
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.tags import AUTO_ENCRYPT_TAG
+from txconsul.agent.timers import cancel, in_background
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.mesh import ca
+from txconsul.errors import TxconsulError
+from txconsul.gossip.pool import GossipPool
+from txconsul.interfaces import ICaller
+from txconsul.net.tls.certificates import certificates
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.query import Context, QueryOptions
+from txconsul.serf.messages import Status
+from txconsul.serf.outputs import Event, EventKind, MemberEvent
+
+#: Seconds between two queries. Until the first response, gossip with some agents fails, so it is short.
+PAUSE_SECONDS = 1.0
+
+
+class MeshRoots(Service):
+    """
+    Watches the roots of the service mesh CA while a server has C{auto_encrypt.allow_tls}. Without that setting, the CA
+    still signs certificates of agents, but they must not be accepted.
+    """
+
+    _log = Logger("txconsul.agent")
+
+    def __init__(self, tls: InternalTLS, pools: Pools, door: ICaller, datacenter: str, clock: IReactorTime) -> None:
+        self._tls = tls
+        self._door = door
+        self._datacenter = datacenter
+        self._clock = clock
+        self._allowing: set[str] = set()
+        self._watching: Deferred[None] | None = None
+        pools.listen(self._on_event)
+
+    def stopService(self) -> None:
+        """Stop watching."""
+        super().stopService()
+        cancel(self._watching)
+
+    def _on_event(self, pool: GossipPool, event: Event) -> None:
+        if not isinstance(event, MemberEvent) or event.kind not in (EventKind.JOIN, EventKind.UPDATE):
+            return
+        member, was_allowed = event.member, bool(self._allowing)
+        if member.tags.get("role") != "consul" or not self.running:
+            return
+        # Servers that are gone count until another server is seen, so that gossip continues without any server.
+        self._allowing = {name for name in self._allowing if name != member.name and _is_alive(pool, name)}
+        if AUTO_ENCRYPT_TAG in member.tags:
+            self._allowing.add(member.name)
+        if self._allowing and not was_allowed:
+            self._watching = in_background(self._watch(), self._log, "Watching the roots of the mesh stopped")
+        elif was_allowed and not self._allowing:
+            cancel(self._watching)
+            self._tls.trust_agents(())
+
+    async def _watch(self) -> None:
+        if self._tls.outgoing(self._datacenter) is None:
+            self._log.error(
+                "Cannot gossip with agents that use auto_encrypt: set tls.internal_rpc.verify_outgoing, so that their "
+                "CA can be fetched securely"
+            )
+            return
+        index = 0
+        while True:
+            options = QueryOptions(allow_stale=True, min_query_index=index)
+            request = DCSpecificRequest(datacenter=self._datacenter, options=options)
+            try:
+                response = await call_method(self._door.call, ca.roots, request, Context())
+                if response.index != index:
+                    pems = [root.root_cert.encode() for root in response.value.roots]
+                    self._tls.trust_agents([certificate for pem in pems for certificate in certificates(pem)])
+                    index = response.index
+            except TxconsulError as error:
+                self._log.debug("Cannot get the CA's roots: {error}", error=error)
+            await deferLater(self._clock, PAUSE_SECONDS)
+
+
+def _is_alive(pool: GossipPool, name: str) -> bool:
+    member = pool.core.members.get(name)
+    return member is not None and member.status is Status.ALIVE
