@@ -66,10 +66,15 @@ def make_links(
     """
     networks, file_errors = [], []
     providers = {link: _find_provider(configuration, link) for link in LINKS}
+    pools = {
+        ("lan", "gossip"): (configuration.serf_lan_advertise, configuration.serf_lan_allowed_cidrs),
+        ("wan", "gossip"): (configuration.serf_wan_advertise, configuration.serf_wan_allowed_cidrs),
+    }
     for link, traffic in _USES:
         if link == "wan" and not configuration.server:
             networks.append(below)
             continue
+        advertise, allowed = pools.get((link, traffic), (None, ()))
         context = TransportContext(
             link=link,
             traffic=traffic,
@@ -79,6 +84,8 @@ def make_links(
             tls=tls,
             metrics=metrics,
             server_at=server_at,
+            advertised=None if advertise is None else (advertise.host, advertise.port),
+            allowed_networks=tuple(allowed),
         )
         try:
             networks.append(_make_network(configuration, providers[link], below, context))

@@ -24,6 +24,7 @@ from txconsul.agent.catalog_sync import CatalogSync, registration_of
 from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.certificates.mesh_roots import MeshRoots
 from txconsul.agent.client_delegate import ClientDelegate
 from txconsul.agent.configuration.addresses import is_wildcard
 from txconsul.agent.configuration.agent_configuration import Configuration
@@ -193,6 +194,8 @@ class AgentParts(MultiService, ABC):
         )
         self.leaves.setServiceParent(self)
         self._auto_encrypt = self._make_auto_encrypt(signing) if configuration.auto_encrypt.tls else None
+        if self.tls.is_mutual and not configuration.server and self._auto_encrypt is None:
+            MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, self._clock).setServiceParent(self)
         self.local = LocalState(configuration.check_update_interval, configuration.discard_check_output, self._rng)
         self._check_environment = check_environment(configuration, network)
         self._running_checks = self._make_running_checks()
