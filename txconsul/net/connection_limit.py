@@ -59,9 +59,9 @@ class ConnectionLimit:
         self._has_spare = has_spare
         self._warn_at = 0.0
 
-    def apply_to(self, factory: IProtocolFactory) -> IProtocolFactory:
+    def apply_to(self, factory: IProtocolFactory) -> LimitedFactory:
         """Wrap a protocol factory. With TLS, wrap the TLS factory, so that unfinished handshakes count."""
-        return factory if isinstance(factory, _LimitedFactory) else _LimitedFactory(self, factory)
+        return factory if isinstance(factory, LimitedFactory) else LimitedFactory(self, factory)
 
     def is_reached(self) -> bool:
         """Whether the next connection must be refused."""
@@ -81,9 +81,16 @@ class ConnectionLimit:
 
 
 @implementer(IProtocolFactory)
-class _LimitedFactory:
+class LimitedFactory:
+    """
+    A factory whose connections count for a limit.
+
+    @ivar is_counted_below: whether the network below a transport counts them already.
+    """
+
     def __init__(self, limit: ConnectionLimit, factory: IProtocolFactory) -> None:
-        self._limit = limit
+        self.limit = limit
+        self.is_counted_below = False
         self._factory = factory
 
     def doStart(self) -> None:
@@ -93,13 +100,15 @@ class _LimitedFactory:
         self._factory.doStop()
 
     def buildProtocol(self, addr: IAddress) -> IProtocol | None:
-        if self._limit.is_reached():
-            return self._limit.refuse()
+        if self.is_counted_below:
+            return self._factory.buildProtocol(addr)
+        if self.limit.is_reached():
+            return self.limit.refuse()
         protocol = self._factory.buildProtocol(addr)
         if protocol is None:
             return None
         kind = _HalfCloseableCounted if IHalfCloseableProtocol.providedBy(protocol) else _Counted
-        return kind(self._limit, protocol)
+        return kind(self.limit, protocol)
 
 
 class _Refusal(Protocol):

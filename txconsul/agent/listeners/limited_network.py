@@ -11,7 +11,7 @@ from zope.interface import implementer
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.http.server import TOO_MANY_CONNECTIONS
 from txconsul.interfaces import INetwork
-from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
+from txconsul.net.connection_limit import ConnectionLimit, LimitedFactory, connections_allowed
 
 #: Half of the connections are reserved for the enabled ports, in these shares. Any port may use the other half.
 SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "gRPC": 4, "gRPC with TLS": 4, "DNS": 2, "gossip": 2}
@@ -34,6 +34,8 @@ class LimitedNetwork:
         }
         self._names = {_without_mode(address.endpoint()): name for name in addresses for address in addresses[name]}
         self._spare = 0
+        # The factory for which a transport is opening a port now. Copies share this list.
+        self._opening: list[LimitedFactory] = []
         self._limits = {
             name: ConnectionLimit(name, self.clock, TOO_MANY_CONNECTIONS if name == "HTTP" else b"", self._has_spare)
             for name in {*self._names.values(), "gossip"}
@@ -58,9 +60,22 @@ class LimitedNetwork:
         return sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values()) < self._spare
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
-        """See L{INetwork}. The gossip pools are the only other listeners."""
-        limit = self._limits[self._names.get(_without_mode(description), "gossip")]
-        listening: Deferred[IListeningPort] = self._network.listen(description, limit.apply_to(factory))
+        """
+        See L{INetwork}. The gossip pools are the only other listeners.
+
+        If a transport passes the call on to the network below it, each connection counts once: where it is accepted,
+        and for the share of the port that the agent asked for.
+        """
+        if self._opening and factory is not self._opening[-1]:
+            self._opening[-1].is_counted_below = True
+            limit = self._opening[-1].limit
+        else:
+            limit = self._limits[self._names.get(_without_mode(description), "gossip")]
+        self._opening.append(limit.apply_to(factory))
+        try:
+            listening: Deferred[IListeningPort] = self._network.listen(description, self._opening[-1])
+        finally:
+            self._opening.pop()
         return listening
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:

@@ -1,0 +1,36 @@
+"""Connection limits around a transport."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from twisted.internet.protocol import Factory, Protocol
+from twisted.protocols.policies import WrappingFactory
+
+from tests.agent.cluster.test_connection_limits import Idle
+from tests.agent.configuring import ConfigurationTestCase
+from txconsul.agent.listeners.limited_network import LimitedNetwork
+from txconsul.testing import MemoryCluster
+
+
+class TransportTests(ConfigurationTestCase):
+    """A transport gets as many connections as the default network."""
+
+    def count_accepted(self, port: int, wrap: Any) -> int:
+        """Listen for HTTP by a transport that uses this port and wraps the factory, and fill the port."""
+        cluster = MemoryCluster(0)
+        below = LimitedNetwork(cluster.wire.host("agent", "10.0.0.1"), self.load("-client=10.0.0.1"))
+        transport: Any = SimpleNamespace(listen=lambda _, factory: below.listen(f"tcp:{port}", wrap(factory)))
+        below.divide(64)
+        below.with_same_limits(transport).listen("tcp:8500:interface=10.0.0.1", Factory.forProtocol(Protocol))
+        clients: list[Idle] = []
+        for _ in range(64):
+            cluster.client.connect(f"tcp:10.0.0.1:{port}", Factory.forProtocol(Idle)).addCallback(clients.append)
+        cluster.advance(1)
+        return sum(client.is_open for client in clients)
+
+    def test_countedOnce(self) -> None:
+        """Half of 32 connections are spare, and HTTP has 12 of the others."""
+        self.assertEqual(self.count_accepted(8500, lambda factory: factory), 28)
+        self.assertEqual(self.count_accepted(9500, WrappingFactory), 28)
