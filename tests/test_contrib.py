@@ -21,7 +21,7 @@ class ContribTests(SynchronousTestCase):
     """Each file."""
 
     def test_unit(self) -> None:
-        """systemd finds nothing wrong in the unit, with a program that exists."""
+        """systemd finds nothing wrong in the units, with a program that exists."""
         if shutil.which("systemd-analyze") is None:
             raise SkipTest("systemd-analyze is not installed")
         unit = Path(self.mktemp()).absolute() / "txconsul.service"
@@ -29,8 +29,9 @@ class ContribTests(SynchronousTestCase):
         text = (CONTRIB / unit.name).read_text()
         self.assertIn("ExecStart=/usr/local/bin/txconsul agent ", text)
         unit.write_text(text.replace("/usr/local/bin/txconsul", sys.executable))
+        socket_unit = shutil.copy(CONTRIB / "txconsul.socket", unit.parent)
         ended = subprocess.run(
-            ["systemd-analyze", "verify", unit], capture_output=True, text=True, timeout=DEADLINE_SECONDS
+            ["systemd-analyze", "verify", unit, socket_unit], capture_output=True, text=True, timeout=DEADLINE_SECONDS
         )
         self.assertEqual((ended.returncode, ended.stderr), (0, ""))
 

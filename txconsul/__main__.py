@@ -11,7 +11,8 @@ from txconsul.cli import main
 def run() -> int:
     """Run the command that the process's arguments name, and return its exit status."""
     seconds = os.environ.get("TXCONSUL_KEEP_LOADED", "")
-    if seconds not in ("", "0") and sys.argv[1:2] == ["agent"]:
+    # Inherited sockets are for this process, so it must run the agent itself.
+    if seconds not in ("", "0") and sys.argv[1:2] == ["agent"] and "LISTEN_FDS" not in os.environ:
         from txconsul.testing import preloaded
 
         return preloaded.run(sys.argv[1:], seconds)

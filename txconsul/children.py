@@ -25,6 +25,9 @@ _LIMITED = 'ulimit -S -n "$0"; exec "$@"'
 #: The number of Linux's system call pidfd_open(2), on all architectures.
 _PIDFD_OPEN = 434
 
+#: They describe the sockets that this process has inherited, which programs do not get (sd_listen_fds(3)).
+_SOCKET_VARIABLES = ("LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "LISTEN_PIDFDID")
+
 _File = int | IO[bytes] | None
 _file_limit: int | None = None
 
@@ -58,6 +61,8 @@ def start_program(
     """
     program = arguments[0]
     variables = dict(os.environ if environment is None else environment)
+    for name in _SOCKET_VARIABLES:
+        variables.pop(name, None)
     try:
         if _file_limit is not None:
             _check_executable(program, variables)

@@ -248,17 +248,16 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
 
     transport: Any
 
-    def __init__(self, factory: _TCPFactory) -> None:
+    def __init__(self, factory: _TCPFactory, client_address: str) -> None:
         self._factory = factory
         self._is_open = False
-        self._client_address = ""
+        self._client_address = client_address
 
     def callLater(self, period: float, func: Callable[[], object]) -> IDelayedCall:
         return self._factory.clock.callLater(period, func)
 
     def connectionMade(self) -> None:
         self._is_open = True
-        self._client_address = getattr(self.transport.getPeer(), "host", "")
         self._factory.open.add(self)
         self.setTimeout(IDLE_SECONDS)
         self.transport.registerProducer(self, True)
@@ -318,4 +317,5 @@ class _TCPFactory(Factory):
         self.open: set[_TCPProtocol] = set()
 
     def buildProtocol(self, addr: object) -> _TCPProtocol | None:
-        return _TCPProtocol(self) if len(self.open) < CONNECTIONS_MAX else None
+        """@param addr: the client. Behind a load balancer, this is not the transport's peer."""
+        return _TCPProtocol(self, getattr(addr, "host", "")) if len(self.open) < CONNECTIONS_MAX else None

@@ -31,6 +31,7 @@ from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
 from txconsul.net.datagrams import open_datagrams
+from txconsul.net.inherited import inherited_listener
 from txconsul.net.interfaces import IReactor
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.poller import Poller, poller_for
@@ -157,7 +158,8 @@ def _required_argument(name: str, positional: list[str], named: dict[str, str]) 
 @implementer(INetwork)
 class DirectNetwork:
     """
-    An L{INetwork} for C{tcp:}, C{tcp6:} and C{unix:} of its own, and for every other description that Twisted knows.
+    An L{INetwork} for C{tcp:}, C{tcp6:}, C{unix:} and C{systemd:} of its own, and for every other description that
+    Twisted knows.
 
     @param reactor: an L{IReactor} whose C{seconds()} is monotonic.
     @param poller: serves the connections of all ports. By default each port has one of its own.
@@ -181,6 +183,8 @@ class DirectNetwork:
             return maybeDeferred(self._listen_tcp, kind, positional, named, factory)
         if kind == "unix":
             return maybeDeferred(self._listen_unix, positional, named, factory)
+        if kind == "systemd":
+            return maybeDeferred(lambda: self._start_port(inherited_listener(named), factory))
         return self._others.listen(description, factory)
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:

@@ -18,6 +18,13 @@ KEEPALIVE_SECONDS = 15
 _KEEPALIVES = {"TCP_KEEPIDLE": KEEPALIVE_SECONDS, "TCP_KEEPINTVL": KEEPALIVE_SECONDS, "TCP_KEEPCNT": 9}
 
 
+def set_keepalive_times(listener: socket.socket) -> None:
+    """Set the times of keepalive probes on a TCP socket. Its connections inherit them."""
+    for name, value in _KEEPALIVES.items():
+        if hasattr(socket, name):
+            listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
 def open_listener(interface: str, port: int, backlog: int = BACKLOG) -> socket.socket:
     """
     Open a listening TCP socket, with keepalive probes for its connections.
@@ -28,9 +35,7 @@ def open_listener(interface: str, port: int, backlog: int = BACKLOG) -> socket.s
 
     def listen(listener: socket.socket, address: tuple[object, ...]) -> None:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        for name, value in _KEEPALIVES.items():  # which its connections inherit
-            if hasattr(socket, name):
-                listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        set_keepalive_times(listener)
         listener.bind(address)
         listener.listen(backlog)
 

@@ -29,6 +29,11 @@ class EarlyTests(ConfigurationTestCase):
         self.assertEqual([*opened], [f"tcp:{port}:interface={host}"])
         socket.create_connection((host, port), 5).close()
 
+    def test_endpointString(self) -> None:
+        """Endpoint strings are left to the agent."""
+        host, port = own_address()
+        self.assertEqual(open_early(self.load(hcl=f'addresses {{ http = "tcp:{port}:interface={host}" }}')), {})
+
     def test_autoEncrypt(self) -> None:
         """With auto_encrypt, the ports stay closed, since the certificate may take any time."""
         self.assertEqual(open_early(self.load(hcl="auto_encrypt { tls = true }")), {})

@@ -16,23 +16,42 @@ from txconsul.agent.configuration.host.network_interfaces import Interface
 from txconsul.agent.configuration.host.sockaddr import expand
 from txconsul.language.template.functions import BadTemplate
 
+#: An argument of a plugin's endpoint string that may be a secret.
+_SECRET_ARGUMENT = re.compile(r"(:\w*(?:pass|secret|token|key)\w*=)(?:[^:\\]|\\.)*", re.IGNORECASE)
+
 
 class Address(msgspec.Struct, frozen=True):
     """
-    Where something listens: a host and port, or the path of a Unix socket.
+    Where something listens: a host and port, the path of a Unix socket, or an endpoint string. The latter also has
+    host and port, or a path, if it names them.
 
     @ivar host: an IP address without brackets; empty for a Unix socket.
+    @ivar description: the configured endpoint string, without C{haproxy:}; empty for other addresses.
+    @ivar is_proxied: whether each connection begins with a PROXY header.
     """
 
     host: str = ""
     port: int = 0
     path: str = ""
+    description: str = ""
+    is_proxied: bool = False
 
     @property
     def is_unix(self) -> bool:
         return bool(self.path)
 
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the socket belongs to the parent process, and outlives the agent."""
+        return self.description.startswith("systemd:")
+
+    def url(self) -> str:
+        """The address with its scheme, or the endpoint string."""
+        return str(self) if self.description else f"{'unix' if self.is_unix else 'tcp'}://{self}"
+
     def __str__(self) -> str:
+        if self.description:
+            return ("haproxy:" if self.is_proxied else "") + _SECRET_ARGUMENT.sub(r"\1hidden", self.description)
         if self.path:
             return self.path
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -41,19 +60,19 @@ class Address(msgspec.Struct, frozen=True):
         """
         The Twisted endpoint string that listens here.
 
-        @param unix_mode: octal permissions of a Unix socket.
+        @param unix_mode: octal permissions of a Unix socket, unless its endpoint string has some.
         """
         if self.path:
-            mode = f":mode={unix_mode}" if unix_mode else ""
-            return f"unix:{_escape_endpoint(self.path)}{mode}"
-        return f"tcp:{self.port}:interface={_escape_endpoint(self.host)}"
+            description = self.description or f"unix:{escape_endpoint(self.path)}"
+            return f"{description}:mode={unix_mode}" if unix_mode and ":mode=" not in description else description
+        return self.description or f"tcp:{self.port}:interface={escape_endpoint(self.host)}"
 
     def datagrams(self) -> str:
         """The description of a datagram socket for L{INetwork}."""
-        return f"udp:{self.port}:interface={_escape_endpoint(self.host)}"
+        return f"udp:{self.port}:interface={escape_endpoint(self.host)}"
 
 
-def _escape_endpoint(text: str) -> str:
+def escape_endpoint(text: str) -> str:
     """Escape the characters that have a meaning in an endpoint string."""
     return re.sub(r"([\\:=])", r"\\\1", text)
 
@@ -82,15 +101,12 @@ class Expander:
     def addresses(self, key: str, text: str | None) -> list[Address]:
         """Expand and parse a setting with IP addresses (without ports) and Unix sockets, separated by spaces."""
         addresses = []
-        for word in self._expand_and_split(key, text):
-            if word.startswith("unix://"):
-                addresses.append(Address(path=word.removeprefix("unix://")))
-                continue
-            host = _normalize_ip(word)
-            if host is None:
+        for word in self.words(key, text):
+            address = parse_address(word)
+            if address is None:
                 self.errors.append(f"{key}: invalid ip address: {word}")
                 return []
-            addresses.append(Address(host))
+            addresses.append(address)
         return addresses
 
     def hosts(self, key: str, text: str | None) -> list[str]:
@@ -119,17 +135,26 @@ class Expander:
         expanded: list[str] = []
         for text in strings:
             if "{{" in text:
-                expanded.extend(self._expand_and_split(key, text))
+                expanded.extend(self.words(key, text))
             elif text:
                 expanded.append(text)
         return expanded
 
-    def _expand_and_split(self, key: str, text: str | None) -> list[str]:
+    def words(self, key: str, text: str | None) -> list[str]:
+        """Expand the templates in a setting, and split it at spaces."""
         try:
             return expand(text or "", self._interfaces).split()
         except BadTemplate as error:
             self.errors.append(f'{key}: error parsing "{text}": {error}')
             return []
+
+
+def parse_address(word: str) -> Address | None:
+    """Parse an IP address without a port, or C{unix://PATH}; None for anything else."""
+    if word.startswith("unix://"):
+        return Address(path=word.removeprefix("unix://"))
+    host = _normalize_ip(word)
+    return None if host is None else Address(host)
 
 
 def _normalize_ip(word: str) -> str | None:
@@ -143,16 +168,3 @@ def _normalize_ip(word: str) -> str | None:
             return None
         address = address.ipv4_mapped or address
     return str(address)
-
-
-def make_addresses(configured: Sequence[Address], clients: Sequence[str], port: int) -> tuple[Address, ...]:
-    """
-    Return the addresses of one listener, such as HTTP or DNS.
-
-    @param configured: the addresses configured for it; if there are none, C{clients} are used.
-    @param port: 0 or less: the service does not listen.
-    """
-    if port <= 0:
-        return ()
-    addresses = configured or [Address(host) for host in clients]
-    return tuple(address if address.is_unix else Address(address.host, port) for address in addresses)

@@ -13,12 +13,13 @@ from typing import Any
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import Address, Expander, is_wildcard, make_addresses
+from txconsul.agent.configuration.addresses import Address, Expander, is_wildcard
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.definition_validation import collect_definition_errors
 from txconsul.agent.configuration.deprecated import move_user_interface
 from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.host.network_interfaces import private_ipv4, public_ipv6
+from txconsul.agent.configuration.listen_addresses import build_listen_addresses
 from txconsul.agent.configuration.merge import leaves
 from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.schema import SETTINGS
@@ -94,7 +95,6 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Confi
         "enable_streaming": values.flag("rpc.enable_streaming", server),
         "skip_leave_on_interrupt": values.flag("skip_leave_on_interrupt", server),
         "enable_local_script_checks": values.flag("enable_local_script_checks", values.flag("enable_script_checks")),
-        "ports": ports,
         "services": tuple(services),
         "checks": tuple(checks),
         "raw": {key: values.get(key) for key in leaves(sources.values)},
@@ -132,7 +132,7 @@ def _build_ports(values: Values, server: bool) -> Ports:
 
 
 def _build_addresses(values: Values, ports: Ports, expander: Expander, host: HostInfo) -> dict[str, object]:
-    """Return the fields of the configuration for the addresses to bind, to listen on and to advertise."""
+    """Return the fields of the configuration for the ports, and the addresses to bind, listen on and advertise."""
     bind = _bind_address(values, expander)
     for key, word in (("advertise_addr", "Advertise"), ("advertise_addr_wan", "Advertise WAN")):
         values.refuse_if(is_wildcard(values.string(key)), f"{word} address cannot be 0.0.0.0, :: or [::]", key)
@@ -159,11 +159,7 @@ def _build_addresses(values: Values, ports: Ports, expander: Expander, host: Hos
         not clients,
         "client_addr is empty, client services (DNS, HTTP, HTTPS, GRPC) will not be listening for connections",
     )
-
-    def listen_addresses(name: str, port: int) -> tuple[Address, ...]:
-        key = f"addresses.{name}"
-        return make_addresses(expander.addresses(key, values.get(key)), clients, port)
-
+    ports, listen_addresses = build_listen_addresses(values, expander, ports, clients)
     wan_on = ports.serf_wan > 0
     return {
         "bind_address": bind,
@@ -171,11 +167,8 @@ def _build_addresses(values: Values, ports: Ports, expander: Expander, host: Hos
         "advertise_address_wan": wan,
         "tagged_addresses": tagged,
         "client_addresses": tuple(clients),
-        "dns_addresses": listen_addresses("dns", ports.dns),
-        "http_addresses": listen_addresses("http", ports.http),
-        "https_addresses": listen_addresses("https", ports.https),
-        "grpc_addresses": listen_addresses("grpc", ports.grpc),
-        "grpc_tls_addresses": listen_addresses("grpc_tls", ports.grpc_tls),
+        "ports": ports,
+        **listen_addresses,
         "rpc_bind": Address(bind, ports.server),
         "rpc_advertise": Address(advertise, ports.server),
         "serf_lan_bind": Address(serf_lan, ports.serf_lan),

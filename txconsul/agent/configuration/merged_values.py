@@ -50,6 +50,10 @@ class Values:
                 return None
         return value
 
+    def is_configured(self, key: str) -> bool:
+        """Whether a file or a flag sets a key; a default does not count."""
+        return key in self._origins
+
     def string(self, key: str) -> str:
         return self.get(key) or ""
 

@@ -26,7 +26,7 @@ def open_early(configuration: Configuration) -> dict[str, socket.socket]:
     if configuration.auto_encrypt.tls:  # the agent first needs a certificate from the servers, which may take any time
         return sockets
     for address in wildcard_last(configuration.http_addresses):
-        if not address.is_unix:
+        if not address.is_unix and not address.description:
             with suppress(OSError):
                 sockets[address.endpoint()] = open_listener(address.host, address.port)
     return sockets

@@ -10,17 +10,17 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from OpenSSL import SSL
-from twisted.internet.defer import DeferredLock, maybeDeferred
-from twisted.internet.interfaces import IAddress, IListeningPort, IOpenSSLServerConnectionCreator
+from twisted.internet.defer import DeferredLock
+from twisted.internet.interfaces import IAddress, IOpenSSLServerConnectionCreator
 from twisted.internet.protocol import BaseProtocol, Factory, Protocol
 from twisted.internet.ssl import CertificateOptions
-from twisted.logger import Logger
 from twisted.protocols.tls import TLSMemoryBIOProtocol
 from zope.interface import implementer
 
 from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.listeners.https import grpc_options
+from txconsul.agent.listeners.ports import Ports
 from txconsul.grpc.server import GRPCServer
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import TLSHandshake
@@ -43,15 +43,12 @@ class _Service(NamedTuple):
 class GRPCTLSPort:
     """The gRPC port with TLS. It is open while it serves Envoys or cluster peers."""
 
-    _log = Logger("txconsul.agent")
-
     def __init__(self, configuration: Configuration, network: INetwork) -> None:
         self._addresses = configuration.grpc_tls_addresses
-        self._network = network
         self.clock = network.clock
         self._envoys: _Service | None = None
         self._peers: _Service | None = None
-        self._ports: list[IListeningPort] = []
+        self._ports = Ports(network, configuration)
         self._changing = DeferredLock()
 
     async def serve_envoys(self, options: RenewableOptions, grpc: GRPCServer) -> None:
@@ -59,7 +56,7 @@ class GRPCTLSPort:
         Accept Envoys.
 
         @param options: of L{envoy_options}.
-        @raise CannotListenError: an address is in use; then the port is closed.
+        @raise CannotStart: an address is in use; then the port is closed.
         """
         self._envoys = _Service(options, grpc)
         await self._open()
@@ -69,7 +66,7 @@ class GRPCTLSPort:
         Accept cluster peers.
 
         @param name: the name in the certificate, which peers ask for.
-        @raise CannotListenError: an address is in use; then the port is closed.
+        @raise CannotStart: an address is in use; then the port is closed.
         """
         self._peers = _Service(options, grpc, name.encode())
         await self._open()
@@ -100,29 +97,23 @@ class GRPCTLSPort:
     async def _open(self) -> None:
         """Open the port, unless it is open already."""
         async with self._changing:
-            if not self._ports:
+            if not self._ports.is_open:
                 await self._listen()
 
     async def _close_unused(self) -> None:
         """Close the port if it serves nothing."""
         async with self._changing:
             if self._envoys is None and self._peers is None:
-                await self._close()
+                await self._ports.close()
 
     async def _listen(self) -> None:
-        factory = wrap(self, _AfterTLS(self), self._network.clock)  # type: ignore[arg-type]
+        factory = wrap(self, _AfterTLS(self), self.clock)  # type: ignore[arg-type]
         try:
             for address in wildcard_last(self._addresses):
-                self._ports.append(await self._network.listen(address.endpoint(), factory))
-                self._log.info("Listening for gRPC with TLS on {address}", address=str(address))
+                await self._ports.listen("gRPC with TLS", address, factory)
         except BaseException:
-            await self._close()
+            await self._ports.close()
             raise
-
-    async def _close(self) -> None:
-        ports, self._ports = self._ports, []
-        for port in ports:
-            await maybeDeferred(port.stopListening)
 
     # ---- connections ----
 

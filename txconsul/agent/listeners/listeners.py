@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from cryptography.x509 import Certificate
 from twisted.internet.defer import Deferred
-from twisted.internet.error import CannotListenError
 from twisted.internet.ssl import CertificateOptions
 from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogLevel
@@ -18,6 +17,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
 from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.listen_addresses import datagram_addresses
 from txconsul.agent.configuration.sections.agent import HTTP
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.audit_log import Auditing
@@ -43,6 +43,7 @@ from txconsul.http.server import Application, HTTPFactory
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.tls.contexts import RenewableOptions, wrap
+from txconsul.process import CannotStart
 from txconsul.records.operator.doctor import RequestCounts
 
 #: Seconds for pending responses when the agent stops.
@@ -101,7 +102,7 @@ class Listeners:
         self._auditing = auditing
         self._log_level = configuration.log.level
         self._bodies = Bodies(api.settings)
-        self._ports = Ports(ports_network, configuration.unix_sockets)
+        self._ports = Ports(ports_network, configuration)
         self._http: HTTPFactory | None = None
         self._countings: list[RequestCounting] = []
         self._https: HTTPSOptions | None = None
@@ -146,16 +147,23 @@ class Listeners:
                 await self._serve_envoys_with_tls(self._envoys)
         if config.dns_addresses:
             self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._environment)
-            for address in wildcard_last(config.dns_addresses):
+            udp = datagram_addresses(config.dns_addresses, config.client_addresses, config.ports.dns)
+            for address in wildcard_last(udp):
                 await self._ports.datagrams("DNS", address, self.dns.datagrams())
+            for address in wildcard_last(config.dns_addresses):
                 await self._ports.listen("DNS", address, self.dns.streams)
 
     async def _serve_envoys_with_tls(self, envoys: XDSServer) -> None:
-        """Open C{ports.grpc_tls} for Envoys. If that fails, the agent continues, since it is enabled by default."""
+        """
+        Open C{ports.grpc_tls} for Envoys. If that fails, the agent continues, since it is enabled by default. An
+        endpoint string is not.
+        """
         options = RenewableOptions(self._grpc_options(self._configuration))
         try:
             await self._grpc_tls.serve_envoys(options, envoys.grpc)
-        except CannotListenError as error:
+        except CannotStart as error:
+            if any(address.description for address in self._configuration.grpc_tls_addresses):
+                raise
             self._logger.error("Envoys cannot connect with TLS: error={error}", error=error)
         else:
             self._envoys_tls = options
@@ -258,8 +266,8 @@ class Listeners:
         """Accept no more requests. Pending HTTP requests still get a response."""
         if self._https_renewal is not None:
             self._https_renewal.stopService()
-        await self._ports.close()
         await self._grpc_tls.end_envoys()
+        await self._ports.close(drain=True)
         if self.dns is not None:
             self.dns.stop()
         if self._envoys is not None:

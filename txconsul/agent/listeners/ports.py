@@ -6,24 +6,38 @@ import shutil
 
 from twisted.internet.defer import maybeDeferred
 from twisted.internet.error import CannotListenError
-from twisted.internet.interfaces import IListeningPort, IProtocolFactory
+from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFactory
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.configuration.addresses import Address
+from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.sections.agent import UnixSockets
+from txconsul.agent.listeners.proxy_protocol import ProxyHeaders
 from txconsul.interfaces import INetwork
 from txconsul.process import CannotStart
 
+#: Seconds for which an agent goes on working after it has closed its inherited sockets. A client that it accepted last
+#: can still send its request; all later ones wait for the next agent.
+DRAIN_SECONDS = 1.0
+
 
 class Ports:
-    """The open ports. @param sockets: the owner and mode of Unix sockets."""
+    """Open ports for clients."""
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, network: INetwork, sockets: UnixSockets) -> None:
+    def __init__(self, network: INetwork, configuration: Configuration) -> None:
         self._network = network
-        self._sockets = sockets
+        self._sockets = configuration.unix_sockets
+        self._proxy_headers = ProxyHeaders(configuration.allow_proxy_protocol_from, network.clock)
         self._open: list[IListeningPort] = []
+        self._inherited: dict[IAddress, Address] = {}
+
+    @property
+    def is_open(self) -> bool:
+        """Whether any port is open."""
+        return bool(self._open)
 
     async def listen(self, protocol: str, address: Address, factory: IProtocolFactory) -> None:
         """
@@ -32,10 +46,17 @@ class Ports:
         @param protocol: the protocol, for the log.
         @raise CannotStart: the agent cannot listen here. The text has the reason.
         """
+        if address.is_proxied:
+            factory = self._proxy_headers.apply_to(factory)
         try:
-            self._open.append(await self._network.listen(address.endpoint(self._sockets.mode), factory))
-        except CannotListenError as error:
+            port = await self._network.listen(address.endpoint(self._sockets.mode), factory)
+        except Exception as error:  # the parser of a plugin's endpoint string may raise anything
             raise _cannot_listen(protocol, address, error) from error
+        self._open.append(port)
+        if address.is_inherited:
+            other = self._inherited.setdefault(port.getHost(), address)
+            if other is not address:
+                raise CannotStart(f"Failed to listen for {protocol} at {address}: it is the same socket as {other}")
         if address.path:
             _change_owner(address.path, self._sockets)
         self._log.info("Listening for {what} on {address}", what=protocol, address=str(address))
@@ -48,14 +69,26 @@ class Ports:
             raise _cannot_listen(f"{protocol} (UDP)", address, error) from error
         self._log.info("Listening for {what} on {address} (UDP)", what=protocol, address=str(address))
 
-    async def close(self) -> None:
-        """Close all ports. Open connections stay open."""
-        for port in self._open:
+    async def close(self, *, drain: bool = False) -> None:
+        """
+        Close all ports. Connections stay open, unless their PROXY header is still missing.
+
+        @param drain: with inherited sockets, wait L{DRAIN_SECONDS} after closing them.
+        """
+        ports, self._open = self._open, []
+        inherited, self._inherited = self._inherited, {}
+        for port in ports:
             await maybeDeferred(port.stopListening)
+        if drain and inherited:
+            self._log.info("Closed the inherited sockets; new connections wait for the next agent")
+            await deferLater(self._network.clock, DRAIN_SECONDS)
+        self._proxy_headers.abort_unfinished()
 
 
-def _cannot_listen(protocol: str, address: Address, error: CannotListenError) -> CannotStart:
-    reason = getattr(error.socketError, "strerror", None) or error.socketError
+def _cannot_listen(protocol: str, address: Address, error: Exception) -> CannotStart:
+    reason: object = error
+    if isinstance(error, CannotListenError):
+        reason = getattr(error.socketError, "strerror", None) or error.socketError
     return CannotStart(f"Failed to listen for {protocol} at {address}: {reason}")
 
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from twisted.internet.defer import Deferred, DeferredLock
-from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -38,6 +37,7 @@ from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates
 from txconsul.net.tls.contexts import RenewableOptions, server_options
+from txconsul.process import CannotStart
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import Peering
 from txconsul.records.query import Context
@@ -115,7 +115,7 @@ class PeerPort(StateWatcher):
             self._options = RenewableOptions(options)
             try:
                 await self._port.serve_peers(self._options, self._grpc, certificate.name)
-            except (CannotListenError, OSError):
+            except (CannotStart, OSError):
                 await self._close()
                 raise
         self._options.options = options
@@ -124,7 +124,7 @@ class PeerPort(StateWatcher):
         self._check_in(CHECK_SECONDS)
 
     def _on_open_failure(self, reason: Failure) -> None:
-        if not reason.check(CannotListenError, OSError):
+        if not reason.check(CannotStart, OSError):
             self._log.warn("Cannot open the port for cluster peers yet: {error}", error=reason.getErrorMessage())
         else:
             self._log.error("Cannot open the port for cluster peers: {error}", error=reason.getErrorMessage())
