@@ -31,10 +31,11 @@ def may_be_secret(key: str, value: str) -> bool:
     return bool(_SECRET_KEY.search(key)) or "://" in value
 
 
-def parse_choice(text: str) -> TransportChoice:
+def parse_choice(text: str, noun: str = "transport") -> TransportChoice:
     """
     Parse C{NAME key=value ...}, with the quotes of a shell.
 
+    @param noun: what the name stands for.
     @raise ValueError: it has another form. The text contains no value of an option.
 
     >>> parse_choice("relay url=http://relay/?a=b note='two words'")
@@ -45,7 +46,7 @@ def parse_choice(text: str) -> TransportChoice:
     except ValueError:
         raise ValueError("a quote is not closed, or a backslash is at the end") from None
     if not NAME.fullmatch(name):
-        raise ValueError("the value must begin with the name of a transport")
+        raise ValueError(f"the value must begin with the name of a {noun}")
     options: dict[str, str] = {}
     for number, word in enumerate(words, 1):
         key, separator, value = word.partition("=")
