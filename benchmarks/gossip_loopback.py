@@ -2,6 +2,7 @@
 A gossip pool on loopback: the time until every member knows all others, and the CPU use of an idle member.
 
     python -m benchmarks.gossip_loopback [--members 100] [--processes 4] [--seconds 60] [--encrypt] [--profile FILE]
+        [--transport "NAME key=value ..."]
 
 Each process runs several members, with the timing of a LAN. All join the first member at the same moment.
 """
@@ -10,39 +11,69 @@ from __future__ import annotations
 
 import argparse
 import sys
+import tempfile
 import time
+from collections.abc import Sequence
 from cProfile import Profile
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
-from benchmarks.agents import Worker
+from benchmarks.agents import Process, Worker, raise_file_limit
+from benchmarks.load import cpu_seconds_since
 
 #: The time after the join until a pool counts as idle.
 SETTLING_SECONDS = 15.0
 KEY = bytes(range(32))
 
 
-def serve(first: int, count: int, total: int, encrypt: bool, profile: str | None) -> None:
+class Figures(NamedTuple):
+    """
+    The results for a pool. CPU use is a share of one core.
+
+    @ivar member_mb: by how much the processes have grown since their ports were opened, for each member.
+    @ivar others_cpu: of the other processes that were measured, for each member.
+    """
+
+    join_seconds: float
+    join_cpu_seconds: float
+    member_cpu: float
+    busiest_member_cpu: float
+    member_mb: float
+    peak_mb: float
+    others_cpu: float
+
+
+def serve(first: int, count: int, total: int, options: argparse.Namespace) -> None:
     """The main function of a worker process. Its commands are C{join HOST PORT}, C{idle} and C{end}."""
     from twisted.internet import reactor as installed
     from twisted.internet.stdio import StandardIO
     from twisted.protocols.basic import LineReceiver
 
+    from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
     from txconsul.gossip.pool import GossipPool
     from txconsul.net.direct import DirectNetwork
+    from txconsul.plugins import TRANSPORTS
     from txconsul.serf.messages import Status
     from txconsul.serf.outputs import EventKind
     from txconsul.serf.settings import Settings
     from txconsul.swim.keyring import Keyring
     from txconsul.swim.timing import LAN
+    from txconsul.testing.contracts.transports import server_context
 
     reactor: Any = installed
     reactor.seconds = time.monotonic
-    network = DirectNetwork(reactor)
-    ring = [KEY] if encrypt else None
+    name, *words = options.transport.split()
+    settings = dict(word.split("=", 1) for word in words)
+
+    def make_network(number: int) -> Any:
+        context = server_context(Path(options.certificates), f"member-{number}", "dc1", "lan", "gossip")
+        return TRANSPORTS.get(name).network(settings, DirectNetwork(reactor), context)
+
+    ring, profile = [KEY] if options.encrypt else None, options.profile
     profiler = Profile() if profile else None
     pools = [
         GossipPool(
-            network,
+            make_network(first + number),
             f"member-{first + number}",
             settings=Settings(timing=LAN),
             tags={"role": "node", "dc": "dc1"},
@@ -91,48 +122,68 @@ def serve(first: int, count: int, total: int, encrypt: bool, profile: str | None
 
     for pool in pools:
         pool.open()
+    configure_collector(GarbageCollector())  # as in an agent
     StandardIO(Commands())
     print("open", *pools[0].address, flush=True)
     reactor.run()
 
 
-def measure(members: int, processes: int, seconds: float, options: list[str], profile: str | None) -> None:
-    """Start the workers, and print the results."""
+def measure(
+    members: int,
+    processes: int,
+    seconds: float,
+    options: list[str],
+    profile: str | None = None,
+    settling_seconds: float = SETTLING_SECONDS,
+    others: Sequence[Process] = (),
+) -> Figures:
+    """Start the workers, and measure them. @param others: further processes that the pool uses, such as a proxy."""
     counts = [members // processes + (number < members % processes) for number in range(processes)]
     firsts = [sum(counts[:number]) for number in range(processes)]
-    workers = []
-    for first, count in zip(firsts, counts, strict=True):
-        flags = [*options, *(["--profile", profile] if profile and not first else [])]
-        workers.append(Worker("gossip_loopback", "--serve", str(first), str(count), str(members), *flags))
+    workers, addresses = [], []
+    certificates = tempfile.TemporaryDirectory(prefix="txconsul-bench-")
+    raise_file_limit()
     try:
-        addresses = [worker.receive() for worker in workers]
+        for first, count in zip(firsts, counts, strict=True):  # one after the other: the first creates the CA
+            flags = [*options, "--certificates", certificates.name]
+            flags += ["--profile", profile] if profile and not first else []
+            workers.append(Worker("gossip_loopback", "--serve", str(first), str(count), str(members), *flags))
+            addresses.append(workers[-1].receive())
+        start_mb = sum(worker.resident_mb() for worker in workers)
         before, started = [worker.cpu_seconds() for worker in workers], time.monotonic()
         for worker in workers:
             worker.send("join", *addresses[0][1:])
         for worker in workers:
             if worker.receive() != ["complete"]:
                 raise SystemExit("a worker sent an unexpected line")
-        elapsed = time.monotonic() - started
-        cpu = sum(worker.cpu_seconds() for worker in workers) - sum(before)
-        print(f"{members} members in {processes} processes: all see all after {elapsed:.2f} s, {cpu:.2f} s of CPU")
-        time.sleep(SETTLING_SECONDS)
+        join_seconds = time.monotonic() - started
+        join_cpu = sum(worker.cpu_seconds() for worker in workers) - sum(before)
+        time.sleep(settling_seconds)
         for worker in workers:
             worker.send("idle")
-        before, started = [worker.cpu_seconds() for worker in workers], time.monotonic()
+        measured = [*workers, *others]
+        before, started = [process.cpu_seconds() for process in measured], time.monotonic()
         time.sleep(seconds)
-        after, elapsed = [worker.cpu_seconds() for worker in workers], time.monotonic() - started
-        per_member = [(end - start) / elapsed / count for start, end, count in zip(before, after, counts, strict=True)]
-        mean = (sum(after) - sum(before)) / elapsed / members
-        print(f"idle for {elapsed:.0f} s: {mean:.3%} of a core each, {max(per_member):.3%} in the busiest process")
-        print(f"most memory of a process: {max(worker.peak_mb() for worker in workers):.0f} MB")
+        shares = [cpu / (time.monotonic() - started) for cpu in cpu_seconds_since(measured, before)]
+        figures = Figures(
+            join_seconds,
+            join_cpu,
+            sum(shares[:processes]) / members,
+            max(share / count for share, count in zip(shares, counts, strict=False)),
+            (sum(worker.resident_mb() for worker in workers) - start_mb) / members,
+            max(worker.peak_mb() for worker in workers),
+            sum(shares[processes:]) / members,
+        )
         for worker in workers:
             worker.send("end")
         reports = [" ".join(worker.receive()) for worker in workers]
         if set(reports) != {f"changes 0 {members}"}:
             raise SystemExit(f"a member was suspected meanwhile: {reports}")
+        return figures
     finally:
         for worker in workers:
             worker.kill()
+        certificates.cleanup()
 
 
 def main() -> int:
@@ -142,13 +193,22 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=60.0)
     parser.add_argument("--encrypt", action="store_true", help="encrypt the gossip")
     parser.add_argument("--profile", metavar="FILE", help="profile the first process while it is idle")
+    parser.add_argument("--transport", default="direct", help="as in transports.lan")
+    parser.add_argument("--certificates", help=argparse.SUPPRESS)
     parser.add_argument("--serve", type=int, nargs=3, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.serve:
-        serve(*options.serve, options.encrypt, options.profile)
+        serve(*options.serve, options)
         return 0
-    flags = ["--encrypt"] if options.encrypt else []
-    measure(options.members, options.processes, options.seconds, flags, options.profile)
+    flags = ["--transport", options.transport, *(["--encrypt"] if options.encrypt else [])]
+    figures = measure(options.members, options.processes, options.seconds, flags, options.profile)
+    print(
+        f"{options.members} members in {options.processes} processes: all see all after {figures.join_seconds:.2f} s,"
+        f" {figures.join_cpu_seconds:.2f} s of CPU\n"
+        f"idle for {options.seconds:.0f} s: {figures.member_cpu:.3%} of a core each,"
+        f" {figures.busiest_member_cpu:.3%} in the busiest process\n"
+        f"most memory of a process: {figures.peak_mb:.0f} MB"
+    )
     return 0
 
 

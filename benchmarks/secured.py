@@ -166,22 +166,27 @@ class Datacenter:
             own.put("agent/token/dns", {"Token": dns_token})
         wait_for(lambda: len(api.get("catalog/nodes")) == len(self.agents), "all nodes")
 
-    def add_agent(self, servers: int, *, server: bool, agent_token: str = "", **changes: object) -> SecuredAgent:
+    def add_agent(
+        self, servers: int, *, server: bool, agent_token: str = "", datacenter: str = "dc1", **changes: object
+    ) -> SecuredAgent:
         """
         Start an agent, and do not wait for it. Add the servers first.
 
         @param servers: how many servers the datacenter will have.
+        @param datacenter: another one than C{dc1} needs its own C{retry_join}.
         @param changes: settings that replace the default ones.
         """
         host = address(len(self.agents) + 1)
         kind, group = ("server", self.servers) if server else ("client", self.clients)
         name = f"{kind}{len(group) + 1}"
-        self.run_command("tls", "cert", "create", f"-{kind}", f"-additional-ipaddress={host}")
-        stem = self.directory / f"dc1-{kind}-consul-{len(group)}"
+        self.run_command("tls", "cert", "create", f"-{kind}", f"-dc={datacenter}", f"-additional-ipaddress={host}")
+        prefix = f"{datacenter}-{kind}-consul"
+        stem = self.directory / f"{prefix}-{len([*self.directory.glob(f'{prefix}-*-key.pem')]) - 1}"
         tokens = {"initial_management": self.management} if server else {}
         files = {"ca_file": self.ca_file, "cert_file": f"{stem}.pem", "key_file": f"{stem}-key.pem"}
         settings = {
             "node_name": name,
+            "datacenter": datacenter,
             "bind_addr": host,
             "client_addr": host,
             "data_dir": str(self.directory / name),

@@ -2,7 +2,26 @@
 
 from __future__ import annotations
 
+from txconsul.testing.contracts.checks_and_addresses import AddressProviderContract, CheckKindContract
 from txconsul.testing.contracts.networks import NetworkContract, SocketContract
-from txconsul.testing.contracts.stores import LogStoreContract, SnapshotStoreContract, StableStoreContract
+from txconsul.testing.contracts.state_machines import StateMachineContract
+from txconsul.testing.contracts.stores import (
+    LogStoreContract,
+    RaftStoreProviderContract,
+    SnapshotStoreContract,
+    StableStoreContract,
+)
+from txconsul.testing.contracts.transports import TransportContract
 
-__all__ = ["LogStoreContract", "NetworkContract", "SnapshotStoreContract", "SocketContract", "StableStoreContract"]
+__all__ = [
+    "AddressProviderContract",
+    "CheckKindContract",
+    "LogStoreContract",
+    "NetworkContract",
+    "RaftStoreProviderContract",
+    "SnapshotStoreContract",
+    "SocketContract",
+    "StableStoreContract",
+    "StateMachineContract",
+    "TransportContract",
+]

@@ -1,0 +1,172 @@
+"""The built-in plugins and those of docs/extending.md pass their contracts, and planted mistakes fail them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from twisted.internet import reactor
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.protocol import DatagramProtocol, Factory
+from twisted.python.components import proxyForInterface
+from twisted.trial.reporter import TestResult
+from twisted.trial.unittest import SynchronousTestCase, TestCase
+from zope.interface import implementer
+
+from tests.agent.checks.test_plugins import Redis
+from tests.agent.joining.test_discovery import Page
+from txconsul.interfaces import INetwork, ITransportProvider
+from txconsul.plugins import TRANSPORTS
+from txconsul.records.command import Command
+from txconsul.records.health import PASSING, CheckResult
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.state.commands import encode_command
+from txconsul.state.machine import StateMachine
+from txconsul.testing import contracts
+
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "extending.md"
+
+
+def example(heading: str) -> dict[str, Any]:
+    """Run the first example below a heading, and return its names."""
+    code = re.findall(r"```python\n(.*?)```", PAGE.read_text().partition(f"## {heading}\n")[2], re.DOTALL)[0]
+    names: dict[str, Any] = {}
+    exec(compile(code, str(PAGE), "exec"), names)
+    return names
+
+
+class DirectTests(contracts.TransportContract, TestCase):
+    name = "direct"
+
+    def make_provider(self) -> Any:
+        return TRANSPORTS.get(self.name)
+
+
+class TwistedTests(DirectTests):
+    name, reactor = "twisted", reactor
+
+
+class RedisTests(contracts.CheckKindContract, SynchronousTestCase):
+    options, bad_options = {"endpoint": "tcp:10.0.0.2:6379"}, ({},)
+
+    def make_kind(self) -> Any:
+        return example("A health check")["redis"]
+
+    def start_server(self, network: Any) -> None:
+        network.listen("tcp:6379", Factory.forProtocol(Redis))
+
+
+class InventoryTests(contracts.AddressProviderContract, SynchronousTestCase):
+    settings, bad_settings = {"endpoint": "tcp:10.0.0.2:80", "path": "/hosts?role=consul"}, ({},)
+    addresses = ("10.0.0.1", "10.0.0.2:7")
+
+    def make_provider(self) -> Any:
+        return example("Find other agents")["inventory"]
+
+    def start_server(self, network: Any) -> None:
+        network.listen("tcp:80", Factory.forProtocol(Page))
+
+
+class StateMachineTests(contracts.StateMachineContract, SynchronousTestCase):
+    commands = tuple(
+        encode_command(Command.KVS, KVSRequest(op="set", dir_ent=DirEntry(key=key, value=b"1"))) for key in (b"a", b"b")
+    )
+
+    def make_machine(self) -> Any:
+        return StateMachine()
+
+
+@implementer(ITransportProvider)
+class Faulty:
+    """Like C{direct}, with methods of its network replaced."""
+
+    name = "faulty"
+
+    def __init__(self, **methods: Callable[..., object]) -> None:
+        self._network = type("Network", (proxyForInterface(INetwork),), methods)
+
+    def network(self, options: object, below: Any, context: object) -> Any:
+        return self._network(below)
+
+
+class WrongSender(DatagramProtocol):
+    """Reports another port than the sender's listening port."""
+
+    def __init__(self, receiver: DatagramProtocol) -> None:
+        self.receiver = receiver
+
+    def startProtocol(self) -> None:
+        self.receiver.makeConnection(self.transport)
+
+    def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
+        self.receiver.datagramReceived(datagram, (addr[0], 40000))
+
+
+class MistakeTests(SynchronousTestCase):
+    """Each test of a contract is there to find a mistake."""
+
+    def assert_fails(self, case: type, test: str, **changes: object) -> None:
+        result = TestResult()
+        # The simulated network needs no reactor, so a coroutine is complete when it returns.
+        method = getattr(case, test)
+
+        def run(instance: Any) -> None:
+            if (coroutine := method(instance)) is not None:
+                outcomes: list[Any] = []
+                Deferred.fromCoroutine(coroutine).addBoth(outcomes.append)
+                if outcomes[0] is not None:
+                    outcomes[0].raiseException()
+
+        contract = case.__mro__[1]
+        attributes = {name: value for name, value in vars(case).items() if not name.startswith("__")}
+        type("Planted", (contract, SynchronousTestCase), {**attributes, **changes, test: run})(test).run(result)
+        self.assertEqual((len(result.failures), result.errors), (1, []), test)
+
+    def test_transports(self) -> None:
+        def listen_with_timer(network: Any, description: str, factory: object) -> object:
+            network.clock.callLater(60, lambda: None)
+            return network.original.listen(description, factory)
+
+        for test, provider in {
+            "test_badOptions": Faulty(),
+            "test_datagrams": Faulty(datagrams=lambda net, at, to: net.original.datagrams(at, WrongSender(to))),
+            "test_streams": Faulty(connect=lambda *_: Deferred()),
+            "test_stop": Faulty(listen=listen_with_timer),
+            "test_interfaces": Faulty(__init__=lambda net, below: self.open_port(net, below)),
+        }.items():
+            self.assert_fails(DirectTests, test, make_provider=lambda _, provider=provider: provider)
+
+    def open_port(self, network: Any, below: Any) -> None:
+        network.original = below
+        below.listen("tcp:1", Factory())
+
+    def test_checks(self) -> None:
+        for test, run in {
+            "test_followsServer": lambda check: succeed(CheckResult(status=PASSING)),
+            "test_timeout": lambda check: Deferred(),
+            "test_stop": lambda check: (
+                check.network.clock.callLater(60, print) and succeed(CheckResult(status=PASSING))
+            ),
+        }.items():
+            names = example("A health check")
+            names["RedisCheck"].run = run
+            self.assert_fails(RedisTests, test, make_kind=lambda _, names=names: names["redis"])
+
+    def test_addresses(self) -> None:
+        provider = example("Find other agents")["inventory"]
+        provider.addresses = lambda settings, network: succeed(["10.0.0.1"])
+        for test in ("test_addresses", "test_badSettings", "test_brokenServer"):
+            self.assert_fails(InventoryTests, test, make_provider=lambda _: provider)
+
+    def test_stateMachines(self) -> None:
+        class Lazy(StateMachine):
+            def freeze(self) -> Any:
+                yield from super().freeze()
+
+            def restore(self, stream: Any) -> Any:
+                return iter([1.0])
+
+        for test in ("test_freeze", "test_restore", "test_damagedSnapshot"):
+            self.assert_fails(StateMachineTests, test, make_machine=lambda _: Lazy())
