@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec import to_builtins
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
@@ -20,6 +21,8 @@ from txconsul.providers.fetcher import ErrorResponse, Fetcher
 from txconsul.providers.jwt_claims import map_claims, map_list_claims
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.filter import filter_for
+from txconsul.storage.disk_thread import Inline
+from txconsul.testing import MemoryCluster
 
 try:
     import jwt
@@ -54,7 +57,7 @@ class JWTTests(SynchronousTestCase):
     def setUp(self) -> None:
         if jwt is None:
             raise SkipTest("PyJWT is not installed")
-        self.methods = AuthMethods(None, lambda: NOW)  # type: ignore[arg-type]
+        self.methods = AuthMethods(MemoryCluster(0).client, lambda: NOW, Inline())
 
     def method(self, **config: Any) -> ACLAuthMethod:
         """Return a method with a public key."""
@@ -73,7 +76,7 @@ class JWTTests(SynchronousTestCase):
         method = self.method(ClaimMappings={"/a/0": "first", "b": "b", "c": "c"}, ListClaimMappings={"g": "groups"})
         who = self.successResultOf(self.shown(method, a=["x"], b=True, g=["one", 2]))
         self.assertEqual(who.variables, {"value.first": "x", "value.b": "true", "value.c": ""})
-        self.assertEqual(who.fields.list_, {"groups": ("one", "2")})
+        self.assertEqual(to_builtins(who.fields)["list"], {"groups": ("one", "2")})
 
     def test_absentClaim(self) -> None:
         """A selector can test whether a claim exists, as in Nomad's binding rules for tasks and services."""
@@ -174,7 +177,7 @@ class KubernetesTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.there = Publishing(self).documents
         self.patch(Fetcher, "__init__", lambda self, network, authority, environment: None)
-        self.methods = AuthMethods(None, lambda: NOW)  # type: ignore[arg-type]
+        self.methods = AuthMethods(MemoryCluster(0).client, lambda: NOW, Inline())
         config = {"Host": "https://k8s", "CACert": "x", "ServiceAccountJWT": "a.b.c"}
         self.method = ACLAuthMethod(name="m", type="kubernetes", config=config)
         user = {"username": "system:serviceaccount:ns:web", "uid": "u"}

@@ -13,6 +13,7 @@ import msgspec
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.schema import SETTINGS
+from txconsul.plugins import CA_PROVIDERS
 
 
 def check(configuration: Configuration) -> Configuration:
@@ -29,9 +30,12 @@ def check(configuration: Configuration) -> Configuration:
         "auto_config.enabled",
     )
     values.refuse_if(
-        configuration.server and connect.enabled and connect.ca_provider not in ("", "consul"),
+        configuration.server
+        and connect.enabled
+        and connect.ca_provider
+        and CA_PROVIDERS.including(configuration.plugins).find(connect.ca_provider) is None,
         f"connect.ca_provider: {connect.ca_provider} is not supported in this release of txconsul;"
-        " use consul, the servers' own certificate authority",
+        " use consul, the servers' own certificate authority, or install a plugin with this name",
         "connect.ca_provider",
     )
     ignored = keys_without_effect(configuration.origins, configuration.raw)

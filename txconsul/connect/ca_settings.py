@@ -19,7 +19,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.duration import HOUR, format_duration, parse_duration
 from txconsul.language.go.quote import quote
 
-#: The providers: the servers themselves, HashiCorp's Vault, or AWS Private CA.
+#: Consul's providers: the servers themselves, HashiCorp's Vault, or AWS Private CA.
 PROVIDERS = ("consul", "vault", "aws-pca")
 
 _DAY = 24 * HOUR
@@ -176,6 +176,11 @@ def _read_string(value: object) -> str:
     if isinstance(value, str):
         return value
     raise ValueError("not a string")
+
+
+def is_common_setting(name: str) -> bool:
+    """Whether all authorities have a setting with this name."""
+    return name.lower() in _FIELDS
 
 
 #: By name in lower case: the field, the name for errors, and the function that reads it.

@@ -46,14 +46,13 @@ class Identity(Record, frozen=True):
 class AuthMethods(Protocol):
     """The types of auth methods; L{txconsul.providers.auth_methods.AuthMethods} implements it."""
 
-    @property
-    def types(self) -> list[str]:
-        """The names of the supported types of auth methods, in order."""
+    async def validate_type(self, name: str) -> None:
+        """@raise InvalidRequest: there is no such type; the text lists those that there are."""
 
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
         """Validate a new auth method. It fails with L{InvalidRequest} if the method cannot work."""
 
-    def empty_identity(self, method: ACLAuthMethod) -> Identity:
+    async def empty_identity(self, method: ACLAuthMethod) -> Identity:
         """
         An identity with all fields and variables of this method, all of them empty.
 
@@ -67,7 +66,8 @@ class AuthMethods(Protocol):
 class _NoMethods:
     """The default for a server without types of auth methods: it refuses every method."""
 
-    types: list[str] = []
+    def validate_type(self, name: str) -> NoReturn:
+        raise InvalidRequest("Type should be one of: []")
 
     def check(self, method: ACLAuthMethod, bearer_token: str = "") -> NoReturn:
         raise InvalidRequest(f"no auth method registered with type: {method.type}")

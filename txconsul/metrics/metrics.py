@@ -76,11 +76,13 @@ class Exposed(msgspec.Struct, frozen=True):
 
 class Reported(NamedTuple):
     """
-    A metric of one interval, for statsd and its relatives.
+    A metric of one interval, for an L{IMetricExporter<txconsul.interfaces.IMetricExporter>}.
 
-    @ivar kind: their word: C{c}, C{g} or C{ms}.
+    @ivar kind: as in statsd: C{c} for a counter, C{g} for a gauge, C{ms} for a sample.
     @ivar name: with its prefix; of a gauge, with the host name unless that is disabled.
-    @ivar values: of a counter, the number of events; of a sample, its newest values.
+    @ivar labels: pairs of name and value.
+    @ivar values: of a counter, the number of events in the interval; of a gauge, its value, which may be NaN; of a
+        sample, its newest values. Durations are in milliseconds.
     @ivar share: C{values} are this share of all values of the interval.
     """
 

@@ -1,1 +1,1 @@
-"""The built-in CA, and the JWT and Kubernetes auth methods."""
+"""Certificate authorities, auth methods and metric exporters: the built-in ones, and how plugins are called."""

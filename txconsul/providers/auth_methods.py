@@ -1,89 +1,126 @@
 """
-The types of auth methods.
+Uses auth methods, whose types are plugins.
 
 The object of a method is cached until the method's definition changes, with the keys that it has fetched.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from importlib import import_module
-from typing import Protocol
+from collections.abc import Callable, Iterable, Mapping
+from copy import deepcopy
 
 from twisted.internet.defer import Deferred
 
 from txconsul.door.acl_context import Identity
-from txconsul.errors import InvalidRequest
-from txconsul.interfaces import INetwork
+from txconsul.errors import InvalidRequest, RequestRefused
+from txconsul.interfaces import IAuthMethod, IAuthMethodFactory, INetwork
+from txconsul.language.go.quote import quote
+from txconsul.plugins import AUTH_METHODS
+from txconsul.providers.auth_context import AuthMethodContext
+from txconsul.providers.identity_schema import IdentitySchema
+from txconsul.providers.plugin_calls import PluginCaller
+from txconsul.providers.plugin_lookup import PluginLookup
 from txconsul.records.acl.objects import ACLAuthMethod
+from txconsul.storage.disk_thread import Worker
+
+#: The longest time in seconds for one call. It is longer than a request of the built-in methods may take.
+CALL_SECONDS_MAX = 45.0
 
 
-class _AuthMethod(Protocol):
-    """An auth method of one type."""
+class VerifiedMethod:
+    """
+    An auth method whose results are verified. All its errors are L{TxconsulError<txconsul.errors.TxconsulError>}s.
+
+    @raise InvalidRequest: the configuration is invalid, or the plugin is broken.
+    """
+
+    def __init__(self, factory: IAuthMethodFactory, config: Mapping[str, object], context: AuthMethodContext) -> None:
+        self._clock = context.network.clock
+        self._caller = caller = PluginCaller(f"the auth method type {quote(factory.name)}", RequestRefused)
+        try:
+            method = caller.configure(factory.method, deepcopy(config), context)
+        except ValueError as error:
+            raise InvalidRequest(str(error)) from None
+        self._method = caller.verify(IAuthMethod, method)
+        try:
+            self._schema = IdentitySchema(method.fields, method.variables)
+        except ValueError as error:
+            raise InvalidRequest(f"{caller.label} is broken: {error}") from None
 
     async def check(self) -> None:
-        """
-        Check that the servers on which the method depends respond.
-
-        @raise InvalidRequest: they do not.
-        """
+        """Verify that the method can work."""
+        await self._caller.wait(self._clock, CALL_SECONDS_MAX, self._method.check)
 
     def empty_identity(self) -> Identity:
-        """Return an identity with all fields of this method, all of them empty."""
+        """An identity with all fields and variables, all of them empty."""
+        return self._schema.empty_identity()
 
-    async def identify(self, token: str, now: float) -> Identity:
-        """Verify a bearer token at this time, in seconds since 1970, and return its identity."""
-
-
-#: The class of each type, C{module:class}, imported when it is first used.
-_TYPES = {
-    "jwt": "txconsul.providers.jwt_method:JWTMethod",
-    "kubernetes": "txconsul.providers.kubernetes:KubernetesMethod",
-}
+    async def identify(self, token: str) -> Identity:
+        """Verify a bearer token, and return its identity."""
+        values = await self._caller.wait(self._clock, CALL_SECONDS_MAX, self._method.identify, token)
+        try:
+            return self._schema.identity(values)
+        except ValueError as error:
+            raise InvalidRequest(f"{self._caller.label} returned an invalid identity: {error}") from None
 
 
 class AuthMethods:
-    """
-    See L{txconsul.door.acl_context.AuthMethods}.
-
-    @param now: seconds since 1970.
-    @param environment: may name proxies for outgoing requests.
-    """
-
-    types = sorted(_TYPES)
+    """See L{txconsul.door.acl_context.AuthMethods}."""
 
     def __init__(
-        self, network: INetwork, now: Callable[[], float], environment: Mapping[str, str] | None = None
+        self,
+        network: INetwork,
+        now: Callable[[], float],
+        worker: Worker,
+        environment: Mapping[str, str] | None = None,
+        plugins: Iterable[object] = (),
     ) -> None:
+        """
+        @param now: seconds since 1970.
+        @param worker: searches for plugins.
+        @param environment: may name proxies for outgoing requests.
+        @param plugins: those that the program gave to the agent.
+        """
         self._network = network
         self._now = now
         self._environment = environment or {}
-        self._methods: dict[str, tuple[ACLAuthMethod, _AuthMethod]] = {}
+        self._factories = PluginLookup(AUTH_METHODS.including(plugins), worker, network.clock)
+        self._methods: dict[str, tuple[ACLAuthMethod, VerifiedMethod]] = {}
 
-    def _create_method(self, method: ACLAuthMethod) -> _AuthMethod:
-        module, _, name = _TYPES[method.type].partition(":")
-        instance: _AuthMethod = getattr(import_module(module), name)(method, self._network, self._environment)
-        return instance
-
-    def _cached_method(self, method: ACLAuthMethod) -> _AuthMethod:
-        if method.type not in _TYPES:
+    async def _find_factory(self, method: ACLAuthMethod) -> IAuthMethodFactory:
+        factory = await self._factories.find(method.type)
+        if factory is None:
             raise InvalidRequest(f"no auth method registered with type: {method.type}")
+        return factory
+
+    def _create_method(self, factory: IAuthMethodFactory, method: ACLAuthMethod) -> VerifiedMethod:
+        context = AuthMethodContext(
+            name=method.name, network=self._network, now=self._now, environment=self._environment
+        )
+        return VerifiedMethod(factory, method.config or {}, context)
+
+    async def _cached_method(self, method: ACLAuthMethod) -> VerifiedMethod:
+        factory = await self._find_factory(method)
         cached = self._methods.get(method.name)
         if cached is None or cached[0] != method:
-            cached = self._methods[method.name] = (method, self._create_method(method))
+            cached = self._methods[method.name] = (method, self._create_method(factory, method))
         return cached[1]
+
+    async def validate_type(self, name: str) -> None:
+        if await self._factories.find(name) is None:
+            raise InvalidRequest(f"Type should be one of: [{' '.join(self._factories.names())}]")
 
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
         return Deferred.fromCoroutine(self._check(method))
 
     async def _check(self, method: ACLAuthMethod) -> None:
-        await self._create_method(method).check()
+        await self._create_method(await self._find_factory(method), method).check()
 
-    def empty_identity(self, method: ACLAuthMethod) -> Identity:
-        return self._cached_method(method).empty_identity()
+    async def empty_identity(self, method: ACLAuthMethod) -> Identity:
+        return (await self._cached_method(method)).empty_identity()
 
     def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
         return Deferred.fromCoroutine(self._identify(method, bearer_token))
 
     async def _identify(self, method: ACLAuthMethod, bearer_token: str) -> Identity:
-        return await self._cached_method(method).identify(bearer_token, self._now())
+        return await (await self._cached_method(method)).identify(bearer_token)

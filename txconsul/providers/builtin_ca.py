@@ -29,8 +29,8 @@ from txconsul.connect.spiffe import AuthorityID, trust_domain
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
+from txconsul.providers.ca_context import CAWorker
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest
-from txconsul.storage.disk_thread import Worker
 
 #: Size of random serial numbers: RFC 5280 allows 20 bytes, with the first bit clear.
 _SERIAL_BYTES = 16
@@ -59,7 +59,7 @@ class BuiltinCA:
         configuration: CAConfiguration,
         states: Callable[[], Mapping[str, CAConsulProviderState]],
         change: Callable[[CARequest], Awaitable[object]],
-        worker: Worker,
+        worker: CAWorker,
         entropy: Callable[[int], bytes],
         now: Callable[[], float],
         primary: bool = True,

@@ -18,15 +18,15 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
+from zope.interface import implementer
 
 from txconsul.codec import json
-from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest
-from txconsul.interfaces import INetwork
+from txconsul.interfaces import IAuthMethod
 from txconsul.language.go.quote import quote
+from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.fetcher import Fetcher
 from txconsul.providers.jwt_claims import check_audience, check_oidc_times, check_times, map_claims, map_list_claims
-from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.base import Record
 
 #: Valid values of C{JWTSupportedAlgs}.
@@ -59,13 +59,6 @@ class _Config(Record, frozen=True):
     not_before_leeway: int = 0
     oidc_discovery_ca_cert: str = msgspec.field(name="OIDCDiscoveryCACert", default="")
     oidc_discovery_url: str = msgspec.field(name="OIDCDiscoveryURL", default="")
-
-
-class JWTFields(Record, frozen=True):
-    """The fields for selectors: C{value.NAME} and C{list.NAME}, by the names to which claims are mapped."""
-
-    value: dict[str, str] = msgspec.field(name="value", default_factory=dict)
-    list_: dict[str, tuple[str, ...]] = msgspec.field(name="list", default_factory=dict)
 
 
 def _public_key(pem: str) -> _PublicKey:
@@ -111,6 +104,7 @@ def _verify(token: str, keys: list[_PublicKey], allowed: tuple[str, ...] = ()) -
     return None
 
 
+@implementer(IAuthMethod)
 class JWTMethod:
     """
     One auth method of this type.
@@ -118,16 +112,15 @@ class JWTMethod:
     @raise InvalidRequest: the configuration is invalid.
     """
 
-    def __init__(self, method: ACLAuthMethod, network: INetwork, environment: Mapping[str, str]) -> None:
+    def __init__(self, settings: Mapping[str, object], context: AuthMethodContext) -> None:
         try:
-            config = self._config = json.from_json(_Config, method.config, strict=True)
+            config = self._config = json.from_json(_Config, settings, strict=True)
         except json.BadJSON as error:
             raise InvalidRequest(f"error decoding config: {error}") from None
         key_sources = [config.jwt_validation_pub_keys, config.jwks_url, config.oidc_discovery_url]
         if sum(map(bool, key_sources)) != 1:
             raise InvalidRequest(
-                "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type"
-                f" {quote(method.type)}"
+                "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type \"jwt\""
             )
         if config.jwks_ca_cert and not config.jwks_url:
             raise InvalidRequest("'JWKSCACert' should not be set unless 'JWKSURL' is set")
@@ -150,7 +143,11 @@ class JWTMethod:
             duplicate = next((target for target in targets if targets.count(target) > 1), None)
             if duplicate is not None:
                 raise InvalidRequest(f"{field} contains multiple mappings for key {quote(duplicate)}")
-        self._fetcher = Fetcher(network, config.jwks_ca_cert or config.oidc_discovery_ca_cert, environment)
+        self.fields = {"value": dict[str, str], "list": dict[str, list[str]]}
+        self.variables = [f"value.{name}" for name in config.claim_mappings.values()]
+        self._now = context.now
+        authority = config.jwks_ca_cert or config.oidc_discovery_ca_cert
+        self._fetcher = Fetcher(context.network, authority, context.environment)
         self._key_set, self._issuer = config.jwks_url, config.bound_issuer
         #: Accepted signature algorithms; empty for any.
         self._allowed = config.jwt_supported_algs
@@ -169,25 +166,10 @@ class JWTMethod:
             except InvalidRequest as error:
                 raise InvalidRequest(f"error checking {where}: {error}") from None
 
-    def empty_identity(self) -> Identity:
-        return self._identity({}, {})
-
-    def _identity(self, values: dict[str, str], lists: dict[str, tuple[str, ...]]) -> Identity:
+    async def identify(self, token: str) -> dict[str, object]:
         """
-        Selectors see only the claims that the token has, so C{"name" in value} tests whether a claim is present. Bind
-        names may use all mapped claims; missing ones are empty.
-        """
-        usable = {**dict.fromkeys(self._config.claim_mappings.values(), ""), **values}
-        return Identity(
-            fields=JWTFields(value=values, list_=lists),
-            variables={f"value.{name}": value for name, value in usable.items()},
-        )
+        Validate a token, and return the claims that it has. So C{"name" in value} tests whether a claim is present.
 
-    async def identify(self, token: str, now: float) -> Identity:
-        """
-        Validate a token, and return its identity.
-
-        @param now: seconds since 1970.
         @raise InvalidRequest: the token is invalid.
         """
         if not token:
@@ -198,6 +180,7 @@ class JWTMethod:
             raise InvalidRequest(f"error parsing token: {error}") from None
         config = self._config
         claims = await self._verified_claims(token)
+        now = self._now()
         if self._issuer and claims.get("iss") not in (self._issuer, _ISSUER_ALIASES.get(self._issuer)):
             raise InvalidRequest(
                 "error validating claims: go-jose/go-jose/jwt: validation failed, invalid issuer claim (iss)"
@@ -213,9 +196,10 @@ class JWTMethod:
                 skew=config.clock_skew_leeway,
             )
         check_audience(claims, config.bound_audiences, strict=not config.oidc_discovery_url)
-        return self._identity(
-            map_claims(claims, config.claim_mappings), map_list_claims(claims, config.list_claim_mappings)
-        )
+        return {
+            "value": map_claims(claims, config.claim_mappings),
+            "list": map_list_claims(claims, config.list_claim_mappings),
+        }
 
     async def _verified_claims(self, token: str) -> dict[str, object]:
         if self._config.jwt_validation_pub_keys:

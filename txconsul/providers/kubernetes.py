@@ -12,14 +12,14 @@ from http import HTTPStatus
 from urllib.parse import quote as escaped
 
 import msgspec
+from zope.interface import implementer
 
 from txconsul.codec import json
-from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest
-from txconsul.interfaces import INetwork
+from txconsul.interfaces import IAuthMethod
 from txconsul.net.http.http1 import Response
+from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.fetcher import ErrorResponse, Fetcher
-from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.base import Record
 
 #: Annotation of a service account with the name of its service, if that differs from the account's.
@@ -35,32 +35,11 @@ class _Config(Record, frozen=True):
     service_account_jwt: str = ""
 
 
-class ServiceAccount(Record, frozen=True):
-    """A service account, with the fields for selectors."""
-
-    namespace: str = msgspec.field(name="namespace", default="")
-    name: str = msgspec.field(name="name", default="")
-    uid: str = msgspec.field(name="uid", default="")
-
-
-class KubernetesFields(Record, frozen=True):
-    """The fields for selectors."""
-
-    serviceaccount: ServiceAccount = msgspec.field(name="serviceaccount", default=ServiceAccount())
-
-
-def _identity(account: ServiceAccount) -> Identity:
-    names = ServiceAccount.__struct_fields__
-    return Identity(
-        fields=KubernetesFields(serviceaccount=account),
-        variables={f"serviceaccount.{name}": getattr(account, name) for name in names},
-    )
-
-
 def _is_jwt(token: str) -> bool:
     return token.count(".") == _PARTS - 1 and token.isascii() and token.isprintable() and " " not in token
 
 
+@implementer(IAuthMethod)
 class KubernetesMethod:
     """
     One auth method of this type.
@@ -68,9 +47,12 @@ class KubernetesMethod:
     @raise InvalidRequest: the configuration is invalid.
     """
 
-    def __init__(self, method: ACLAuthMethod, network: INetwork, environment: Mapping[str, str]) -> None:
+    variables = ("serviceaccount.namespace", "serviceaccount.name", "serviceaccount.uid")
+    fields = dict.fromkeys(variables, str)
+
+    def __init__(self, settings: Mapping[str, object], context: AuthMethodContext) -> None:
         try:
-            config = json.from_json(_Config, method.config, strict=True)
+            config = json.from_json(_Config, settings, strict=True)
         except json.BadJSON as error:
             raise InvalidRequest(f"error decoding config: {error}") from None
         required = {"Host": config.host, "CACert": config.ca_cert, "ServiceAccountJWT": config.service_account_jwt}
@@ -80,7 +62,7 @@ class KubernetesMethod:
         if not _is_jwt(config.service_account_jwt):
             raise InvalidRequest("Config.ServiceAccountJWT is not a valid JWT")
         try:
-            self._fetcher = Fetcher(network, config.ca_cert, environment)
+            self._fetcher = Fetcher(context.network, config.ca_cert, context.environment)
         except InvalidRequest as error:
             raise InvalidRequest(f"error parsing kubernetes ca cert: {error}") from None
         self._host = (config.host if "://" in config.host else f"https://{config.host}").rstrip("/")
@@ -89,12 +71,9 @@ class KubernetesMethod:
     async def check(self) -> None:
         """The cluster is not contacted before the first login."""
 
-    def empty_identity(self) -> Identity:
-        return _identity(ServiceAccount())
-
-    async def identify(self, token: str, now: float) -> Identity:
+    async def identify(self, token: str) -> dict[str, str]:
         """
-        Validate a token, and return its identity.
+        Validate a token, and return its service account.
 
         @raise InvalidRequest: the token is invalid.
         """
@@ -115,7 +94,7 @@ class KubernetesMethod:
             raise InvalidRequest("lookup failed: username returned is not a service account")
         namespace, name = parts[2:]
         service = await self._service_name(namespace, name)
-        return _identity(ServiceAccount(namespace=namespace, name=service, uid=str(user.get("uid", ""))))
+        return dict(zip(self.variables, (namespace, service, str(user.get("uid", ""))), strict=True))
 
     async def _service_name(self, namespace: str, name: str) -> str:
         path = f"/api/v1/namespaces/{escaped(namespace, '')}/serviceaccounts/{escaped(name, '')}"

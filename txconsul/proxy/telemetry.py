@@ -36,6 +36,7 @@ _FIXED = {
     "filter_default": True,
     "prometheus_retention_time": 0.0,
     "retry_failed_connection": True,
+    "sinks": (),
 }
 
 

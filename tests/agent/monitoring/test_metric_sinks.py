@@ -12,19 +12,18 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.monitoring.metric_sinks import (
+from txconsul.agent.monitoring.metric_sinks import MetricSink, sinks_for
+from txconsul.metrics.metrics import Gauge, Metrics
+from txconsul.metrics.prefix_filter import PrefixRules
+from txconsul.providers.statsd import (
     BATCH_PACKETS,
     BATCH_SECONDS,
     DATAGRAM_BYTES,
-    MetricSink,
     dogstatsd_lines,
     host_and_port,
     packets,
-    sinks_for,
     statsd_lines,
 )
-from txconsul.metrics.metrics import Gauge, Metrics
-from txconsul.metrics.prefix_filter import PrefixRules
 from txconsul.testing import MemoryCluster
 
 
@@ -174,7 +173,7 @@ class AddressTests(SynchronousTestCase):
     def sink(self, address: str) -> MetricSink:
         """The sink of C{dogstatsd_addr}."""
         settings: Any = SimpleNamespace(
-            statsite_address="", statsd_address="", dogstatsd_addr=address, dogstatsd_tags=()
+            statsite_address="", statsd_address="", dogstatsd_addr=address, dogstatsd_tags=(), sinks=()
         )
         (sink,) = sinks_for(settings, self.cluster.client)
         self.addCleanup(sink.close)

@@ -19,6 +19,8 @@ from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.stores import Stores
 from txconsul.errors import DiskFull, InvalidRequest
 from txconsul.leader.catalog.member_registration import own_registration
+from txconsul.net.memory import Wire
+from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
@@ -74,6 +76,7 @@ class OneServer:
             Environment(Random(1), lambda: 0, "a", begin=lambda: 0, notify=lambda state: None),
             transport=Transport(Network(self.clock, Random(1), lambda line: None), ID),
             clock=self.clock,
+            ca_plugins=CAPlugins(Wire(self.clock, Random(1)).host("a", "10.0.0.1"), Inline()),
             introspection=NoIntrospection(),
             failed=self.failures.append,
         )

@@ -9,20 +9,25 @@ from twisted.internet.defer import Deferred, succeed
 from tests.api.acl.test_tokens import ACLTestCase
 from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest
-from txconsul.providers.kubernetes import KubernetesFields, ServiceAccount
+from txconsul.providers.identity_schema import IdentitySchema
 from txconsul.records.acl.objects import ACLAuthMethod
 
 
 def account(name: str) -> Identity:
     """The identity of a service account."""
-    fields = KubernetesFields(serviceaccount=ServiceAccount(name=name, namespace="default"))
-    return Identity(fields=fields, variables={"serviceaccount.name": name})
+    names = ["serviceaccount.name", "serviceaccount.namespace"]
+    return IdentitySchema(dict.fromkeys(names, str), names[:1]).identity(
+        dict(zip(names, (name, "default"), strict=True))
+    )
 
 
 class Believing:
     """An auth method that accepts any identity."""
 
-    types = ["word"]
+    async def validate_type(self, name: str) -> None:
+        """There is one type."""
+        if name != "word":
+            raise InvalidRequest("Type should be one of: [word]")
 
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
         """Accept a method without configuration."""
@@ -30,7 +35,7 @@ class Believing:
             raise InvalidRequest("nothing is to be configured")
         return succeed(None)
 
-    def empty_identity(self, method: ACLAuthMethod) -> Identity:
+    async def empty_identity(self, method: ACLAuthMethod) -> Identity:
         """Without a name."""
         return account("")
 

@@ -16,6 +16,8 @@ from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
 from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
 from txconsul.errors import DiskFull, InvalidRequest, NotYetWritten
 from txconsul.leader.mesh.ca import PRUNE_SECONDS, RETRY_SECONDS, CertificateAuthority
+from txconsul.net.memory import Wire
+from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots
@@ -42,6 +44,7 @@ class AuthorityTests(SynchronousTestCase):
             domain="consul.",
             first=CAConfiguration(provider="consul", config=FIRST),
             worker=Inline(),
+            plugins=CAPlugins(Wire(clock, Random(1)).host("a", "10.0.0.1"), Inline()),
             entropy=Random(1).randbytes,
             new_id=lambda: CLUSTER,
             now=lambda: NOW + clock.seconds(),

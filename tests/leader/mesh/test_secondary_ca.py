@@ -17,6 +17,8 @@ from txconsul.endpoints.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
 from txconsul.leader.mesh.ca import PRUNE_SECONDS, RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
+from txconsul.net.memory import Wire
+from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots
@@ -50,6 +52,7 @@ class SecondaryTests(SynchronousTestCase):
             "domain": "consul.",
             "first": CAConfiguration(provider="consul", config=FIRST),
             "worker": Inline(),
+            "plugins": CAPlugins(Wire(served.clock, Random(1)).host("a", "10.0.0.1"), Inline()),
             "entropy": Random(seed).randbytes,
             "new_id": lambda: CLUSTER,
             "now": lambda: NOW + served.clock.seconds(),

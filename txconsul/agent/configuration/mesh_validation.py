@@ -6,25 +6,38 @@ Source: "Connect CA configuration" and "Configuration entries" of Consul's docum
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from txconsul.codec.config_entry import entry_from
-from txconsul.connect.ca_settings import PROVIDERS, BadSettings, settings_for
+from txconsul.connect.ca_settings import PROVIDERS, settings_for
+from txconsul.errors import TxconsulError
+from txconsul.plugins import CA_PROVIDERS, describe_import_errors
+from txconsul.providers.ca_validation import validate_settings
 from txconsul.records.config_entry.base import ConfigEntry
 
 
-def ca_problem(provider: str, settings: Mapping[str, object], primary: bool = True) -> str:
+def ca_problem(
+    provider: str, settings: Mapping[str, object], primary: bool = True, plugins: Iterable[object] = ()
+) -> str:
     """
     The error in a certificate authority's settings, or an empty string.
 
     @param settings: with keys such as C{LeafCertTTL}.
     @param primary: whether this is the primary datacenter.
+    @param plugins: those that the program gave to the agent.
     """
-    if provider not in PROVIDERS:
-        return f"{provider} is not a valid CA provider"
+    kind = CA_PROVIDERS.including(plugins)
     try:
-        settings_for(provider, settings, primary)
-    except BadSettings as error:
+        factory = kind.find(provider)
+        if factory is not None:
+            validate_settings(factory, settings, primary)
+        elif provider in PROVIDERS:  # only a server refuses it
+            settings_for(provider, settings, primary)
+        else:
+            return (
+                f"{provider} is not a valid CA provider; installed: {', '.join(kind.names())}{describe_import_errors()}"
+            )
+    except TxconsulError as error:
         return str(error)
     return ""
 

@@ -11,14 +11,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from itertools import zip_longest
 from operator import attrgetter
 from typing import Any
 
 from txconsul import CONSUL_VERSION, RELEASE_DATE
 from txconsul.agent.configuration.addresses import Address
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.listen_addresses import datagram_addresses
 from txconsul.agent.configuration.schema import COMPUTED, SETTINGS
 from txconsul.agent.configuration.value_types import BOOL, DURATION, FLOAT, INT, STRING, Kind, Scalar
+from txconsul.connect.ca_settings import is_common_setting
 from txconsul.language.duration import SECOND, BadDuration, format_duration, parse_duration
 
 HIDDEN = "hidden"
@@ -49,12 +52,20 @@ def _to_json(value: object) -> object:
     if value is None:
         return ""
     if isinstance(value, Address):
-        return f"unix://{value.path}" if value.is_unix else f"tcp://{value}"
+        return value.url()
     if isinstance(value, Mapping):
         return {name: _to_json(item) for name, item in value.items()}
     if isinstance(value, tuple | list):
         return [_to_json(item) for item in value]
     return -1 if isinstance(value, float) and math.isinf(value) else value  # JSON has no infinity
+
+
+def _dns_urls(configuration: Configuration) -> list[str]:
+    """TCP and UDP alternate, as in Consul."""
+    streams = configuration.dns_addresses
+    datagrams = datagram_addresses(streams, configuration.client_addresses, configuration.ports.dns)
+    pairs = zip_longest((address.url() for address in streams), (f"udp://{address}" for address in datagrams))
+    return [url for pair in pairs for url in pair if url]
 
 
 def without_secrets(value: object, name: str = "") -> Any:
@@ -127,7 +138,8 @@ def debug_config(configuration: Configuration, node_id: str) -> dict[str, object
         for block in blocks:
             block_values = block_values.setdefault(block, {})
         block_values[name] = _format_durations(value) if setting.type.durations or kind == DURATION else _to_json(value)
-    config["DNSAddrs"] = [
-        f"{scheme}://{address}" for address in configuration.dns_addresses for scheme in ("tcp", "udp")
-    ]
+    if configuration.connect.ca_provider not in ("", "consul"):  # any setting of a plugin may be a secret
+        settings = config["ConnectCAConfig"].items()
+        config["ConnectCAConfig"] = {name: value if is_common_setting(name) else HIDDEN for name, value in settings}
+    config["DNSAddrs"] = _dns_urls(configuration)
     return {name: without_secrets(value, name) for name, value in sorted(config.items())}

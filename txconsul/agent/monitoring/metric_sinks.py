@@ -1,338 +1,154 @@
-"""
-Send the metrics of each interval to statsd, DogStatsD and statsite.
-
-Counters are sent as their sum. Of a sample, the newest values are sent, with the share that they are of all.
-
-Source: Consul's documentation of C{telemetry}; what Consul 1.21 sends.
-"""
+"""The destinations of an agent's metrics. Each is a plugin; one that is slow or fails does not affect the others."""
 
 from __future__ import annotations
 
-import math
-import re
-import socket
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
+from collections.abc import Iterable, Iterator, Mapping
 
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IListeningPort
-from twisted.internet.protocol import DatagramProtocol, Factory, Protocol, connectionDone
-from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.sections.agent import Telemetry as Settings
-from txconsul.errors import Unavailable
-from txconsul.interfaces import INetwork
-from txconsul.language.host_port import split_address
+from txconsul.agent.configuration.sections.transports import parse_choice
+from txconsul.errors import TxconsulError, Unavailable
+from txconsul.interfaces import IMetricExporter, IMetricExporterFactory, INetwork
+from txconsul.language.go.quote import quote
 from txconsul.metrics.metrics import Reported
-from txconsul.net.unix_sender import UnixSender
+from txconsul.plugins import METRIC_EXPORTERS
+from txconsul.providers.plugin_calls import PluginCaller, start_call
 
-DEFAULT_PORT = 8125
-#: Largest datagram: it fits into one Ethernet frame.
-DATAGRAM_BYTES = 1400
-#: Packets that are formatted and sent together, and the seconds until the next ones. A receiver's buffer for UDP holds
-#: about 90 by default.
-BATCH_PACKETS, BATCH_SECONDS = 16, 0.01
-#: Bytes that wait for a slow statsite. Above this, the rest of an interval is dropped.
-WAITING_BYTES_MAX = 4 * 1024 * 1024
-
-#: Characters that separate parts of a line.
-_SEPARATORS = re.compile(r"[\s:|,]")
-
-_UNIX = "unix://"
-_TOO_SLOW = "the receiver reads too slowly"
+#: The longest time in seconds that the start waits for a sink. It is longer than Twisted waits for a connection.
+CONNECT_SECONDS_MAX = 45.0
 
 _log = Logger("txconsul.agent")
 
 
-def statsd_lines(reported: Iterable[Reported]) -> Iterator[bytes]:
-    """The lines for statsd and statsite. Values of labels become parts of the name."""
-    for metric in reported:
-        name = _sanitize(".".join([metric.name, *[value for _, value in metric.labels]]))
-        share = f"|@{metric.share:.6f}" if metric.share < 1 else ""
-        for value in metric.values:
-            if not math.isnan(value):
-                yield f"{name}:{value:f}|{metric.kind}{share}\n".encode()
+class MetricSink:
+    """One destination of metrics. After a failure, it is tried again with the next interval."""
 
-
-def dogstatsd_lines(reported: Iterable[Reported], tags: Sequence[str]) -> Iterator[bytes]:
-    """The lines for DogStatsD. Labels become tags; names do not contain the host name."""
-    for metric in reported:
-        name = _sanitize(metric.name_without_host)
-        labels = [f"{_sanitize(key)}:{_sanitize(value)}" if value else _sanitize(key) for key, value in metric.labels]
-        ending = f"|@{metric.share:.6f}" if metric.share < 1 else ""
-        if tags or labels:
-            ending += f"|#{','.join([*tags, *labels])}"
-        for value in metric.values:
-            if not math.isnan(value):
-                text = f"{value:f}" if metric.kind == "ms" else f"{value:.6f}".rstrip("0").rstrip(".")
-                yield f"{name}:{text}|{metric.kind}{ending}\n".encode()
-
-
-def _sanitize(text: str) -> str:
-    return _SEPARATORS.sub("_", text)
-
-
-def packets(lines: Iterable[bytes]) -> Iterator[bytes]:
-    """Join lines into datagrams of at most L{DATAGRAM_BYTES}, unless one line is longer."""
-    packet: list[bytes] = []
-    size = 0
-    for line in lines:
-        if packet and size + len(line) > DATAGRAM_BYTES:
-            yield b"".join(packet)
-            packet, size = [], 0
-        packet.append(line)
-        size += len(line)
-    if packet:
-        yield b"".join(packet)
-
-
-def host_and_port(address: str) -> tuple[str, int]:
-    """
-    Parse the address of a sink. As in Go, a missing host is this machine, and a port may be given by its name.
-
-    @raise ValueError: the address is invalid.
-
-    >>> host_and_port(":9125"), host_and_port("stats"), host_and_port("::1")
-    (('127.0.0.1', 9125), ('stats', 8125), ('::1', 8125))
-    """
-    if "://" in address:
-        raise ValueError(f"expected HOST:PORT; only dogstatsd_addr may also be {_UNIX}PATH")
-    if address.count(":") > 1 and "[" not in address:
-        address = f"[{address}]"
-    start, colon, service = address.rpartition(":")
-    if colon and service[:1].isalpha() and not service.endswith("]"):
-        try:
-            address = f"{start}:{socket.getservbyname(service)}"
-        except OSError:
-            raise ValueError(f"unknown port {service}") from None
-    host, port = split_address(address, DEFAULT_PORT)
-    return host or "127.0.0.1", port
-
-
-class MetricSink(ABC):
-    """
-    One destination of metrics. An unreachable one is tried again with the next interval.
-
-    @ivar kind: the name for log messages.
-    """
-
-    kind = ""
-
-    def __init__(self, network: INetwork, address: str, lines: Callable[[list[Reported]], Iterator[bytes]]) -> None:
-        """
-        @param address: see L{host_and_port}.
-        @param lines: formats the metrics.
-        """
+    def __init__(
+        self, factory: IMetricExporterFactory, options: Mapping[str, str], network: INetwork, description: str
+    ) -> None:
+        """@param description: names it in the log. It has no options of plugins, which may be secret."""
+        self._factory = factory
+        self._options = options
         self._network = network
-        self._address = address
-        self._lines = lines
+        self._description = description
+        self._exporter: IMetricExporter | None = None
         self._error = ""
-        self._running: Deferred[None] | None = None
+        self._running: Deferred[object] | None = None
 
-    def connect(self) -> Deferred[None]:
+    def load(self) -> IMetricExporter:
+        """
+        Return the exporter. The first call creates it.
+
+        @raise ValueError: the options are invalid.
+        @raise TxconsulError: the plugin is broken.
+        """
+        if self._exporter is None:
+            caller = PluginCaller(f"the metric sink {quote(self._factory.name)}")
+            exporter = caller.configure(self._factory.exporter, dict(self._options), self._network)
+            self._exporter = caller.verify(IMetricExporter, exporter)
+        return self._exporter
+
+    def connect(self) -> Deferred[object]:
         """@return: a Deferred that fails with L{Unavailable} if the address is wrong or cannot be reached."""
-        self._running = Deferred.fromCoroutine(self._open())
-        return self._running.addBoth(self._raise_if_failed)
 
-    def _raise_if_failed(self, result: Failure | None) -> None:
-        self._running = None
-        if isinstance(result, Failure) and not result.check(CancelledError):
+        def expire() -> None:
+            result.errback(TimeoutError(f"no response within {CONNECT_SECONDS_MAX:g} s"))
+            connecting.cancel()
+
+        def finish(outcome: object) -> None:
+            self._running = None
+            if timer.active():
+                timer.cancel()
+                result.callback(outcome)
+
+        result: Deferred[object] = Deferred()
+        timer = self._network.clock.callLater(CONNECT_SECONDS_MAX, expire)
+        connecting = self._running = start_call(lambda: self.load().connect())
+        connecting.addBoth(finish)
+        return result.addErrback(self._refuse_start)
+
+    def _refuse_start(self, failure: Failure) -> None:
+        if not failure.check(CancelledError):
             raise Unavailable(
-                f"cannot send metrics: sink={self.kind} address={self._address} error={result.getErrorMessage()}"
+                f"cannot send metrics: {self._description} error={_describe(failure)}"
                 " (the agent starts without it if telemetry.retry_failed_connection is true)"
             )
 
-    def send(self, reported: list[Reported]) -> None:
+    def send(self, reported: tuple[Reported, ...]) -> None:
         """Send the metrics of an interval. If the one before is still being sent, drop this one."""
         if self._running is not None:
+            if not self._error:
+                self._log_error("the interval before is still being sent")
             return
-        sending = self._running = Deferred.fromCoroutine(self._send(reported))
+        sending = self._running = start_call(lambda: self.load().send(reported))
         sending.addCallbacks(self._log_recovery, self._log_failure)
-
-    async def _send(self, reported: list[Reported]) -> None:
-        await self._open()
-        for number, packet in enumerate(packets(self._lines(reported)), 1):
-            self._write(packet)
-            if number % BATCH_PACKETS == 0:
-                await deferLater(self._network.clock, BATCH_SECONDS)
-
-    @abstractmethod
-    async def _open(self) -> None:
-        """Open the connection if it is not open."""
-
-    @abstractmethod
-    def _write(self, packet: bytes) -> None:
-        """Send some lines over the open connection. @raise Unavailable: they are dropped."""
 
     def _log_recovery(self, _: object) -> None:
         self._running = None
         if self._error:
             self._error = ""
-            _log.info("metrics are sent again: sink={kind} address={address}", kind=self.kind, address=self._address)
+            _log.info("metrics are sent again: {sink}", sink=self._description)
 
     def _log_failure(self, failure: Failure) -> None:
-        """Log an error, but not again the same one every ten seconds."""
         self._running = None
-        if failure.check(CancelledError):
-            return
-        error = failure.getErrorMessage() or repr(failure.value)
+        if not failure.check(CancelledError):
+            self._log_error(_describe(failure))
+
+    def _log_error(self, error: str) -> None:
+        """Log an error, but not again the same one every ten seconds."""
         if error != self._error:
             self._error = error
-            _log.warn(
-                "cannot send metrics: sink={kind} address={address} error={error}",
-                kind=self.kind,
-                address=self._address,
-                error=error,
-            )
+            _log.warn("cannot send metrics: {sink} error={error}", sink=self._description, error=error)
 
     def close(self) -> None:
-        """Close the connection."""
-        if self._running is not None:
-            self._running.addErrback(lambda _: None)
-            self._running.cancel()
+        """Cancel a pending call, and close the connection."""
+        try:
+            if self._running is not None:
+                self._running.cancel()
+            if self._exporter is not None:
+                self._exporter.close()
+        except Exception as error:
+            _log.warn("cannot close a metric sink: {sink} error={error!r}", sink=self._description, error=error)
 
 
-class DatagramSink(MetricSink):
-    """Sends datagrams: statsd and DogStatsD."""
-
-    def __init__(
-        self, kind: str, network: INetwork, address: str, lines: Callable[[list[Reported]], Iterator[bytes]]
-    ) -> None:
-        super().__init__(network, address, lines)
-        self.kind = kind
-        self._port: IListeningPort | None = None
-        self._sender = _Sender()
-        self._destination = ("", 0)
-
-    async def _open(self) -> None:
-        """Look up the host each time, because its address can change."""
-        name, port = host_and_port(self._address)
-        host = await self._network.resolve(name)
-        if self._port is None or (":" in host) != (":" in self._destination[0]):
-            if self._port is not None:
-                self._port.stopListening()
-            interface = r"\:\:" if ":" in host else "0.0.0.0"
-            self._port = await self._network.datagrams(f"udp:0:interface={interface}", self._sender)
-        self._destination = (host, port)
-
-    def _write(self, packet: bytes) -> None:
-        assert self._sender.transport is not None
-        self._sender.transport.write(packet, self._destination)
-
-    def close(self) -> None:
-        """See L{MetricSink.close}."""
-        super().close()
-        port, self._port = self._port, None
-        if port is not None:
-            port.stopListening()
+def _describe(failure: Failure) -> str:
+    return failure.getErrorMessage() or repr(failure.value)
 
 
-class _Sender(DatagramProtocol):
-    noisy = False
+def sinks_for(settings: Settings, network: INetwork, plugins: Iterable[object] = ()) -> list[MetricSink]:
+    """
+    Create all sinks of the configuration. They open nothing yet.
 
-
-class UnixSink(MetricSink):
-    """Sends datagrams to a Unix socket: DogStatsD. As in Consul, the socket need not exist when the agent starts."""
-
-    kind = "dogstatsd"
-    _sender: UnixSender | None = None
-
-    async def _open(self) -> None:
-        if self._sender is None:
-            path = self._address.removeprefix(_UNIX)
-            self._sender = UnixSender([path], [socket.SOCK_DGRAM], self._network.clock.seconds)
-
-    def _write(self, packet: bytes) -> None:
-        sender = self._sender
-        assert sender is not None
-        if not sender.send(packet):
-            raise Unavailable(_TOO_SLOW if sender.is_connected else sender.error)
-
-    def close(self) -> None:
-        """See L{MetricSink.close}."""
-        super().close()
-        sender, self._sender = self._sender, None
-        if sender is not None:
-            sender.close()
-
-
-class StreamSink(MetricSink):
-    """Sends lines over one TCP connection: statsite."""
-
-    kind = "statsite"
-    _connection: _Connection | None = None
-
-    async def _open(self) -> None:
-        if self._connection is not None and self._connection.connected:
-            return
-        host, port = host_and_port(self._address)
-        factory = Factory.forProtocol(_Connection)
-        factory.noisy = False
-        self._connection = await self._network.connect(f"tcp:{host.replace(':', chr(92) + ':')}:{port}", factory)
-
-    def _write(self, packet: bytes) -> None:
-        assert self._connection is not None
-        self._connection.put(packet)
-
-    def close(self) -> None:
-        """See L{MetricSink.close}."""
-        super().close()
-        if self._connection is not None and self._connection.transport is not None:
-            self._connection.transport.loseConnection()
-
-
-class _Connection(Protocol):
-    """The connection to statsite. It is a producer, so the transport reports how much statsite has taken."""
-
-    def connectionMade(self) -> None:
-        """See L{Protocol}."""
-        self._waiting = bytearray()
-        self._paused = False
-        self.transport.registerProducer(self, True)  # type: ignore[union-attr]
-
-    def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}. The next interval opens another connection."""
-        self.connected = 0
-
-    def put(self, data: bytes) -> None:
-        """Send this as soon as statsite reads. @raise Unavailable: too much waits already."""
-        if not self._paused:
-            self.transport.write(data)  # type: ignore[union-attr]
-        elif len(self._waiting) + len(data) <= WAITING_BYTES_MAX:
-            self._waiting += data
-        else:
-            raise Unavailable(_TOO_SLOW)
-
-    def pauseProducing(self) -> None:
-        """See L{IPushProducer<twisted.internet.interfaces.IPushProducer>}."""
-        self._paused = True
-
-    def resumeProducing(self) -> None:
-        """See L{IPushProducer<twisted.internet.interfaces.IPushProducer>}."""
-        self._paused = False
-        waiting, self._waiting = self._waiting, bytearray()
-        if waiting:
-            self.put(bytes(waiting))
-
-    def stopProducing(self) -> None:
-        """See L{IPushProducer<twisted.internet.interfaces.IPushProducer>}."""
-        self._waiting.clear()
-
-
-def sinks_for(settings: Settings, network: INetwork) -> list[MetricSink]:
-    """Create the statsite, statsd and DogStatsD sinks of the configuration."""
-    sinks: list[MetricSink] = []
-    if settings.statsite_address:
-        sinks.append(StreamSink(network, settings.statsite_address, statsd_lines))
-    if settings.statsd_address:
-        sinks.append(DatagramSink("statsd", network, settings.statsd_address, statsd_lines))
-    if settings.dogstatsd_addr:
-        address, lines = settings.dogstatsd_addr, partial(dogstatsd_lines, tags=settings.dogstatsd_tags)
-        is_unix = address.startswith(_UNIX)
-        sinks.append(
-            UnixSink(network, address, lines) if is_unix else DatagramSink("dogstatsd", network, address, lines)
-        )
+    @param plugins: those that the program gave to the agent.
+    @raise ValueError: an entry of C{telemetry.sinks} cannot be used. A wrong address in Consul's own settings is only
+        logged later, as in Consul.
+    """
+    kind = METRIC_EXPORTERS.including(plugins)
+    sinks = [
+        MetricSink(kind.get(name), options, network, f"sink={name} address={options['address']}")
+        for name, options in _consul_sinks(settings)
+    ]
+    for number, entry in enumerate(settings.sinks, 1):
+        place = f"telemetry.sinks, entry {number}"
+        try:
+            name, options = parse_choice(entry, "metric sink")
+            place += f" ({name})"
+            sink = MetricSink(kind.get(name), options, network, f"sink={name} entry={number}")
+            sink.load()
+        except (ValueError, TxconsulError) as error:
+            raise ValueError(f"{place}: {error}") from None
+        sinks.append(sink)
     return sinks
+
+
+def _consul_sinks(settings: Settings) -> Iterator[tuple[str, dict[str, str]]]:
+    """The plugins and options that Consul's settings stand for."""
+    if settings.statsite_address:
+        yield "statsite", {"address": settings.statsite_address}
+    if settings.statsd_address:
+        yield "statsd", {"address": settings.statsd_address}
+    if settings.dogstatsd_addr:
+        yield "dogstatsd", {"address": settings.dogstatsd_addr, "tags": ",".join(settings.dogstatsd_tags)}

@@ -44,7 +44,7 @@ def metrics_for(settings: Settings, hostname: str, now: float) -> Metrics:
         rules=rules_for(settings),
         retention_seconds=settings.prometheus_retention_time,
         began=now - now % INTERVAL_SECONDS,
-        keep_values=bool(settings.statsd_address or settings.statsite_address or settings.dogstatsd_addr),
+        keep_values=any((settings.statsd_address, settings.statsite_address, settings.dogstatsd_addr, settings.sinks)),
     )
 
 
@@ -110,7 +110,7 @@ class Telemetry(Service):
         start = round(now / INTERVAL_SECONDS) * INTERVAL_SECONDS  # the two clocks may differ a little
         self._schedule(start + INTERVAL_SECONDS - now)  # first, in case an error occurs below
         if self._sinks:
-            reported = self.metrics.statsd_metrics()
+            reported = tuple(self.metrics.statsd_metrics())
             for sink in self._sinks:
                 sink.send(reported)
         finished = self.metrics.roll(start)

@@ -44,6 +44,7 @@ from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.providers.auth_methods import AuthMethods
+from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.rpc.dialer import Dialer
@@ -101,6 +102,7 @@ class ServerDelegate(MultiService):
             environment,
             transport=self.port.raft,
             clock=network.clock,
+            ca_plugins=CAPlugins(network, stores.signing, configuration.plugins),
             introspection=introspection,
             failed=failed,
             metrics=metrics,
@@ -243,7 +245,9 @@ def _acl_context(
         replication_token=lambda: tokens.replication,
         reset_index=reset.index,
         forget_reset=reset.forget,
-        methods=AuthMethods(network, environment.now_utc, environment.environment),
+        methods=AuthMethods(
+            network, environment.now_utc, stores.signing, environment.environment, configuration.plugins
+        ),
         replication=replication,
     )
 

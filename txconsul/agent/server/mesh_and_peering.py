@@ -22,6 +22,7 @@ from txconsul.leader.peering.connections import Dial, Peers
 from txconsul.leader.peering.tokens import PeeringTokens
 from txconsul.leader.proposals import Propose
 from txconsul.metrics.metrics import Metrics
+from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.peering import RemoteInfo
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
@@ -49,6 +50,7 @@ def make_mesh(
     acl: ACLContext,
     environment: Environment,
     signing: Worker,
+    ca_plugins: CAPlugins,
     clock: IReactorTime,
     metrics: Metrics,
     dial_peer: Dial,
@@ -68,6 +70,7 @@ def make_mesh(
             domain=settings.domain,
             first=settings.authority,
             worker=signing,
+            plugins=ca_plugins,
             entropy=environment.random.randbytes,
             new_id=environment.new_id,
             now=environment.now_utc,

@@ -52,6 +52,7 @@ from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.peering.connections import Dial
 from txconsul.metrics.metrics import Metrics
+from txconsul.providers.ca_providers import CAPlugins
 from txconsul.raft.messages import Role
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration
@@ -103,6 +104,7 @@ class Server(MultiService, Observer):
         *,
         transport: IRaftTransport,
         clock: IReactorTime,
+        ca_plugins: CAPlugins,
         introspection: AgentIntrospection,
         failed: Callable[[Failure], object],
         metrics: Metrics | None = None,
@@ -186,6 +188,7 @@ class Server(MultiService, Observer):
             acl,
             environment,
             stores.signing,
+            ca_plugins,
             clock,
             metrics,
             dial_peer,

@@ -71,7 +71,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     method = logins.method(rule.auth_method)[1]
     if method is None:
         raise InvalidRequest(f"cannot find auth method with name {quote(rule.auth_method)}")
-    validate_binding_rule(rule, server.acl.methods.empty_identity(method))
+    validate_binding_rule(rule, await server.acl.methods.empty_identity(method))
     command = ACLBindingRuleBatchSetRequest(binding_rules=(rule,))
     written: ACLBindingRule = (await propose(server, Command.ACL_BINDING_RULE_SET, command, "binding rule upsert"))[0]
     return written
@@ -102,8 +102,10 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
             raise InvalidRequest("the Type field of an Auth Method is immutable")
         method = replace(method, type=existing.type)
     auth_methods = server.acl.methods
-    if method.type not in auth_methods.types:
-        raise InvalidRequest(f"{prefix} Type should be one of: [{' '.join(auth_methods.types)}]")
+    try:
+        await auth_methods.validate_type(method.type)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"{prefix} {error}") from None
     ttl = method.max_token_ttl
     if ttl and ttl < TTL_MIN:
         raise InvalidRequest(f"MaxTokenTTL {format_duration(ttl)} cannot be less than {format_duration(TTL_MIN)}")
@@ -143,6 +145,9 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
     if method is None:
         raise ACLNotFound(f"ACL not found: auth method {quote(auth.auth_method)} not found")
     identity = await server.acl.methods.identify(method, auth.bearer_token)
+    present = server.store.acl_logins.method(auth.auth_method)[1]
+    if present is None or present.create_index != method.create_index:  # the rules are those of another method now
+        raise ACLNotFound(f"ACL not found: auth method {quote(auth.auth_method)} not found")
     token = apply_binding_rules(server.store, method.name, identity, server.status.datacenter)
     if token is None:
         raise PermissionDenied()

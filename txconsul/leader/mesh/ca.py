@@ -23,20 +23,21 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.connect import signing
-from txconsul.connect.ca_settings import INTERMEDIATE_TTL, PROVIDERS, AuthoritySettings, settings_for
+from txconsul.connect.ca_settings import INTERMEDIATE_TTL, AuthoritySettings
 from txconsul.connect.certificate_parsing import hex_text, nanoseconds, read_certificate, root_record
 from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID, trust_domain
 from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND, format_duration
-from txconsul.language.go.quote import quote
 from txconsul.language.go.time import format_time, pack_time, unpack_time
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
 from txconsul.leader.proposals import Propose
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
+from txconsul.providers.ca_providers import CAPlugins, CAProviders
+from txconsul.providers.plugin_calls import PluginTimedOut
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
@@ -77,6 +78,7 @@ class CertificateAuthority(Service):
         domain: str,
         first: CAConfiguration,
         worker: Worker,
+        plugins: CAPlugins,
         entropy: Callable[[int], bytes],
         new_id: Callable[[], str],
         now: Callable[[], float],
@@ -100,6 +102,16 @@ class CertificateAuthority(Service):
         self._new_id = new_id
         self._now = now
         self._clock = clock
+        self._providers = CAProviders(
+            plugins,
+            datacenter=datacenter,
+            is_primary=self._is_primary,
+            rows=lambda: store.tables.ca_builtin.rows,
+            change=self._propose_change,
+            worker=worker,
+            entropy=entropy,
+            now=now,
+        )
         #: Held during each change of the CA.
         self._changing = DeferredLock()
         self._timer: IDelayedCall | None = None
@@ -127,6 +139,15 @@ class CertificateAuthority(Service):
 
     def _on_initialized(self, _: object) -> None:
         self._schedule(PRUNE_SECONDS, self._prune_roots)
+        if self.running:
+            Deferred.fromCoroutine(self._warn_if_unusable())
+
+    async def _warn_if_unusable(self) -> None:
+        """Report a missing plugin when the leadership begins, and not only to those who ask for a certificate."""
+        try:
+            await self._provider(self._require_configuration())
+        except TxconsulError as error:
+            self._log.warn("This leader cannot sign certificates: {error}", error=error)
 
     def _on_initialize_failure(self, reason: Failure) -> None:
         if self.running:
@@ -159,8 +180,8 @@ class CertificateAuthority(Service):
         """Create a root certificate if there is no active one."""
         if self._active_root() is None:
             configuration = self._require_configuration()
-            pem = await self._provider(configuration).root()
-            root = root_record(pem, configuration.provider, configuration.cluster_id)
+            root = await self._new_root(await self._provider(configuration), configuration)
+            self._require_unchanged(configuration)
             await self._write_roots((*self._roots(), root), configuration)
             self._log.info("Initialized the certificate authority trust_domain={domain}", domain=self._trust_domain())
 
@@ -185,30 +206,14 @@ class CertificateAuthority(Service):
     def _trust_domain(self) -> str:
         return trust_domain(self._require_configuration().cluster_id)
 
-    def _provider(self, configuration: CAConfiguration) -> ICAProvider:
+    async def _provider(self, configuration: CAConfiguration) -> ICAProvider:
         """
         Return the provider for a configuration.
 
         @raise InvalidRequest: there is none, or its settings are invalid.
         """
-        if configuration.provider not in PROVIDERS:
-            raise InvalidRequest(f"could not initialize provider: unknown CA provider {quote(configuration.provider)}")
-        try:
-            settings_for(configuration.provider, configuration.config, self._is_primary)
-        except InvalidRequest as error:
-            raise InvalidRequest(f"error configuring provider: {error}") from None
-        if configuration.provider != "consul":
-            raise InvalidRequest(f"the CA provider {configuration.provider} is not in this release of txconsul")
-        store = self._store
-        return BuiltinCA(
-            configuration,
-            lambda: store.tables.ca_builtin.rows,
-            self._propose_change,
-            self._worker,
-            self._entropy,
-            self._now,
-            self._is_primary,
-        )
+        root, is_stored = self._active_root(), configuration.provider == self._require_configuration().provider
+        return await self._providers.create(configuration, root.root_cert if root else "", is_stored=is_stored)
 
     # ---- changes ----
 
@@ -230,15 +235,20 @@ class CertificateAuthority(Service):
         return self._changing.run(self._configure, requested)
 
     async def _configure(self, requested: CAConfiguration) -> None:
-        await self._initialize()
+        try:
+            await self._initialize()
+        except (InvalidRequest, PluginTimedOut):
+            # The first configuration does not work. The operator must be able to replace it.
+            if _has_same_settings(requested, self._require_configuration()):
+                raise
         present, active = self._require_configuration(), self._active_root()
         if requested.state and requested.state != present.state:
             raise StateReadOnly()
-        if (requested.provider, requested.config) == (present.provider, present.config):
+        if _has_same_settings(requested, present):
             return
         state = present.state if requested.provider == present.provider else None
         requested = replace(requested, cluster_id=present.cluster_id, state=state, create_index=0, modify_index=0)
-        provider = self._provider(requested)
+        provider = await self._provider(requested)
         requested = replace(requested, state=provider_state(requested))
         if await self._switch_provider(provider, requested, present, active):
             self._log.info("The certificate authority has a new root")
@@ -252,28 +262,58 @@ class CertificateAuthority(Service):
         @return: whether its root certificate is a new one.
         """
         try:
-            pem = await provider.root()
-            root = root_record(pem, requested.provider, requested.cluster_id)
+            root = await self._new_root(provider, requested)
         except InvalidRequest as error:
-            await provider.forget()
+            # A plugin may fail although the key of the new configuration is the active one, which must stay.
+            if requested.provider != present.provider or isinstance(provider, BuiltinCA):
+                await self._forget(requested)
             raise InvalidRequest(f"error generating CA root certificate: {error}") from None
         if active is not None and active.id == root.id:
+            self._require_unchanged(present)
             await self._propose_change(CARequest(op="set-config", config=requested))
             return False
-        old = self._provider(present)
+        # Two roots of one key, such as a renewed certificate, may share their data.
+        has_new_key = active is None or _public_key(active) != _public_key(root)
         try:
-            if not requested.force_without_cross_signing:
-                root = replace(root, intermediate_certs=(await old.cross_sign(read_certificate(pem)),))
+            if active is not None and not requested.force_without_cross_signing:
+                root = replace(root, intermediate_certs=(await self._cross_sign(present, root),))
+            self._require_unchanged(present)
             now = pack_time(int(self._now() * SECOND))
-            before = [
-                replace(root, active=False, rotated_out_at=now) if root.active else root for root in self._roots()
-            ]
+            others = [other for other in self._roots() if other.id != root.id]
+            before = [replace(other, active=False, rotated_out_at=now) if other.active else other for other in others]
             await self._write_roots((*before, root), requested)
         except InvalidRequest:
-            await provider.forget()
+            if has_new_key or isinstance(provider, BuiltinCA):
+                await self._forget(requested)
             raise
-        await old.forget()
+        if active is not None and (has_new_key or isinstance(provider, BuiltinCA)):
+            await self._forget(present)
         return True
+
+    async def _new_root(self, provider: ICAProvider, configuration: CAConfiguration) -> CARoot:
+        return root_record(await provider.root(), configuration.provider, configuration.cluster_id)
+
+    async def _cross_sign(self, present: CAConfiguration, root: CARoot) -> str:
+        """Have a new root signed by the present provider."""
+        try:
+            pem: str = await (await self._provider(present)).cross_sign(read_certificate(root.root_cert))
+        except (InvalidRequest, PluginTimedOut) as error:
+            raise InvalidRequest(
+                f"error having the old CA cross-sign the new root: {error} (ForceWithoutCrossSigning skips this)"
+            ) from None
+        return pem
+
+    def _require_unchanged(self, configuration: CAConfiguration) -> None:
+        """@raise Unavailable: another leader has changed the configuration while this one waited for a provider."""
+        if self._require_configuration() != configuration:
+            raise Unavailable("the configuration of the CA was changed in the meantime")
+
+    async def _forget(self, configuration: CAConfiguration) -> None:
+        """Let the provider of an unused configuration delete its data. Nothing depends on that, so it may fail."""
+        try:
+            await (await self._provider(configuration)).forget()
+        except TxconsulError as error:
+            self._log.warn("Cannot delete the data of an unused CA provider: {error}", error=error)
 
     def _prune_roots(self) -> None:
         self._timer = None
@@ -329,7 +369,7 @@ class CertificateAuthority(Service):
         if root is None:
             raise NotInitialized()
         self._check_not_expired("root", root.not_after)
-        pem = await self._provider(configuration).sign(subject.request, subject.names)
+        pem = await (await self._provider(configuration)).sign(subject.request, subject.names)
         pem = _with_intermediates(pem, root)
         request = CALeafRequest(op="increment-index", datacenter=self._datacenter)
         index = await self._propose(encode_command(Command.CONNECT_CA_LEAF, request, ignorable=True), request)
@@ -338,15 +378,16 @@ class CertificateAuthority(Service):
 
     async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
         """
-        Make a certificate and a key for this server itself, as PEM. The signing key is in the state, so a follower can
-        do this, too.
+        Make a certificate and a key for this server itself, as PEM. This does not change the state, so a follower can
+        do it, too.
         """
         configuration, root = self._require_configuration(), self._active_root()
         if root is None:
             raise NotInitialized()
         key, key_pem = await self._worker.run(signing.new_key, "ec", 256, self._entropy)
         names = [x509.DNSName(name), x509.UniformResourceIdentifier(str(id))]
-        pem = await self._provider(configuration).vouch(key.public_key(), x509.SubjectAlternativeName(names))
+        provider = await self._provider(configuration)
+        pem = await provider.vouch(key.public_key(), x509.SubjectAlternativeName(names))
         return _with_intermediates(pem, root), key_pem
 
     def _check_not_expired(self, kind: str, until: bytes) -> None:
@@ -357,7 +398,8 @@ class CertificateAuthority(Service):
     async def sign_intermediate(self, csr: str) -> str:
         await self._wait_until_initialized()
         request, names = read_intermediate_request(csr, self._trust_domain())
-        pem: str = await self._provider(self._require_configuration()).sign_intermediate(request, names)
+        provider = await self._provider(self._require_configuration())
+        pem: str = await provider.sign_intermediate(request, names)
         return pem
 
     async def _wait_for_rate_limit(self, rate: float) -> None:
@@ -376,6 +418,14 @@ class CertificateAuthority(Service):
         self._next_turn = turn + 1 / rate
         if turn > now:
             await deferLater(self._clock, turn - now)
+
+
+def _has_same_settings(first: CAConfiguration, second: CAConfiguration) -> bool:
+    return (first.provider, first.config) == (second.provider, second.config)
+
+
+def _public_key(root: CARoot) -> object:
+    return read_certificate(root.root_cert).public_key()
 
 
 def _with_intermediates(pem: str, root: CARoot) -> str:

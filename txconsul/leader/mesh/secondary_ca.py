@@ -11,6 +11,7 @@ Source: Consul's documentation of its certificate authority in several datacente
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -135,7 +136,7 @@ class SecondaryAuthority(CertificateAuthority):
         if primary_root is None:
             raise InvalidRequest("primary datacenter does not have an active root CA for Connect")
         requested = replace(requested, cluster_id=primary_root.external_trust_domain, state=provider_state(requested))
-        provider = self._provider(requested)
+        provider = await self._provider(requested)
         pem = provider.intermediate()
         local_root = next((root for root in self._roots() if root.active and root.id == primary_root.id), None)
         if local_root and pem and signing_key_id(read_certificate(pem)) == local_root.signing_key_id and not renew:
@@ -168,23 +169,23 @@ class SecondaryAuthority(CertificateAuthority):
     async def _switch_provider(
         self, provider: ICAProvider, requested: CAConfiguration, present: CAConfiguration, active: CARoot | None
     ) -> bool:
-        old = self._provider(present) if present.provider == requested.provider else None
         try:
             await self._use(requested)
         except TxconsulError as error:
             raise InvalidRequest(f"Error updating secondary datacenter CA config: {error}") from None
-        if old is not None and old.intermediate() != provider.intermediate():
-            await old.forget()
+        with suppress(TxconsulError):  # the old provider may be missing or broken
+            if (await self._provider(present)).intermediate() != provider.intermediate():
+                await self._forget(present)
         return False
 
     async def _remove_old_roots(self) -> None:
         await super()._remove_old_roots()
-        pem = self._provider(self._require_configuration()).intermediate()
+        pem = (await self._provider(self._require_configuration())).intermediate()
         if pem and is_past_half_life(read_certificate(pem), self._now()):
             await self._use(self._require_configuration(), renew=True)
 
     async def sign(self, subject: LeafSubject) -> IssuedCert:
-        pem = self._provider(self._require_configuration()).intermediate()
+        pem = (await self._provider(self._require_configuration())).intermediate()
         if pem:
             self._check_not_expired("intermediate", pack_time(nanoseconds(read_certificate(pem).not_valid_after_utc)))
         return await super().sign(subject)

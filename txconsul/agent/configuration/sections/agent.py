@@ -205,6 +205,7 @@ class Telemetry(Section, frozen=True, kw_only=True):
     statsite_address: str = setting("Address of a statsite server to send metrics to.", "StatsiteAddr")
     dogstatsd_addr: str = setting("Address of a DogStatsD server to send metrics to.", "DogstatsdAddr")
     dogstatsd_tags: tuple[str, ...] = setting("Tags of all metrics for DogStatsD.", "DogstatsdTags")
+    sinks: tuple[str, ...] = setting("[Plugins](metrics.md#other-sinks) to send metrics to: `NAME key=value ...`.")
     retry_failed_connection: bool = setting(
         "Start even if a metrics server cannot be reached, and retry later.", "RetryFailedConfiguration", True
     )

@@ -1,0 +1,143 @@
+"""The contract tests, for the built-in certificate authority, auth methods and metric exporters, and for plugins."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any
+
+import jwt
+from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
+from twisted.trial.unittest import TestCase
+
+from tests.providers.sample_plugins import LabelledCAFactory, ListFactory, PasswordFactory
+from tests.providers.test_auth_methods import KEY, PUBLIC
+from txconsul.net.interfaces import global_reactor
+from txconsul.net.reactor import ReactorNetwork
+from txconsul.plugins import AUTH_METHODS, CA_PROVIDERS, METRIC_EXPORTERS
+from txconsul.providers.fetcher import Fetcher
+from txconsul.testing.contracts.auth_methods import AuthMethodContract
+from txconsul.testing.contracts.authorities import CAProviderContract
+from txconsul.testing.contracts.exporters import MetricExporterContract
+
+
+class BuiltinCATests(CAProviderContract, TestCase):
+    """The authority C{consul}."""
+
+    other_config, invalid_config = {"PrivateKeyBits": 384}, {"RootCert": "without a key"}
+
+    def make_factory(self) -> Any:
+        return CA_PROVIDERS.get("consul")
+
+
+class PluginCATests(CAProviderContract, TestCase):
+    """An authority that keeps its key in the storage, on a real reactor."""
+
+    config, other_config, invalid_config = {"Label": "a"}, {"Label": "b"}, {}
+
+    def make_factory(self) -> Any:
+        return LabelledCAFactory()
+
+    def make_network(self) -> Any:
+        return ReactorNetwork(global_reactor())
+
+
+class JWTTests(AuthMethodContract, TestCase):
+    """The type C{jwt}."""
+
+    config = {"JWTValidationPubKeys": [PUBLIC], "ClaimMappings": {"sub": "name", "absent": "other"}}
+    invalid_config = {}
+    expected_variables = {"value.name": "ada", "value.other": ""}
+
+    def make_factory(self) -> Any:
+        return AUTH_METHODS.get("jwt")
+
+    def make_token(self) -> str:
+        return jwt.encode({"sub": "ada", "iat": int(time.time()), "exp": int(time.time()) + 600}, KEY, "ES256")
+
+
+class KubernetesTests(AuthMethodContract, TestCase):
+    """The type C{kubernetes}, with a substitute for the API server."""
+
+    config = {"Host": "https://k8s", "CACert": "x", "ServiceAccountJWT": "a.b.c"}
+    invalid_config = {"Host": "https://k8s"}
+    expected_variables = {"serviceaccount.name": "web", "serviceaccount.namespace": "ns", "serviceaccount.uid": "u"}
+
+    def setUp(self) -> None:
+        self.patch(Fetcher, "__init__", lambda *_: None)
+        self.patch(Fetcher, "document", self._respond)
+
+    async def _respond(self, url: str, body: bytes, **_: object) -> object:
+        is_valid = bool(body) and json.loads(body)["spec"]["token"] == self.make_token()
+        return {"status": {"authenticated": is_valid, "user": {"username": "system:serviceaccount:ns:web", "uid": "u"}}}
+
+    def make_factory(self) -> Any:
+        return AUTH_METHODS.get("kubernetes")
+
+    def make_token(self) -> str:
+        return "d.e.f"
+
+
+class PluginAuthMethodTests(AuthMethodContract, TestCase):
+    """A type with passwords."""
+
+    config, invalid_config = {"Passwords": {"ada": "secret"}}, {}
+    expected_variables = {"user.name": "ada", "extra.team": "db"}
+
+    def make_factory(self) -> Any:
+        return PasswordFactory()
+
+    def make_token(self) -> str:
+        return "ada:secret"
+
+
+class _Receiver(Protocol):
+    def __init__(self, data: bytearray) -> None:
+        self._data = data
+
+    def dataReceived(self, data: bytes) -> None:
+        self._data += data
+
+
+class StatsdTests(MetricExporterContract, TestCase):
+    """The sink C{statsd}."""
+
+    name, options = "statsd", {"address": "test:8125"}
+
+    def setUp(self) -> None:
+        self.data = bytearray()
+        self.network.listen("tcp:8125", Factory.forProtocol(lambda: _Receiver(self.data)))
+        receiver = DatagramProtocol()
+        receiver.datagramReceived = lambda datagram, address: self.data.extend(datagram)
+        self.network.datagrams("udp:8125:interface=0.0.0.0", receiver)
+
+    def make_factory(self) -> Any:
+        return METRIC_EXPORTERS.get(self.name)
+
+    def received(self) -> str:
+        return self.data.decode()
+
+
+class DogStatsDTests(StatsdTests):
+    """The sink C{dogstatsd}."""
+
+    name, options = "dogstatsd", {"address": "test", "tags": "team:a,b"}
+
+
+class StatsiteTests(StatsdTests):
+    """The sink C{statsite}."""
+
+    name = "statsite"
+
+
+class PluginExporterTests(MetricExporterContract, TestCase):
+    """A sink that fills a list."""
+
+    def setUp(self) -> None:
+        self.factory = ListFactory()
+
+    def make_factory(self) -> Any:
+        return self.factory
+
+    def received(self) -> str:
+        return " ".join(metric.name for interval in self.factory.intervals for metric in interval)

@@ -1,0 +1,12 @@
+"""The certificate authority, the types of auth methods, and the metric sinks that come with txconsul."""
+
+from txconsul.providers import factories
+
+consul = factories.BuiltinCAFactory()
+
+jwt = factories.JWTFactory()
+kubernetes = factories.KubernetesFactory()
+
+statsd = factories.StatsdFactory()
+dogstatsd = factories.DogStatsDFactory()
+statsite = factories.StatsiteFactory()

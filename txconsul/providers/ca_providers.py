@@ -1,0 +1,141 @@
+"""Makes the certificate authority for a configuration, from the plugin that this names."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from copy import deepcopy
+from typing import NamedTuple, TypeVar
+
+from twisted.internet.defer import Deferred, fail
+from twisted.python.failure import Failure
+
+from txconsul.connect.ca_settings import AuthoritySettings, BadSettings
+from txconsul.connect.spiffe import trust_domain
+from txconsul.errors import InvalidRequest, Unavailable
+from txconsul.interfaces import ICAProvider, ICAProviderFactory, INetwork
+from txconsul.language.duration import SECOND
+from txconsul.plugins import CA_PROVIDERS
+from txconsul.providers.builtin_ca import BuiltinCA
+from txconsul.providers.ca_context import CAContext, CAStorage
+from txconsul.providers.ca_validation import caller_of, describe_missing, validate_settings
+from txconsul.providers.plugin_lookup import PluginLookup
+from txconsul.providers.verified_ca import VerifiedCA
+from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest
+from txconsul.storage.disk_thread import Worker
+
+T = TypeVar("T")
+
+#: Tasks that wait for the plugins' thread. Further ones are refused, so that a task that hangs costs bounded memory.
+WAITING_TASKS_MAX = 256
+
+
+class CAPlugins(NamedTuple):
+    """
+    What a server has for the plugins of its certificate authority.
+
+    @ivar worker: their own thread, so that one that blocks stops nothing else.
+    @ivar given: the plugins that the program gave to the agent.
+    """
+
+    network: INetwork
+    worker: Worker
+    given: tuple[object, ...] = ()
+
+
+class _BoundedWorker:
+    """Refuses tasks while too many wait."""
+
+    def __init__(self, worker: Worker) -> None:
+        self._worker = worker
+        self._waiting = 0
+
+    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+        if self._waiting >= WAITING_TASKS_MAX:
+            return fail(Unavailable("the thread of the CA provider is blocked"))
+        self._waiting += 1
+        result: Deferred[T] = Deferred()  # a task is counted until it ends, even if this is cancelled
+        self._worker.run(work, *arguments).addBoth(self._finish, result)
+        return result
+
+    def _finish(self, outcome: T | Failure, result: Deferred[T]) -> None:
+        self._waiting -= 1
+        result.callback(outcome)
+
+
+class CAProviders:
+    """The certificate authorities that one server can use."""
+
+    def __init__(
+        self,
+        plugins: CAPlugins,
+        *,
+        datacenter: str,
+        is_primary: bool,
+        rows: Callable[[], Mapping[str, CAConsulProviderState]],
+        change: Callable[[CARequest], Awaitable[object]],
+        worker: Worker,
+        entropy: Callable[[int], bytes],
+        now: Callable[[], float],
+    ) -> None:
+        """
+        @param rows: returns the replicated state of all authorities; C{change} proposes a change of it.
+        @param worker: the thread for the built-in authority, and for the search for plugins.
+        """
+        self._network = plugins.network
+        self._factories = PluginLookup(CA_PROVIDERS.including(plugins.given), worker, plugins.network.clock)
+        self._own_worker, self._plugins_worker = worker, _BoundedWorker(plugins.worker)
+        self._datacenter = datacenter
+        self._is_primary = is_primary
+        self._rows = rows
+        self._change = change
+        self._entropy = entropy
+        self._now = now
+        #: The classes of providers that are known to provide the whole interface.
+        self._verified: set[type] = set()
+        #: The configuration that was validated last, with its settings.
+        self._validated: tuple[CAConfiguration, AuthoritySettings] | None = None
+
+    async def create(self, configuration: CAConfiguration, root: str, *, is_stored: bool) -> ICAProvider:
+        """
+        Create the provider for one operation.
+
+        @param root: the PEM of the active root certificate; empty if there is none yet.
+        @param is_stored: whether the cluster uses a provider of this name already.
+        @raise InvalidRequest: the plugin is missing or broken, or the settings are invalid.
+        """
+        name, config = configuration.provider, configuration.config or {}
+        factory = await self._factories.find(name)
+        try:
+            if factory is None:
+                raise InvalidRequest(describe_missing(name, config, self._is_primary, is_stored=is_stored))
+            context = self._context(configuration, self._settings(factory, configuration))
+        except BadSettings as error:
+            raise InvalidRequest(f"error configuring provider: {error}") from None
+        caller = caller_of(factory)
+        provider: ICAProvider = caller.call(factory.provider, deepcopy(config), context)
+        if type(provider) not in self._verified:
+            self._verified.add(type(caller.verify(ICAProvider, provider)))
+        if type(provider) is BuiltinCA:  # verifying its certificates would double the cost of signing
+            return provider
+        return VerifiedCA(provider, caller, context, root)
+
+    def _settings(self, factory: ICAProviderFactory, configuration: CAConfiguration) -> AuthoritySettings:
+        if self._validated is None or self._validated[0] is not configuration:
+            self._validated = configuration, validate_settings(factory, configuration.config or {}, self._is_primary)
+        return self._validated[1]
+
+    def _context(self, configuration: CAConfiguration, settings: AuthoritySettings) -> CAContext:
+        return CAContext(
+            datacenter=self._datacenter,
+            is_primary=self._is_primary,
+            cluster_id=configuration.cluster_id,
+            trust_domain=trust_domain(configuration.cluster_id),
+            leaf_seconds=settings.leaf_cert_ttl / SECOND,
+            intermediate_seconds=settings.intermediate_cert_ttl / SECOND,
+            root_seconds=settings.root_cert_ttl / SECOND,
+            network=self._network,
+            now=self._now,
+            entropy=self._entropy,
+            worker=self._own_worker if configuration.provider == "consul" else self._plugins_worker,
+            storage=CAStorage(configuration.provider, self._rows, self._change),
+        )

@@ -1,0 +1,48 @@
+"""Validates the configuration of a certificate authority, for files and for the HTTP API."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from copy import deepcopy
+
+from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadSettings, settings_for
+from txconsul.errors import Unavailable
+from txconsul.interfaces import ICAProviderFactory
+from txconsul.language.go.quote import quote
+from txconsul.providers.plugin_calls import PluginCaller
+
+
+def caller_of(factory: ICAProviderFactory) -> PluginCaller:
+    """Return the caller for a plugin. Temporary errors stay as they are, because some cause a retry."""
+    return PluginCaller(f"the CA provider {quote(factory.name)}", Unavailable)
+
+
+def validate_settings(factory: ICAProviderFactory, config: Mapping[str, object], is_primary: bool) -> AuthoritySettings:
+    """
+    Validate the settings of all authorities, and let the plugin validate its own.
+
+    @raise BadSettings: they are invalid.
+    @raise TxconsulError: the plugin failed.
+    """
+    settings = AuthoritySettings.read(config)
+    settings.check()
+    try:
+        caller_of(factory).configure(factory.validate, deepcopy(config), is_primary)
+    except ValueError as error:
+        raise BadSettings(str(error)) from None
+    return settings
+
+
+def describe_missing(name: str, config: Mapping[str, object], is_primary: bool, *, is_stored: bool) -> str:
+    """
+    Return the error for a provider without a plugin.
+
+    @param is_stored: whether the cluster uses it already.
+    @raise BadSettings: it is one of Consul's providers, and Consul would refuse the settings.
+    """
+    if name in PROVIDERS:
+        settings_for(name, config, is_primary)
+        return f"the CA provider {name} is not in this release of txconsul, and this server has no plugin for it"
+    if is_stored:
+        return f"the CA provider {quote(name)} is not installed on this server; every server needs its plugin"
+    return f"could not initialize provider: unknown CA provider {quote(name)}"

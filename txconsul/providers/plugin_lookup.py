@@ -1,0 +1,79 @@
+"""Finds the plugins whose names come with requests, while the agent runs."""
+
+from __future__ import annotations
+
+from typing import Generic, TypeVar
+
+from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.errors import InvalidRequest
+from txconsul.plugins import PluginError, PluginKind
+from txconsul.providers.plugin_calls import PluginCaller
+from txconsul.storage.disk_thread import Worker
+
+Plugin = TypeVar("Plugin")
+
+#: The least time between two searches of Python's path, in seconds.
+SEARCH_INTERVAL_SECONDS = 60.0
+#: The longest time that a request waits for a search, in seconds.
+SEARCH_SECONDS_MAX = 30.0
+
+
+class PluginLookup(Generic[Plugin]):
+    """
+    Built-in plugins are found at once. For another name, the path is searched in a thread, and the result is cached. An
+    unknown name repeats the search only after a pause, so that a plugin can be installed without a restart.
+    """
+
+    def __init__(self, kind: PluginKind[Plugin], worker: Worker, clock: IReactorTime) -> None:
+        self._kind = kind
+        self._worker = worker
+        self._clock = clock
+        self._installed: dict[str, Plugin] = {}
+        self._verified: dict[str, Plugin] = {}
+        self._next_search = float("-inf")
+        self._searching = DeferredLock()
+
+    def names(self) -> list[str]:
+        """The names of the plugins that L{find} has seen, sorted."""
+        return sorted(self._installed)
+
+    async def find(self, name: str) -> Plugin | None:
+        """
+        Return the plugin with this name; None if there is none.
+
+        @raise InvalidRequest: it does not provide the whole interface.
+        """
+        if name in self._verified:
+            return self._verified[name]
+        if not self._installed:
+            self._add(self._kind.without_search())
+        if name not in self._installed:
+            await self._searching.run(self._search)
+        plugin = self._installed.get(name)
+        if plugin is not None:
+            try:
+                self._kind.verify(plugin)
+            except PluginError as error:
+                raise InvalidRequest(str(error)) from None
+            self._verified[name] = plugin
+        return plugin
+
+    async def _search(self) -> None:
+        if self._clock.seconds() >= self._next_search:
+            self._next_search = self._clock.seconds() + SEARCH_INTERVAL_SECONDS
+            # The result is added even if the request that began the search is cancelled.
+            search = self._worker.run(lambda: list(self._kind.installed())).addCallback(self._add)
+            await PluginCaller("the search for plugins").wait(self._clock, SEARCH_SECONDS_MAX, _shield, search)
+
+    def _add(self, plugins: list[tuple[str, Plugin]]) -> None:
+        for name, plugin in plugins:
+            self._installed.setdefault(name, plugin)
+
+
+def _shield(deferred: Deferred[None]) -> Deferred[None]:
+    """Return a Deferred with the same result, whose cancellation does not affect C{deferred}."""
+    shielded: Deferred[None] = Deferred()
+    deferred.chainDeferred(shielded)
+    return shielded
