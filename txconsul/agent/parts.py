@@ -322,7 +322,7 @@ class AgentParts(MultiService, ABC):
             self._clock,
             environment.now_utc,
             environment.collector_callbacks,
-            sinks_for(configuration.telemetry, self._network),
+            sinks_for(configuration.telemetry, self._network, configuration.plugins),
         )
         metrics.gauges(lambda: runtime_gauges(telemetry))
         metrics.gauges(lambda: self.delegate.gauges())

@@ -32,6 +32,7 @@ from txconsul.agent.local.config_file_definitions import convert_definitions as 
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.running_checks import validate_check
 from txconsul.agent.logs.file import log_path
+from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.server.backends import validate_backend
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.unsupported_settings import check
@@ -149,6 +150,10 @@ def _check_definitions(configuration: Configuration, network: INetwork, warn: Ca
     )
 
 
+def _check_metric_sinks(configuration: Configuration, network: INetwork, *_: object) -> None:
+    sinks_for(configuration.telemetry, network, configuration.plugins)
+
+
 def _check_socket_owner(configuration: Configuration, *_: object) -> None:
     sockets = configuration.unix_sockets
     for key, name, find in (("user", sockets.user, pwd.getpwnam), ("group", sockets.group, grp.getgrnam)):
@@ -199,6 +204,7 @@ _RULES: Rules = (
         ("raft_logstore.backend", "raft_logstore.options"),
         lambda configuration, _, warn: validate_backend(configuration, warn),
     ),
+    (("telemetry.sinks",), _check_metric_sinks),
 )
 #: Rules that depend on files and users of the machine.
 _MACHINE_RULES: Rules = (
