@@ -29,10 +29,10 @@ from txconsul.testing import contracts
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "extending.md"
 
 
-def example(heading: str) -> dict[str, Any]:
-    """Run the first example below a heading, and return its names."""
+def example(heading: str, **names: object) -> dict[str, Any]:
+    """Run the first example below a heading, and return its names. @param names: those that it uses."""
     code = re.findall(r"```python\n(.*?)```", PAGE.read_text().partition(f"## {heading}\n")[2], re.DOTALL)[0]
-    names: dict[str, Any] = {}
+    names["__name__"] = __name__
     exec(compile(code, str(PAGE), "exec"), names)
     return names
 
@@ -46,6 +46,13 @@ class DirectTests(contracts.TransportContract, TestCase):
 
 class TwistedTests(DirectTests):
     name, reactor = "twisted", reactor
+
+
+class TLSTests(DirectTests):
+    name, links = "tls", ("lan", "wan")
+
+
+LoggingTests = example("Test a plugin", **example("A transport"))["LoggingTests"]
 
 
 class RedisTests(contracts.CheckKindContract, SynchronousTestCase):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -23,7 +24,7 @@ from txconsul.cli.commands.tls.certificates import CLIENT_AUTH, SERVER_AUTH, new
 from txconsul.interfaces import INetwork, ITransportProvider
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.interfaces import IReactor, IStreamTransport
+from txconsul.net.interfaces import IReactor
 from txconsul.testing.contracts.hosts import PATIENCE_SECONDS, SimulatedHosts
 from txconsul.testing.contracts.networks import Collector, Echo
 from txconsul.testing.free_ports import LOOPBACK, FreePorts
@@ -37,6 +38,9 @@ _TRAFFIC: Mapping[Link, Sequence[Traffic]] = {
     "wan": ["gossip", "calls"],
     "clients": ["requests"],
 }
+#: What all protocols use of a connection's transport, and what all but gossip use in addition.
+_STREAM_METHODS = ("write", "writeSequence", "loseConnection", "abortConnection", "getPeer", "getHost")
+_FLOW_CONTROL = ("pauseProducing", "resumeProducing", "registerProducer", "unregisterProducer")
 #: The default size of gossip's largest packet.
 _PACKET_BYTES = 1400
 
@@ -160,9 +164,10 @@ class TransportContract(SimulatedHosts):
         self.addCleanup(free.close)
         return map(free.port, range(1, 100))
 
-    def _context(self, side: int, link: Link, traffic: Traffic) -> TransportContext:
+    def _context(self, side: int, link: Link, traffic: Traffic, port: int = 8301) -> TransportContext:
         datacenter = "dc2" if link == "wan" and side else "dc1"
-        return server_context(self._directory, f"node{side + 1}", datacenter, link, traffic)
+        context = server_context(self._directory, f"node{side + 1}", datacenter, link, traffic)
+        return replace(context, advertised=(self._hosts[side][1], port)) if traffic == "gossip" else context
 
     def _uses(self) -> list[tuple[Link, Traffic]]:
         return [(link, traffic) for link in self.links for traffic in _TRAFFIC[link]]
@@ -172,9 +177,12 @@ class TransportContract(SimulatedHosts):
         plain_side = {("wan", "calls"): 1, ("clients", "requests"): 0}.get((link, traffic))
         ends = []
         for side, (network, host) in enumerate(self._hosts):
+            port = next(self._ports)
             if side != plain_side:
-                network = self.make_provider().network(dict(self.options), network, self._context(side, link, traffic))
-            end = _End(network, host, next(self._ports), traffic == "gossip", _Packets(), [])
+                network = self.make_provider().network(
+                    dict(self.options), network, self._context(side, link, traffic, port)
+                )
+            end = _End(network, host, port, traffic == "gossip", _Packets(), [])
             self.addCleanup(lambda opened: Deferred.fromCoroutine(self._close(opened)), end)
             if side or end.has_datagrams:
                 await self._listen(end)
@@ -212,9 +220,8 @@ class TransportContract(SimulatedHosts):
     async def _echo(self, caller: _End, callee: _End, data: bytes) -> None:
         client = await self._result(self._connect(caller, *callee.address), "connect")
         transport: Any = client.transport
-        for name in IStreamTransport.names(all=True):
-            if name not in ("loseWriteConnection", "stopProducing"):
-                self.assertTrue(hasattr(transport, name), f"the connection's transport has no {name}")
+        for name in _STREAM_METHODS if caller.has_datagrams else (*_STREAM_METHODS, *_FLOW_CONTROL):
+            self.assertTrue(hasattr(transport, name), f"the connection's transport has no {name}")
         transport.write(data)
         transport.writeSequence([b"b", b"ye"])
         received = await self._result(client.ended, "the connection ends")
