@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.net.test_memory import HalfSide, Side, Sides
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.memory import Wire
+from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.tunnels import RESPONSE_BYTES_MAX, Proxy, ProxyError, open_tunnel
 from txconsul.testing.clock import SimulatedClock
 
@@ -97,6 +98,15 @@ class TunnelTests(SynchronousTestCase):
         """Data after the response does not count towards its limit."""
         data = bytes(2 * RESPONSE_BYTES_MAX)
         self.assertEqual(self.successResultOf(self.open(HTTP, HTTP_OK + data)).data, data)
+
+    def test_secondHandOver(self) -> None:
+        """The protocol inside may hand the connection over again, as that of a call does for TLS."""
+        self.inside.kind = ProtocolSwitch
+        switch, last = self.successResultOf(self.open(HTTP, HTTP_OK)), Side()
+        switch.hand_over(last)
+        self.proxy_side.transport.write(b"data")
+        self.clock.advance(1)
+        self.assertEqual(last.data, b"data")
 
     def test_endOfData(self) -> None:
         """The end of the proxy's data closes the connection, unless the protocol supports half-close."""

@@ -203,15 +203,20 @@ class _Tunnel(ProtocolSwitch):
         self._needed = next(self._handshake)
 
     def dataReceived(self, data: bytes) -> None:
-        if self.opened.called:  # the connection is being aborted
-            return
+        if self.inner is not None:
+            self.inner.dataReceived(data)  # looked up each time: that protocol may hand the connection over in turn
+        elif not self.opened.called:  # otherwise the connection is being aborted
+            self._continue_opening(data)
+
+    def _continue_opening(self, data: bytes) -> None:
         try:
             if not self._feed_handshake(data):
                 return
             protocol = self._factory.buildProtocol(self.transport.getPeer())
             if protocol is None:
                 raise NoProtocol()
-            self.hand_over(protocol)
+            self.inner = protocol
+            protocol.makeConnection(self.transport)
         except Exception:  # also of the protocol inside: the caller gets it, as from Twisted's endpoints
             self.transport.abortConnection()
             self.opened.errback()
