@@ -1,8 +1,10 @@
 """The transports that come with txconsul."""
 
 from txconsul.transports.providers import DirectTransport, TwistedTransport
+from txconsul.transports.proxy.provider import ProxyTransport
 from txconsul.transports.tls.provider import TLSTransport
 
 direct = DirectTransport()
 twisted = TwistedTransport()
 tls = TLSTransport()
+proxy = ProxyTransport()
