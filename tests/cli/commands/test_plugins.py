@@ -1,0 +1,78 @@
+"""C{txconsul plugins}."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import invoke
+from twisted import plugins
+
+MODULE = """
+from twisted.plugin import IPlugin
+from zope.interface import implementer
+from txconsul.interfaces import ITransportProvider
+
+@implementer(IPlugin, ITransportProvider)
+class Incomplete:
+    def __init__(self, name):
+        self.name = name
+
+class Complete(Incomplete):
+    def network(self, options, below, context):
+        return below
+
+good = alias = Complete("good")
+second, incomplete = Complete("direct"), Incomplete("incomplete")
+"""
+
+
+class PluginsTests(SynchronousTestCase):
+    """With the built-in plugins, and with a directory of others."""
+
+    def install(self) -> Path:
+        directory = Path(self.mktemp()).absolute()
+        directory.mkdir(parents=True)
+        (directory / "listed_transports.py").write_text(MODULE)
+        (directory / "unimportable.py").write_text("import no_such_library")
+        self.patch(plugins, "__path__", [*plugins.__path__, str(directory)])
+        self.addCleanup(sys.modules.pop, "twisted.plugins.listed_transports", None)
+        self.addCleanup(self.flushLoggedErrors, ModuleNotFoundError)
+        return directory
+
+    def test_builtIn(self) -> None:
+        """Plugins of several kinds are listed."""
+        outcome = invoke("plugins")
+        self.assertEqual(outcome.status, 0)
+        self.assertRegex(outcome.out.decode(), r"\ntransport +direct +twisted.plugins.txconsul_transports +ok\n")
+        self.assertRegex(outcome.out.decode(), r"\naddress provider +aws ")
+
+    def test_problems(self) -> None:
+        """Broken plugins and modules, and names that are taken, are marked."""
+        self.install()
+        outcome = invoke("plugins", "-format=json")
+        rows = [row for row in json.loads(outcome.out) if row["Module"].endswith(("listed_transports", "unimportable"))]
+        self.assertEqual(
+            (outcome.status, [(row["Name"], row["Module"].split(".")[-1], row["Problem"][:8]) for row in rows]),
+            (
+                2,
+                [
+                    ("direct", "listed_transports", "not used"),
+                    ("good", "listed_transports", ""),
+                    ("incomplete", "listed_transports", "broken: "),
+                    ("-", "unimportable", "broken: "),
+                ],
+            ),
+        )
+        self.assertIn("no_such_library", rows[-1]["Problem"])
+
+    def test_validateNamesUnimportableModule(self) -> None:
+        """The unknown transport may be in it."""
+        file = self.install() / "agent.hcl"
+        file.write_text('data_dir = "data"\nbind_addr = "127.0.0.1"\ntransports { lan = "mine" }')
+        outcome = invoke("validate", str(file))
+        self.assertEqual(outcome.status, 1)
+        self.assertIn("unknown transport 'mine'; twisted.plugins.unimportable cannot be imported", outcome.err)
