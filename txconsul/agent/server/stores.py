@@ -52,6 +52,7 @@ class Stores(NamedTuple):
     @ivar configuration: reads the configuration and the UI's files, which may be on another disk.
     @ivar audit: writes the audit log, likewise.
     @ivar votes: writes term and vote to C{stable}.
+    @ivar plugins: runs what blocks for the plugin of the certificate authority, which may hang.
     """
 
     node_id: str
@@ -71,6 +72,7 @@ class Stores(NamedTuple):
     configuration: Worker = Inline()
     audit: Worker = Inline()
     votes: Worker = Inline()
+    plugins: Worker = Inline()
 
 
 class _Threads:
@@ -83,10 +85,11 @@ class _Threads:
         self.files = DiskThread(reactor, "agent files")
         self.configuration = DiskThread(reactor, "configuration")
         self.audit = DiskThread(reactor, "audit")
+        self.plugins = DiskThread(reactor, "plugins")
 
     async def close_file_threads(self) -> None:
         """Close all but C{signing}. Only C{files} must finish its work; the others' storage may not respond."""
-        for thread in (self.archives, self.configuration, self.audit):
+        for thread in (self.archives, self.configuration, self.audit, self.plugins):
             with suppress(DeferredTimeout):
                 await thread.close().addTimeout(ARCHIVES_SECONDS, self._clock)
         await self.files.close()
@@ -121,6 +124,7 @@ def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: 
         files=threads.files,
         configuration=threads.configuration,
         audit=threads.audit,
+        plugins=threads.plugins,
     )
 
 
@@ -196,6 +200,7 @@ def on_disk(
         threads.configuration,
         threads.audit,
         vote_thread,
+        threads.plugins,
     )
 
 

@@ -238,7 +238,9 @@ class Connect(Section, frozen=True, kw_only=True):
     """C{connect}."""
 
     enabled: bool = setting("Run the service mesh and its certificate authority.", "ConnectEnabled", True)
-    ca_provider: str = setting("Certificate authority of the mesh: `consul`.", "ConnectCAProvider")
+    ca_provider: str = setting(
+        "Certificate authority of the mesh: `consul`, or the name of a plugin.", "ConnectCAProvider"
+    )
     ca_config: Mapping[str, Any] = setting("Settings of the certificate authority.", "ConnectCAConfig")
     enable_mesh_gateway_wan_federation: bool = setting("", "ConnectMeshGatewayWANFederationEnabled", neutral=False)
     default_deregister_critical_service_after: float = setting(
