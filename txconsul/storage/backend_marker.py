@@ -109,13 +109,12 @@ class MarkerFile:
         self._directory = directory
         self._lock = Lock()  # the log and the votes have different threads
         with DiskErrors(str(directory.backend_marker)):
-            marker = _read_marker(directory)
-            if marker is None and (directory.backends / name).exists():
+            stored = _read_marker(directory)
+            self._marker, self._is_stored = stored or Marker(name), stored is not None
+            if stored is None and (directory.backends / name).exists():
                 _log.warn("{path} is missing or damaged", path=str(directory.backend_marker))
-                marker = Marker(name, has_vote=True, has_entries=True)
-            self._marker = marker or Marker(name)
-            self._is_stored = False
-            if marker is None:
+                self._marker = Marker(name, has_vote=True, has_entries=True)  # stored when the stores have both
+            else:
                 self.update()
             directory.create_for_plugin(name)
 
