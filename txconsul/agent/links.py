@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import NamedTuple
 
 from zope.interface import Invalid
@@ -12,7 +11,7 @@ from zope.interface.verify import verifyObject
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.merged_values import Values
-from txconsul.agent.configuration.sections.transports import LINKS, installed_transports, may_be_secret
+from txconsul.agent.configuration.sections.transports import LINKS, hide_secrets, installed_transports
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import IMetricSink, INetwork, ITransportProvider
 from txconsul.net.tls.certificates import TLSUnusable
@@ -128,7 +127,7 @@ def _make_network(
         reason = str(error)
         if not isinstance(error, TxconsulError | ValueError | OSError):
             reason = f"the transport is broken: {type(error).__name__}: {error}"
-        refusal = _refusal(configuration, context.link, f"{name}: {_hide_secrets(reason, options)}")
+        refusal = _refusal(configuration, context.link, f"{name}: {hide_secrets(reason, options)}")
         if isinstance(error, OSError | TLSUnusable) or isinstance(error.__context__, OSError | TLSUnusable):
             refusal = TransportFileError(str(refusal), refusal.key, refusal.file)
         raise refusal from None  # the original text may have a secret
@@ -139,24 +138,6 @@ def _make_network(
         reason = f"{name}: the transport is broken: its result, a {type(network).__name__}, does not provide INetwork"
         raise _refusal(configuration, context.link, reason) from None
     return network
-
-
-def _hide_secrets(text: str, options: Mapping[str, str]) -> str:
-    """
-    Remove secret values, and the passwords of URLs, from a plugin's error.
-
-    >>> _hide_secrets("bad: http://me:s3cret@proxy, t0ken", {"url": "http://me:s3cret@proxy", "token": "t0ken"})
-    'bad: http://me:hidden@proxy, hidden'
-    """
-    for key, value in options.items():
-        if may_be_secret(key, "") and not key.endswith(("file", "path")):
-            secret = value
-        else:
-            credentials = value.rpartition("@")[0].split("://", 1)[-1]
-            secret = credentials.split(":", 1)[-1]
-        for form in (secret, repr(secret)[1:-1]) if secret else ():
-            text = re.sub(rf"(?<!\w){re.escape(form)}(?!\w)", "hidden", text)
-    return text
 
 
 def _refusal(configuration: Configuration, link: str, reason: str) -> ConfigurationError:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from txconsul.agent.configuration.merged_values import Values
@@ -29,6 +29,24 @@ class TransportChoice(NamedTuple):
 def may_be_secret(key: str, value: str) -> bool:
     """Whether an option is named like a secret, or is a URL."""
     return bool(_SECRET_KEY.search(key)) or "://" in value
+
+
+def hide_secrets(text: str, options: Mapping[str, str]) -> str:
+    """
+    Remove secret values, and the passwords of URLs, from a plugin's error.
+
+    >>> hide_secrets("bad: http://me:s3cret@proxy, t0ken", {"url": "http://me:s3cret@proxy", "token": "t0ken"})
+    'bad: http://me:hidden@proxy, hidden'
+    """
+    for key, value in options.items():
+        if may_be_secret(key, "") and not key.endswith(("file", "path")):
+            secret = value
+        else:
+            credentials = value.rpartition("@")[0].split("://", 1)[-1]
+            secret = credentials.split(":", 1)[-1]
+        for form in (secret, repr(secret)[1:-1]) if secret else ():
+            text = re.sub(rf"(?<!\w){re.escape(form)}(?!\w)", "hidden", text)
+    return text
 
 
 def parse_choice(text: str, noun: str = "transport") -> TransportChoice:
