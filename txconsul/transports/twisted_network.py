@@ -61,7 +61,9 @@ class TwistedNetwork(ReactorNetwork):
             raise CannotListenError(interface, number, error) from error
         with listener:  # Twisted uses a copy
             listener.setblocking(False)
-            port: IListeningPort = self.clock.adoptStreamPort(listener.fileno(), listener.family, _UnmappingFactory(factory))
+            port: IListeningPort = self.clock.adoptStreamPort(
+                listener.fileno(), listener.family, _UnmappingFactory(factory)
+            )
         port.transport = _TCPConnection  # type: ignore[attr-defined]  # it is a tcp.Port
         return port
 
