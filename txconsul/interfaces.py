@@ -23,8 +23,8 @@ __all__ = [
     "IMetricExporterFactory",
     "IMetricSink",
     "INetwork",
-    "IRaftStoreProvider",
     "IQueuedDatagramTransport",
+    "IRaftStoreProvider",
     "IRaftTransport",
     "ISecureNetwork",
     "ISnapshotReceiver",
@@ -436,8 +436,8 @@ class ICAProviderFactory(Interface):
 
     def validate(config, is_primary):
         """
-        Validate a configuration, without any I/O. This is called before each L{provider}, and when an agent reads its
-        configuration, possibly in a thread.
+        Validate a configuration, without any I/O. This is called before L{provider} gets it, and when an agent reads
+        its configuration, possibly in a thread.
 
         @param config: C{ca_config} or C{Config}, a dict of JSON values. It also has the settings of all authorities,
             such as C{LeafCertTTL}, which are validated already.
@@ -461,9 +461,9 @@ class ICAProvider(Interface):
     A certificate authority (CA) for the service mesh, with one configuration. Only the leader calls it, except for
     C{vouch}. Calls may overlap.
 
-    The awaitables fail with classes of L{txconsul.errors}, whose text clients see. The text of other exceptions is only
-    logged. A call is cancelled after 30 seconds. A certificate is refused unless it has the requested key and names,
-    and is issued under the active root.
+    The awaitables fail with classes of L{txconsul.errors}, whose text clients see. Of other exceptions, only the type
+    and the place are reported. A call is cancelled after 30 seconds. A certificate is refused unless it has the
+    requested key and names, and is issued under the active root. That of a CA needs a subject key identifier.
     """
 
     def root():
@@ -561,7 +561,7 @@ class IAuthMethod(Interface):
     Tells who a bearer token belongs to. Binding rules then decide on the permissions.
 
     Calls may overlap, and are cancelled after 45 seconds. Clients see the text of the classes of L{txconsul.errors}.
-    The text of other exceptions is only logged.
+    Of other exceptions, only the type and the place are reported.
     """
 
     fields = Attribute(
