@@ -38,7 +38,7 @@ nav:
       - docs/configuration.md
       - docs/operating.md
       - docs/tls.md
-      - transports.md
+      - docs/transports.md
       - docs/acl.md
       - docs/metrics.md
       - docs/troubleshooting.md
