@@ -261,7 +261,7 @@ class RuleTests(ConfigurationTestCase):
                 "connect { enabled = false enable_mesh_gateway_wan_federation = true }",
                 "'connect.enable_mesh_gateway_wan_federation=true' requires 'connect.enabled=true'",
             ),
-            ('connect { ca_provider = "x" }', "x is not a valid CA provider (connect.ca_provider in flags-0.hcl)"),
+            ('connect { ca_provider = "x" }', "x is not a valid CA provider; installed: consul"),
             ("server = true\nraft_logstore { wal { segment_size_mb = 0 } }", "cannot be less than 1MB"),
             ("kv_events { max_bytes = 5 }", "kv_events.max_bytes cannot be 5. Must be at least 1048576"),
             *(
