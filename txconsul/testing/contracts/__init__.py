@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from txconsul.testing.contracts.auth_methods import AuthMethodContract
+from txconsul.testing.contracts.authorities import CAProviderContract
 from txconsul.testing.contracts.checks_and_addresses import AddressProviderContract, CheckKindContract
+from txconsul.testing.contracts.exporters import MetricExporterContract
 from txconsul.testing.contracts.networks import NetworkContract, SocketContract
 from txconsul.testing.contracts.state_machines import StateMachineContract
 from txconsul.testing.contracts.stores import (
@@ -15,8 +18,11 @@ from txconsul.testing.contracts.transports import TransportContract
 
 __all__ = [
     "AddressProviderContract",
+    "AuthMethodContract",
+    "CAProviderContract",
     "CheckKindContract",
     "LogStoreContract",
+    "MetricExporterContract",
     "NetworkContract",
     "RaftStoreProviderContract",
     "SnapshotStoreContract",
