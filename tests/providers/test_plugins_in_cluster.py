@@ -287,6 +287,7 @@ class AuthMethodTests(ClusterCase):
             self.assertIn('the auth method type "password"', response.text)
             self.assertNotIn("hunter2", response.text)
         self.assertEqual(self.done("GET", "/v1/acl/tokens?authmethod=m"), [])
+        self.assertNotIn("hunter2", "".join(self.log))
 
     def test_replacedDuringLogin(self) -> None:
         """An identity does not get the rules of another method with the same name."""
@@ -337,14 +338,14 @@ class MetricSinkTests(ClusterCase):
         good = ListFactory()
         slow = ListFactory("slow", send=lambda metrics: calls.append(metrics) or ignore_cancellation())
         plugins = [ListFactory("raising", send=crash, close=crash), slow, good]
-        self.start(1, plugins, {"telemetry": {"sinks": ["raising", "slow url=http://u:password@h", "list"]}})
+        self.start(1, plugins, {"telemetry": {"sinks": ["raising url=http://u:hunter2@h", "slow", "list"]}})
         good.intervals.clear()
         self.cluster.advance(100)
         self.assertEqual((len(good.intervals), len(calls)), (10, 1))
         self.assertIn("ms", {metric.kind for interval in good.intervals for metric in interval if metric.values})
         errors = [line.partition(" error=")[0] for line in self.log if line.startswith("cannot send metrics")]
         self.assertEqual(errors, [f"cannot send metrics: sink={sink}" for sink in ("raising entry=1", "slow entry=2")])
-        self.assertNotIn("u:password", json.dumps([self.log, self.done("GET", "/v1/agent/self")]))
+        self.assertNotIn("hunter2", json.dumps([self.log, self.done("GET", "/v1/agent/self")]))
 
     def test_hangsAtStart(self) -> None:
         """Without C{retry_failed_connection}, a sink that does not respond ends the start."""

@@ -33,7 +33,7 @@ class CAPlugins(NamedTuple):
     """
     What a server has for the plugins of its certificate authority.
 
-    @ivar worker: their own thread, so that one that blocks stops nothing else.
+    @ivar worker: their own thread, so that one that blocks, even in its import, does not stop the built-in authority.
     @ivar given: the plugins that the program gave to the agent.
     """
 
@@ -79,10 +79,10 @@ class CAProviders:
     ) -> None:
         """
         @param rows: returns the replicated state of all authorities; C{change} proposes a change of it.
-        @param worker: the thread for the built-in authority, and for the search for plugins.
+        @param worker: the thread for the built-in authority.
         """
         self._network = plugins.network
-        self._factories = PluginLookup(CA_PROVIDERS.including(plugins.given), worker, plugins.network.clock)
+        self._factories = PluginLookup(CA_PROVIDERS.including(plugins.given), plugins.worker, plugins.network.clock)
         self._own_worker, self._plugins_worker = worker, _BoundedWorker(plugins.worker)
         self._datacenter = datacenter
         self._is_primary = is_primary

@@ -26,8 +26,8 @@ class PluginTimedOut(Unavailable):
 
 class PluginCaller:
     """
-    Calls one plugin. Clients see the text of a L{TxconsulError}. That of other exceptions may contain secrets, so they
-    see only its type.
+    Calls one plugin. Clients see the text of a L{TxconsulError}. That of other exceptions may contain secrets, so only
+    their type is reported, and their place is logged.
     """
 
     def __init__(self, label: str, unchanged: type[TxconsulError] | tuple[()] = ()) -> None:
@@ -104,8 +104,8 @@ class PluginCaller:
             return InvalidRequest(f"{self.label} failed: {error}")
         place = "".join(f" at {frame.filename}:{frame.lineno}" for frame in extract_tb(error.__traceback__)[-1:])
         kind = type(error).__name__
-        _log.warn("{label} raised {kind}{place}: {error}", label=self.label, kind=kind, place=place, error=error)
-        return InvalidRequest(f"{self.label} failed with {kind}; the agent's log has the details")
+        _log.warn("{label} raised {kind}{place}", label=self.label, kind=kind, place=place)
+        return InvalidRequest(f"{self.label} failed with {kind}")
 
 
 def start_call(function: Callable[..., object], *arguments: object) -> Deferred[object]:

@@ -6,6 +6,7 @@ from typing import Generic, TypeVar
 
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
 
 from txconsul.errors import InvalidRequest
 from txconsul.plugins import PluginError, PluginKind
@@ -18,6 +19,8 @@ Plugin = TypeVar("Plugin")
 SEARCH_INTERVAL_SECONDS = 60.0
 #: The longest time that a request waits for a search, in seconds.
 SEARCH_SECONDS_MAX = 30.0
+
+_log = Logger("txconsul.plugins")
 
 
 class PluginLookup(Generic[Plugin]):
@@ -50,7 +53,7 @@ class PluginLookup(Generic[Plugin]):
         if not self._installed:
             self._add(self._kind.without_search())
         if name not in self._installed:
-            await self._searching.run(self._search)
+            await self._wait_for_search()
         plugin = self._installed.get(name)
         if plugin is not None:
             try:
@@ -60,20 +63,17 @@ class PluginLookup(Generic[Plugin]):
             self._verified[name] = plugin
         return plugin
 
-    async def _search(self) -> None:
-        if self._clock.seconds() >= self._next_search:
+    async def _wait_for_search(self) -> None:
+        """Begin a search if one is due. It goes on even if the request that began it is cancelled."""
+        caller = PluginCaller("the search for plugins")
+        if not self._searching.locked and self._clock.seconds() >= self._next_search:
             self._next_search = self._clock.seconds() + SEARCH_INTERVAL_SECONDS
-            # The result is added even if the request that began the search is cancelled.
-            search = self._worker.run(lambda: list(self._kind.installed())).addCallback(self._add)
-            await PluginCaller("the search for plugins").wait(self._clock, SEARCH_SECONDS_MAX, _shield, search)
+            self._searching.run(self._search).addErrback(lambda reason: _log.failure("Cannot find plugins", reason))
+        await caller.wait(self._clock, SEARCH_SECONDS_MAX, self._searching.run, lambda: None)
+
+    def _search(self) -> Deferred[None]:
+        return self._worker.run(lambda: list(self._kind.installed())).addCallback(self._add)
 
     def _add(self, plugins: list[tuple[str, Plugin]]) -> None:
         for name, plugin in plugins:
             self._installed.setdefault(name, plugin)
-
-
-def _shield(deferred: Deferred[None]) -> Deferred[None]:
-    """Return a Deferred with the same result, whose cancellation does not affect C{deferred}."""
-    shielded: Deferred[None] = Deferred()
-    deferred.chainDeferred(shielded)
-    return shielded

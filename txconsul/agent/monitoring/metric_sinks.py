@@ -9,7 +9,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.sections.agent import Telemetry as Settings
-from txconsul.agent.configuration.sections.transports import parse_choice
+from txconsul.agent.configuration.sections.transports import hide_secrets, parse_choice
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import IMetricExporter, IMetricExporterFactory, INetwork
 from txconsul.language.go.quote import quote
@@ -73,7 +73,7 @@ class MetricSink:
     def _refuse_start(self, failure: Failure) -> None:
         if not failure.check(CancelledError):
             raise Unavailable(
-                f"cannot send metrics: {self._description} error={_describe(failure)}"
+                f"cannot send metrics: {self._description} error={self._describe(failure)}"
                 " (the agent starts without it if telemetry.retry_failed_connection is true)"
             )
 
@@ -95,7 +95,10 @@ class MetricSink:
     def _log_failure(self, failure: Failure) -> None:
         self._running = None
         if not failure.check(CancelledError):
-            self._log_error(_describe(failure))
+            self._log_error(self._describe(failure))
+
+    def _describe(self, failure: Failure) -> str:
+        return hide_secrets(failure.getErrorMessage() or repr(failure.value), self._options)
 
     def _log_error(self, error: str) -> None:
         """Log an error, but not again the same one every ten seconds."""
@@ -110,12 +113,9 @@ class MetricSink:
                 self._running.cancel()
             if self._exporter is not None:
                 self._exporter.close()
-        except Exception as error:
-            _log.warn("cannot close a metric sink: {sink} error={error!r}", sink=self._description, error=error)
-
-
-def _describe(failure: Failure) -> str:
-    return failure.getErrorMessage() or repr(failure.value)
+        except Exception:
+            error = self._describe(Failure())
+            _log.warn("cannot close a metric sink: {sink} error={error}", sink=self._description, error=error)
 
 
 def sinks_for(settings: Settings, network: INetwork, plugins: Iterable[object] = ()) -> list[MetricSink]:
@@ -133,13 +133,14 @@ def sinks_for(settings: Settings, network: INetwork, plugins: Iterable[object] =
     ]
     for number, entry in enumerate(settings.sinks, 1):
         place = f"telemetry.sinks, entry {number}"
+        options = {}
         try:
             name, options = parse_choice(entry, "metric sink")
             place += f" ({name})"
             sink = MetricSink(kind.get(name), options, network, f"sink={name} entry={number}")
             sink.load()
         except (ValueError, TxconsulError) as error:
-            raise ValueError(f"{place}: {error}") from None
+            raise ValueError(f"{place}: {hide_secrets(str(error), options)}") from None
         sinks.append(sink)
     return sinks
 

@@ -102,7 +102,7 @@ class ServerDelegate(MultiService):
             environment,
             transport=self.port.raft,
             clock=network.clock,
-            ca_plugins=CAPlugins(network, stores.signing, configuration.plugins),
+            ca_plugins=CAPlugins(network, stores.plugins, configuration.plugins),
             introspection=introspection,
             failed=failed,
             metrics=metrics,
@@ -246,7 +246,7 @@ def _acl_context(
         reset_index=reset.index,
         forget_reset=reset.forget,
         methods=AuthMethods(
-            network, environment.now_utc, stores.signing, environment.environment, configuration.plugins
+            network, environment.now_utc, stores.plugins, environment.environment, configuration.plugins
         ),
         replication=replication,
     )
