@@ -1,0 +1,277 @@
+"""Backends of Raft's stores: how they are chosen, and that a server never starts with empty stores by mistake."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import Clock
+from twisted.internet.testing import MemoryReactorClock
+from twisted.trial.unittest import SynchronousTestCase, TestCase
+from zope.interface import implementer
+
+from tests.agent.configuring import host_info
+from tests.storage.held_worker import HeldWorker
+from txconsul.agent.configuration import Configuration, agent_flags, load
+from txconsul.agent.configuration.errors import ConfigurationError
+from txconsul.agent.server.backends import OpenBackend, configured_backend, find_backend
+from txconsul.agent.startup_validation import validate_configuration
+from txconsul.errors import DiskFailed
+from txconsul.interfaces import IRaftStoreProvider
+from txconsul.plugins import PluginError
+from txconsul.storage.backend import RaftStores, StoreContext
+from txconsul.storage.directory import DataDirectory, DirectoryRefused
+from txconsul.storage.disk_thread import Inline, Worker
+from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore
+from txconsul.storage.segment_backend import SegmentBackend
+from txconsul.storage.segments import SegmentLog
+from txconsul.storage.stable import StableStore
+from txconsul.testing.contracts import LogStoreContract, RaftStoreProviderContract
+from txconsul.testing.contracts.stores import SERVERS, entries
+
+
+@implementer(IRaftStoreProvider)
+class Plugin:
+    """A backend that takes missing files for new ones. @ivar change: changes the result of C{open}."""
+
+    def __init__(self, name: str, change: Callable[[RaftStores], RaftStores] = lambda stores: stores) -> None:
+        self.name = name
+        self.change = change
+        self.times_closed = 0
+
+    def validate(self, options: Mapping[str, str]) -> None:
+        if options.keys() - {"size"}:
+            raise ValueError("the only option is size")
+
+    def open(self, options: Mapping[str, str], context: StoreContext) -> RaftStores:
+        (context.directory / "log").mkdir(exist_ok=True)
+        log = SegmentLog(str(context.directory / "log"), Inline(), segment_bytes=8192)
+        return self.change(RaftStores(log=log, stable=StableStore(str(context.directory / "vote")), close=self.close))
+
+    def close(self) -> Deferred[None]:
+        self.times_closed += 1
+        return succeed(None)
+
+
+class BuiltInTests(RaftStoreProviderContract, TestCase):
+    def make_provider(self) -> IRaftStoreProvider:
+        return SegmentBackend("default")
+
+
+class DirectoryTestCase(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.path = Path(self.mktemp())
+        self.plugins = [Plugin("one"), Plugin("two")]
+
+    def open(self, name: str | None, worker: Worker | None = None) -> OpenBackend:
+        """Open the stores like a new process, without closing the earlier ones. None is a client agent."""
+        directory = DataDirectory(self.path)
+        directory.open()
+        try:
+            backend = None if name is None else find_backend(name, {}, self.plugins)
+            stores = OpenBackend(directory, backend, Clock(), lambda _: worker or Inline())
+        finally:
+            directory.close()
+        self.addCleanup(stores.close)
+        return stores
+
+    def write(self, name: str, *, snapshot: bool = False) -> OpenBackend:
+        stores = self.open(name)
+        stores.stable.store(2, "a")
+        stores.log.append(entries(1, 3, term=2))
+        self.successResultOf(stores.log.sync())
+        if snapshot:
+            self.successResultOf(stores.snapshots.create(3, 2, SERVERS, 1).finish())
+        return stores
+
+    def delete(self, *names: str) -> None:
+        for name in names:
+            path = self.path / name
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+    def assert_refused(self, name: str, text: str) -> None:
+        """It is refused each time: a refused start leaves nothing that the next one accepts."""
+        for _ in range(2):
+            self.assertIn(text, str(self.assertRaises(DirectoryRefused, self.open, name)))
+
+    def assert_intact(self, name: str) -> None:
+        stores = self.open(name)
+        self.assertEqual((stores.log.last, stores.stable.load()), (3, (2, "a")))
+
+
+class OtherBackendTests(DirectoryTestCase):
+    def test_builtInNames(self) -> None:
+        """They share their data, whose directory has the format and the files of earlier releases."""
+        self.write("wal")
+        for name in ("boltdb", "default"):
+            self.assert_intact(name)
+        self.assertEqual((self.path / "format").read_text(), "1\n")
+        self.assertEqual(list(self.path.glob("raft/backend*")), [])
+
+    def test_everyDirection(self) -> None:
+        for old, new in (("default", "one"), ("one", "wal"), ("one", "two")):
+            self.path = Path(self.mktemp())
+            self.write(old)
+            self.assert_refused(new, f'Set raft_logstore.backend = "{old}"')
+            self.assert_intact(old)
+
+    def test_lostMarker(self) -> None:
+        """The plugin's directory is enough to refuse others. Marker and format are written again."""
+        self.write("one")
+        marker = self.path / "raft/backend"
+        for content in (None, b"", bytes(50), b"\xff{"):
+            self.delete("format", "raft/backend")
+            if content is not None:
+                marker.write_bytes(content)
+            for name in ("default", "two"):
+                self.assert_refused(name, "backend 'one'")
+            self.assert_intact("one")
+            self.assertEqual((self.path / "format").read_text(), "2\n")
+            self.assertIn('"one"', marker.read_text())
+
+    def test_crashAfterMarker(self) -> None:
+        self.open("one")
+        self.delete("raft/backends")
+        (self.path / "format").write_text("1\n")
+        self.assert_refused("default", "backend 'one'")
+        self.write("one")
+        self.assertEqual((self.path / "format").read_text(), "2\n")
+
+    def test_onlySnapshots(self) -> None:
+        """Snapshots without any log are no new directory."""
+        self.write("one", snapshot=True)
+        self.delete("raft/backend", "raft/backends")
+        for name in ("default", "one", "two"):
+            self.assert_refused(name, "is missing")
+        self.delete("format")
+        self.assert_refused("one", "backend 'default'")
+
+    def test_twoBackends(self) -> None:
+        self.write("one")
+        StableStore(str(self.path / "raft/vote")).store(1, "")
+        for name in ("default", "one"):
+            self.assert_refused(name, "several Raft backends: default, one")
+
+    def test_clientAgent(self) -> None:
+        """It claims no directory, and accepts that of a former server."""
+        self.open(None)
+        self.write("one")
+        self.open(None)
+        self.assert_intact("one")
+
+
+class LostDataTests(DirectoryTestCase):
+    def test_deletedFiles(self) -> None:
+        for deleted, lost in (
+            (["raft/backends"], "log"),
+            (["raft/backends/one/log"], "log"),
+            (["raft/backends/one/vote"], "term and vote"),
+            (["raft/backends/one/log", "raft/backend"], "log"),
+        ):
+            for snapshot in (False, True):
+                self.path = Path(self.mktemp())
+                self.write("one", snapshot=snapshot)
+                self.delete(*deleted)
+                self.assert_refused("one", f"has lost this server's {lost}.")
+
+    def test_voteWithoutEntries(self) -> None:
+        self.open("one").stable.store(1, "a")
+        self.assertEqual(self.open("one").stable.load(), (1, "a"))
+
+    def test_logReplacedBySnapshot(self) -> None:
+        """As after peers.json. The log may be empty while the snapshot exists, and until it has entries again."""
+        log = self.write("one", snapshot=True).log
+        log.reset(3)
+        self.successResultOf(log.sync())
+        self.assertEqual(self.open("one").log.last, 0)
+        (self.path / "raft/snapshots").rename(self.path / "moved")
+        self.assert_refused("one", "has lost this server's snapshots")
+        log.append(entries(4, 1, term=2))
+        self.successResultOf(log.sync())
+        self.delete("raft/backends/one/log")
+        self.assert_refused("one", "has lost this server's log")
+
+    def test_syncWaitsForMarker(self) -> None:
+        """A crash while the log is emptied does not prevent the next start."""
+        self.write("one")
+        worker = HeldWorker()
+        log = self.open("one", worker).log
+        log.truncate_after(0)
+        synced = log.sync()
+        self.assertNoResult(synced)
+        self.assert_intact("one")
+        worker.release()
+        self.assertEqual((self.successResultOf(synced), self.open("one").log.last), (0, 0))
+
+    def test_markerCannotBeWritten(self) -> None:
+        log = self.write("one", snapshot=True).log
+        (self.path / "raft/backend.new").mkdir()
+        log.reset(3)
+        self.failureResultOf(log.sync(), DiskFailed)
+
+
+class MarkingLogTests(LogStoreContract, DirectoryTestCase):
+    """The log that Raft gets from a plugin."""
+
+    def make_store(self):
+        return self.open("one").log
+
+    def reopen(self, store):
+        return self.open("one").log
+
+
+class PluginTests(DirectoryTestCase):
+    def test_ownSnapshots(self) -> None:
+        """They are used, unless that would hide those of the built-in store."""
+        snapshots = MemorySnapshotStore(MemoryDisk())
+        self.write("one", snapshot=True)
+        self.plugins = [Plugin("one", lambda stores: replace(stores, snapshots=snapshots))]
+        self.assert_refused("one", "snapshot store of its own")
+        self.assertEqual(self.plugins[0].times_closed, 2)
+        self.path = Path(self.mktemp())
+        self.assertIs(self.open("one").snapshots, snapshots)
+
+    def test_broken(self) -> None:
+        for change, text in (
+            (lambda stores: 1 / 0, "ZeroDivisionError"),
+            (lambda stores: None, "open returned NoneType"),
+            (lambda stores: replace(stores, stable=object()), "IStableStore"),
+        ):
+            self.plugins = [Plugin("one", change)]
+            error = str(self.assertRaises(PluginError, self.open, "one"))
+            self.assertIn("backend 'one'", error)
+            self.assertIn(text, error)
+
+    def test_invalidName(self) -> None:
+        for name in ("../x", "wal"):
+            self.assertRaises(PluginError, find_backend, name, {}, [Plugin(name)])
+
+
+class ConfigurationTests(SynchronousTestCase):
+    def validate(self, block: str, *flags: str) -> Configuration:
+        flags = flags or ("-server", "-data-dir=data")
+        arguments = agent_flags([*flags, "-hcl", f"raft_logstore {{ {block} }}"])
+        configuration = load(arguments, host=host_info(), plugins=[Plugin("one")])
+        return validate_configuration(configuration, MemoryReactorClock(), here=False)
+
+    def test_options(self) -> None:
+        backend = configured_backend(self.validate('backend = "one" options { size = "1" }'))
+        self.assertEqual((backend.provider.name, backend.options), ("one", {"size": "1"}))
+
+    def test_refused(self) -> None:
+        for block, text in (
+            ('backend = "x"', "unknown Raft backend 'x'; installed: boltdb, default, one, wal"),
+            ('backend = "one" options { x = "1" }', "backend 'one' cannot be used: the only option is size"),
+        ):
+            self.assertIn(text, str(self.assertRaises(ConfigurationError, self.validate, block)))
+
+    def test_withoutEffect(self) -> None:
+        self.assertIn("options has no effect", str(self.validate('options { x = "1" }').warnings))
+        self.assertIn("the log is in memory", str(self.validate('backend = "one"', "-dev").warnings))
+
+    def test_clientAgent(self) -> None:
+        """It can share the servers' file without having their plugin."""
+        self.assertIsNone(configured_backend(self.validate('backend = "x"', "-data-dir=data")))
