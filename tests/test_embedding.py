@@ -7,6 +7,7 @@ import json
 import os
 import re
 import resource
+import runpy
 import signal
 import sys
 import threading
@@ -37,6 +38,12 @@ from txconsul.testing.free_ports import FreePorts
 
 ROOT = Path(__file__).resolve().parents[1]
 SERVER = {"server": True, "bootstrap_expect": 1}
+
+
+def examples(heading: str) -> list[str]:
+    """The code in docs/extending.md, from a heading on."""
+    text = (ROOT / "docs" / "extending.md").read_text().partition(f"## {heading}\n")[2]
+    return re.findall(r"```python\n(.*?)```", text, re.DOTALL)
 
 
 def process_state() -> dict[str, object]:
@@ -77,7 +84,10 @@ class ValidationTests(SynchronousTestCase):
             ("must be a dict", "agent.hcl", {}),
             ("-colour", {}, {"flags": ["-colour"]}),
             ("list of strings", {}, {"flags": "-dev"}),
-            ("provides no interface", {}, {"plugins": [Recording]}),
+            ("is not a plugin", {}, {"plugins": [Recording]}),
+            ("is not a plugin", {}, {"plugins": [DirectNetwork(reactor)]}),
+            ("is broken", {}, {"plugins": [implementer(ITransportProvider)(type("Empty", (), {}))()]}),
+            ("unknown transport 'recording'", {"transports": {"lan": "recording"}}, {}),
             ("network is broken", {}, {"network": object()}),
         ]:
             error = self.assertRaises(ConfigurationError, make_agent, configuration, **{"flags": ["-dev"], **arguments})
@@ -148,8 +158,16 @@ class RunningTests(TestCase):
         self.assertLessEqual(set(threading.enumerate()), threads)
 
     async def test_restart(self) -> None:
-        """A stopped agent starts again, with its ports and its data. A running one refuses that."""
-        agent = await self.start(SERVER)
+        """
+        A stopped agent starts again, with its ports and its data. A running one refuses that. Its stores are the
+        application's: those of docs/extending.md.
+        """
+        names = runpy.run_path(str(ROOT / "examples" / "txconsul-example" / "txconsul_example" / "sqlite.py"))
+        exec(examples("Stores")[0], names)
+        directory = Path(self.mktemp())
+        keys = {**SERVER, "data_dir": directory, "raft_logstore": {"backend": "sqlite"}}
+        agent = await self.start(keys, plugins=[names["SQLiteBackend"]()])
+        self.assertEqual(len(list(directory.rglob("log.db"))), 1)
         self.assertRaises(RuntimeError, agent.startService)
         await self.ask(agent, "PUT", "/v1/kv/a", b"1")
         await agent.stopService()
@@ -239,8 +257,7 @@ class DocumentationTests(TestCase):
 
     def write_example(self, number: int, name: str, end: str = "") -> str:
         """Write an example, with an address that no other test uses."""
-        section = (ROOT / "docs" / "extending.md").read_text().partition("## An agent in your application")[2]
-        code = re.findall(r"```python\n(.*?)```", section, re.DOTALL)[number]
+        code = examples("An agent in your application")[number]
         directory = Path(self.mktemp()).absolute()
         directory.mkdir()
         (directory / name).write_text(code.replace("127.0.0.1", own_address()[0]) + end)

@@ -12,9 +12,10 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
-from zope.interface import Invalid, providedBy
+from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
+from txconsul import plugins as plugin_kinds
 from txconsul.agent.agent import Agent
 from txconsul.agent.configuration import Configuration, agent_flags, load
 from txconsul.agent.environment import shared_process
@@ -81,13 +82,28 @@ def _verify_arguments(configuration: object, flags: object, plugins: Iterable[ob
     if isinstance(flags, str):
         raise ConfigurationError("flags must be a list of strings")
     for plugin in plugins:
-        if not list(providedBy(plugin)):
-            raise ConfigurationError(f"the plugin {plugin!r} provides no interface: pass an instance of an implementer")
+        _verify_plugin(plugin)
     if network is not None:
         try:
             verifyObject(INetwork, network)
         except Invalid as error:
             raise ConfigurationError(f"the network is broken: {error}") from None
+
+
+def _verify_plugin(plugin: object) -> None:
+    """An object that no setting can select is refused: the agent would run without it."""
+    kinds = [kind for kind in vars(plugin_kinds).values() if isinstance(kind, plugin_kinds.PluginKind)]
+    own_kinds = [kind for kind in kinds if kind.interface.providedBy(plugin)]
+    if not own_kinds:
+        names = ", ".join(kind.interface.__name__ for kind in kinds)
+        raise ConfigurationError(
+            f"a {type(plugin).__name__} is not a plugin: pass an instance that provides one of {names}"
+        )
+    for kind in own_kinds:
+        try:
+            kind.verify(plugin)
+        except plugin_kinds.PluginError as error:
+            raise ConfigurationError(str(error)) from None
 
 
 def _json_value(value: object) -> object:
