@@ -181,11 +181,11 @@ class DamageTests(ProcessTestCase):
 
     def test_newerFormat(self) -> None:
         """Data of a newer format is refused and left alone."""
-        (self.data / "format").write_text("2\n")
+        (self.data / "format").write_text("3\n")
         before = self.segment.read_bytes()
-        self.refused(str(self.data), "format 2", "newer txconsul")
+        self.refused(str(self.data), "format 3", "newer txconsul")
         self.assertEqual(self.segment.read_bytes(), before)
-        self.assertEqual((self.data / "format").read_text(), "2\n")
+        self.assertEqual((self.data / "format").read_text(), "3\n")
 
     def test_damagedFormat(self) -> None:
         """A format file that holds no number is refused by name."""
