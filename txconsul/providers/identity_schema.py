@@ -91,4 +91,6 @@ def _record_class(fields: _Fields) -> type[Record]:
         (f"field{number}", kind, msgspec.field(name=name, default_factory=cast(type, get_origin(kind) or kind)))
         for number, (name, kind) in enumerate(types.items())
     ]
-    return msgspec.defstruct("Fields", attributes, bases=(Record,), frozen=True)  # type: ignore[arg-type, return-value]
+    # It is never stored or sent, so it does not count among txconsul's own records.
+    record = msgspec.defstruct("Fields", attributes, bases=(Record,), module="auth_method", frozen=True)  # type: ignore[arg-type]
+    return cast(type[Record], record)

@@ -133,7 +133,7 @@ def sinks_for(settings: Settings, network: INetwork, plugins: Iterable[object] =
     ]
     for number, entry in enumerate(settings.sinks, 1):
         place = f"telemetry.sinks, entry {number}"
-        options = {}
+        options: dict[str, str] = {}
         try:
             name, options = parse_choice(entry, "metric sink")
             place += f" ({name})"
