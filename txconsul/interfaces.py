@@ -498,7 +498,7 @@ class ICAProvider(Interface):
         Sign the root certificate of the next CA, for clients that trust only the root of this one.
 
         @param root: an L{x509.Certificate<cryptography.x509.Certificate>}.
-        @return: an awaitable of the PEM of the cross-signed certificate.
+        @return: an awaitable of the PEM of the cross-signed certificate. The root's own key must have signed it.
         """
 
     def sign_intermediate(request, names):
@@ -507,7 +507,7 @@ class ICAProvider(Interface):
 
         @param request: as for C{sign}.
         @param names: as for C{sign}, or None for a certificate without names.
-        @return: an awaitable of its PEM.
+        @return: an awaitable of its PEM. The root's own key must have signed it.
         """
 
     def intermediate():
