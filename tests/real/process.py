@@ -137,6 +137,11 @@ def fetch(
         raise ConnectionError(f"{host}:{port} broke off: {error!r}") from error
 
 
+def fetch_from_socket(socket_path: str, method: str, path: str, body: bytes | str | None = None) -> Answer:
+    """Send one request to a Unix socket, on its own connection."""
+    return _asked(_UnixConnection(socket_path, DEADLINE_SECONDS), method, path, body, {})
+
+
 def _asked(
     connection: http.client.HTTPConnection, method: str, path: str, body: bytes | str | None, headers: dict[str, str]
 ) -> Answer:
