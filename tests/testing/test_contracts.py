@@ -17,6 +17,7 @@ from zope.interface import implementer
 
 from tests.agent.checks.test_plugins import Redis
 from tests.agent.joining.test_discovery import Page
+from tests.transports.proxy.fake_proxy import FakeProxy
 from txconsul.interfaces import INetwork, ITransportProvider
 from txconsul.plugins import TRANSPORTS
 from txconsul.records.command import Command
@@ -50,6 +51,18 @@ class TwistedTests(DirectTests):
 
 class TLSTests(DirectTests):
     name, links = "tls", ("lan", "wan")
+
+
+class HTTPProxyTests(DirectTests):
+    name, links, options = "proxy", ("lan", "rpc", "wan"), {"url": "http://proxy:3128"}
+    bad_options = ({}, {"url": "ftp://proxy:3128"})
+
+    def setUp(self) -> None:
+        FakeProxy(self.wire)
+
+
+class SOCKSProxyTests(HTTPProxyTests):
+    options = {"url": "socks5://proxy:3128"}
 
 
 LoggingTests = example("Test a plugin", **example("A transport"))["LoggingTests"]
