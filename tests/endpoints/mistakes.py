@@ -152,7 +152,7 @@ def coarse_extinction() -> Any:
 
 @mistake("an instance that gets another name is not missed under its old one", rare=True)
 def renamed_unnoticed() -> Any:
-    return _within(Registrations, "ensure_service", "_lost_instance")
+    return _within(Registrations, "ensure_service", "_on_instance_removed")
 
 
 @mistake("a check that moves to another service is not missed by the old one", rare=True)
