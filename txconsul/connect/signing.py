@@ -100,7 +100,7 @@ def cross_sign(
     for copied in certificate.extensions:
         if not isinstance(copied.value, x509.AuthorityKeyIdentifier):
             builder = builder.add_extension(copied.value, copied.critical)
-    return _sign(builder.add_extension(_authority_key(key), critical=False), key)
+    return _sign(builder.add_extension(_issuer_key(issuer, key), critical=False), key)
 
 
 def intermediate(
@@ -157,7 +157,7 @@ def leaf(
         )
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.SubjectKeyIdentifier(key_id(public)), critical=False)
-        .add_extension(_authority_key(key), critical=False)
+        .add_extension(_issuer_key(issuer, key), critical=False)
         .add_extension(names, critical=True)  # critical, because the subject is empty (RFC 5280, 4.2.1.6)
     )
     return _sign(builder, key)
