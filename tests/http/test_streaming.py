@@ -192,7 +192,7 @@ class EndingTests(Case):
         protocol.dataReceived(get(b"/wait1") + get(b"/wait2") + b"GET")
         self.close(protocol)
         self.assertEqual(self.application.cancelled, [b"/wait1", b"/wait2"])
-        self.assertEqual(self.factory.connections, set())
+        self.assertFalse(self.factory.connections)
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_answeredTooLate(self) -> None:
