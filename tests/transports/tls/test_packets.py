@@ -208,7 +208,7 @@ class OptionTests(HostsTestCase):
 
 class HandshakeQueueTests(HostsTestCase):
     def test_turns(self) -> None:
-        """Handshakes beyond the time of one turn run in later turns, in order."""
+        """Handshakes beyond the time of one turn run in later turns, first those that have begun."""
         clock, done = Clock(), []
         queue = connection.HandshakeQueue(clock)
 
@@ -217,18 +217,18 @@ class HandshakeQueueTests(HostsTestCase):
             done.append(number)
 
         for number in range(5):
-            queue.run(lambda number=number: step(number))
+            queue.run(lambda number=number: step(number), is_first=number < 4)
         self.assertEqual(done, [0, 1])
         turn = clock.calls.pop()
         turn.func()
-        self.assertEqual(done, [0, 1, 2, 3])
+        self.assertEqual(done, [0, 1, 4, 2])
         clock.advance(0)
-        self.assertEqual((done, queue.is_busy), ([0, 1, 2, 3, 4], False))
+        self.assertEqual((done, queue.is_busy), ([0, 1, 4, 2, 3], False))
 
     def test_delayedHandshakes(self) -> None:
         """Connections whose handshakes had to wait work."""
         self.patch(connection.HandshakeQueue, "is_busy", True)
-        self.patch(connection.HandshakeQueue, "run", lambda queue, step: self.clock.callLater(0.01, step))
+        self.patch(connection.HandshakeQueue, "run", lambda queue, step, is_first: self.clock.callLater(0.01, step))
         a, b = self.host("10.0.0.1"), self.host("10.0.0.2")
         self.assertTrue(self.send(a, b, seconds=0.2))
         self.assertTrue(self.send(a, b))

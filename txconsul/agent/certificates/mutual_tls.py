@@ -96,8 +96,8 @@ class MutualSettings:
         return self._contexts[peers]
 
     @cached_property
-    def _agents_cas(self) -> frozenset[bytes]:
-        return frozenset(authority.digest("sha256") for authority in self._own.trusted)
+    def _agents_cas(self) -> frozenset[x509.Certificate]:
+        return frozenset(authority.to_cryptography() for authority in self._own.trusted)
 
     def _verify(
         self, peers: Peers, connection: SSL.Connection, certificate: crypto.X509, error: int, depth: int, good: int
@@ -108,13 +108,12 @@ class MutualSettings:
             if error == _INVALID_PURPOSE:
                 set_untrusted(connection, f"certificate needs {_BOTH_USAGES}")
             return False
-        if certificate.digest("sha256") in self._agents_cas:
-            self._of_agents_ca.add(connection)
-        if depth:
-            return True
         try:
-            problem = self._peer_problem(peers, certificate.to_cryptography(), connection in self._of_agents_ca)
-        except (BadCertificate, BadSpiffeID, ValueError) as invalid:
+            parsed = certificate.to_cryptography()
+            if parsed in self._agents_cas:
+                self._of_agents_ca.add(connection)
+            problem = "" if depth else self._peer_problem(peers, parsed, connection in self._of_agents_ca)
+        except (BadCertificate, BadSpiffeID, ValueError, x509.InvalidVersion) as invalid:
             problem = f"certificate is invalid: {invalid}"
         if problem:
             set_untrusted(connection, problem)

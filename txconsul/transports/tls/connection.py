@@ -25,7 +25,7 @@ from txconsul.net.tls.errors import tls_error
 from txconsul.transports.tls.wire import ALERT_RECORD, HANDSHAKE_RECORD, INCOMPATIBLE
 
 #: Seconds of one turn after which further handshakes wait.
-TURN_SECONDS = 0.004
+TURN_SECONDS = 0.003
 #: Seconds after which a connection is closed. So a certificate that has expired, or whose CA was removed, loses access.
 LIFETIME_SECONDS = 600.0
 #: Seconds that the other side has to read the rest and to close its side.
@@ -38,25 +38,29 @@ class TLSFailed(Unavailable):
 
 
 class HandshakeQueue:
-    """Runs the steps of handshakes, for a limited time in each turn of the reactor."""
+    """
+    Runs the steps of handshakes, for a limited time in each turn of the reactor. Those that have begun come first, so
+    that under overload some end in time instead of none.
+    """
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
-        self._waiting: deque[Callable[[], object]] = deque()
+        self._first_steps: deque[Callable[[], object]] = deque()
+        self._later_steps: deque[Callable[[], object]] = deque()
         self._spent = 0.0
         self._next_turn: IDelayedCall | None = None
 
     @property
     def is_busy(self) -> bool:
         """Whether a new step would have to wait."""
-        return self._spent >= TURN_SECONDS or bool(self._waiting)
+        return self._spent >= TURN_SECONDS or bool(self._first_steps or self._later_steps)
 
-    def run(self, step: Callable[[], object]) -> None:
-        """Run a step now, or in a later turn."""
-        if self.is_busy:
-            self._waiting.append(step)
-        else:
+    def run(self, step: Callable[[], object], *, is_first: bool = True) -> None:
+        """Run a step now, or in a later turn. @param is_first: whether it begins a handshake."""
+        if not self.is_busy:
             self._measure(step)
+        else:
+            (self._first_steps if is_first else self._later_steps).append(step)
 
     def _measure(self, step: Callable[[], object]) -> None:
         started_at = self._clock.seconds()
@@ -64,13 +68,13 @@ class HandshakeQueue:
             step()
         finally:
             self._spent += self._clock.seconds() - started_at
-            if (self._spent or self._waiting) and self._next_turn is None:
+            if (self._spent or self.is_busy) and self._next_turn is None:
                 self._next_turn = self._clock.callLater(0, self._start_turn)
 
     def _start_turn(self) -> None:
         self._next_turn, self._spent = None, 0.0
-        while self._waiting and self._spent < TURN_SECONDS:
-            self._measure(self._waiting.popleft())
+        while (steps := self._later_steps or self._first_steps) and self._spent < TURN_SECONDS:
+            self._measure(steps.popleft())
 
 
 @implementer(ITransport)
@@ -103,7 +107,7 @@ class TLSConnection(Protocol):
         self._protocol: IProtocol | None = None
         self._reason: Exception | None = None
         self._timer: IDelayedCall | None = None
-        self._has_received = self._is_established = self._is_waiting = self._is_over = False
+        self._has_sent = self._has_received = self._is_established = self._is_waiting = self._is_over = False
 
     def attach(self, protocol: IProtocol) -> None:
         """Connect a protocol, which replaces the earlier one."""
@@ -156,7 +160,7 @@ class TLSConnection(Protocol):
         if self._handshakes.is_busy:
             self._is_waiting = True
             self.transport.pauseProducing()
-        self._handshakes.run(self._continue_handshake)
+        self._handshakes.run(self._continue_handshake, is_first=not self._has_sent)
 
     def _continue_handshake(self) -> None:
         if self._is_over:
@@ -194,17 +198,20 @@ class TLSConnection(Protocol):
                     self._protocol.dataReceived(data)
 
     def _fail(self, error: SSL.Error) -> None:
-        """Send the alert, and close."""
+        """Send the alert, and end the connection."""
         self._reason = TLSFailed(tls_error(Failure(error.with_traceback(None)), self) or str(error))
         self._flush()
         self._is_over = self.disconnecting = True
         self._abort_in(CLOSING_SECONDS)
-        self.transport.loseConnection()
+        # A refused client may still be sending. To close here could reset the connection before it reads the alert.
+        if self._is_client or self._is_established:
+            self.transport.loseConnection()
 
     def _flush(self) -> None:
         with suppress(SSL.WantReadError):
             while True:
                 data = self._tls.bio_read(_READ_BYTES)
+                self._has_sent = True
                 self.transport.write(data)
                 if len(data) < _READ_BYTES:
                     return

@@ -43,7 +43,7 @@ class Acceptor(Factory):
         self.receiving: dict[_ReceivingProtocol, None] = {}
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:
-        if addr is None or (not self.link.tls.is_ready and not self.link.accepts_plaintext):
+        if addr is None:
             return None
         if len(self.unknown) >= self.link.incoming_max:
             self.link.evictions.add()
