@@ -91,7 +91,7 @@ class GossipProtocol(DatagramProtocol):
         self.stream_timeout = stream_timeout
         self.wrapping = wrapping
         self.clock: IReactorTime = network.clock
-        self.streams: set[Stream] = set()
+        self.streams: dict[Stream, None] = {}
         self.counts: Counter[str] = Counter()
         self.state_bytes = {"local": 0, "remote": 0}
         self.queues: IQueuedDatagramTransport | None = None
@@ -270,10 +270,10 @@ class Stream(TimeoutMixin, Protocol):
         self.setTimeout(seconds)
 
     def connectionMade(self) -> None:
-        self._owner.streams.add(self)
+        self._owner.streams[self] = None
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._owner.streams.discard(self)
+        self._owner.streams.pop(self, None)
         self.setTimeout(None)
 
     def read(self, data: bytes) -> Steps[StreamMessage | None]:
