@@ -110,7 +110,7 @@ class ServerPortTests(SynchronousTestCase):
         protocol.connectionLost(connectionDone)
         self.assertEqual(inner.happened, ["read ended", "lost"])
         self.assertEqual(self.clock.getDelayedCalls(), [])
-        self.assertEqual(self.port.connections, set())
+        self.assertFalse(self.port.connections)
 
     def test_unservedBytes(self) -> None:
         """An unknown or unsupported byte closes the connection; others continue."""

@@ -139,7 +139,7 @@ class HTTPFactory:
         self.unreadable: Callable[[str, RequestUnreadable], Response] = refuse_unreadable
         self.rules = Rules(header_bytes_max, take_body)
         self.connections_per_client_max = connections_per_client_max
-        self.connections: set[HTTPConnection] = set()
+        self.connections: dict[HTTPConnection, None] = {}
         self.prefixes: dict[int, bytes] = {}
         self._now_utc = now_utc
         self._date = b""
@@ -188,7 +188,7 @@ class HTTPFactory:
 
     def connected(self, connection: HTTPConnection) -> None:
         """Count a new connection."""
-        self.connections.add(connection)
+        self.connections[connection] = None
         if connection.host:
             self._of_client[connection.host] = self._of_client.get(connection.host, 0) + 1
         if self._tick is None:
@@ -196,7 +196,7 @@ class HTTPFactory:
 
     def disconnected(self, connection: HTTPConnection) -> None:
         """Remove a closed connection."""
-        self.connections.discard(connection)
+        self.connections.pop(connection, None)
         if connection.host:
             left = self._of_client[connection.host] - 1
             if left:
