@@ -165,6 +165,11 @@ _TABLE = """
     memberlist.tcp.accept | counter | network | Incoming TCP connections
     memberlist.tcp.connect | counter | network | Outgoing TCP connections
     memberlist.tcp.sent | counter | network | Bytes sent over TCP
+    memberlist.tls.connections | gauge | network direction | Connections for packets, with the transport tls
+    memberlist.tls.dropped | counter | network | Packets that the transport tls could not deliver in time
+    memberlist.tls.evicted | counter | network | Connections that the transport tls closed because it had too many
+    memberlist.tls.handshakes | counter | network | Completed handshakes of the transport tls, in both directions
+    memberlist.tls.refused | counter | network | Connections refused because of a certificate or another transport
     memberlist.udp.received | counter | network | Bytes received in packets
     memberlist.udp.sent | counter | network | Bytes sent in packets
     members.clients | gauge | datacenter | Client agents in the LAN gossip pool
