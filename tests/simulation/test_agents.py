@@ -33,14 +33,16 @@ class AgentsTests(SynchronousTestCase):
     """No invariant is violated in any cluster."""
 
     def test_sameSeedSameTranscript(self) -> None:
-        """The same seed gives the same run, up to the last response."""
-        hashes = []
-        for _ in range(2):
-            world = AgentsWorld(3)
-            world.run()
-            hashes.append((world.transcript.hash, world.transcript.count))
-        self.assertEqual(hashes[0], hashes[1])
-        self.assertGreater(hashes[0][1], 200)
+        """The same seed gives the same run, up to the last response, with either transport."""
+        for seed, tls_share in ((3, 0.0), (4, 1.0)):
+            self.patch(agents, "TLS_SHARE", tls_share)
+            hashes = []
+            for _ in range(2):
+                world = AgentsWorld(seed)
+                world.run()
+                hashes.append((world.transcript.hash, world.transcript.count))
+            self.assertEqual(hashes[0], hashes[1])
+            self.assertGreater(hashes[0][1], 200)
 
     def test_seeds(self) -> None:
         """Some clusters that no earlier commit has tested."""

@@ -7,6 +7,7 @@ have ended, requests must succeed again. An unexpected error in the log is a fai
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from random import Random
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -19,6 +20,7 @@ from txconsul.simulation.agents_faults import AgentsFaults
 from txconsul.simulation.agents_kv_events import Following, events_are_complete, events_in
 from txconsul.simulation.agents_kv_expiry import Expiring
 from txconsul.simulation.agents_kv_replication import COPYING, REPLICATION, Replicated
+from txconsul.simulation.agents_tls import tls_configuration
 from txconsul.simulation.agents_workloads import WORKLOADS, Running, StaleReading
 from txconsul.simulation.failure_report import Transcript, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
@@ -47,6 +49,8 @@ ACL_SHARE = 0.3
 FOLLOWED_SHARE = 0.3
 #: The number of these clients.
 FOLLOWERS = 2
+#: The share of simulations whose agents gossip with the transport C{tls}.
+TLS_SHARE = 0.2
 TOKEN = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 ACL_CONFIGURATION: dict[str, object] = {
     "enabled": True,
@@ -55,10 +59,10 @@ ACL_CONFIGURATION: dict[str, object] = {
 }
 
 
-def _configuration(seed: int) -> dict[str, object]:
+def _configuration(seed: int, datacenters: Sequence[str]) -> dict[str, object]:
     """
-    The configuration of all agents. It has its own random generators, so that ACLs and events do not change the rest of
-    a simulation.
+    The configuration of all agents. It has its own random generators, so that ACLs, events and TLS do not change the
+    other choices of a simulation.
     """
     rng, configuration = Random(f"guarded {seed}"), dict(CONFIGURATION)
     if rng.random() < ACL_SHARE:
@@ -66,6 +70,8 @@ def _configuration(seed: int) -> dict[str, object]:
         configuration |= {"primary_datacenter": "dc1", "acl": acl}
     if Random(f"followed {seed}").random() < FOLLOWED_SHARE:
         configuration["kv_events"] = {"enabled": True}
+    if Random(f"tls {seed}").random() < TLS_SHARE:
+        configuration |= tls_configuration(datacenters)
     return configuration
 
 
@@ -87,7 +93,7 @@ class AgentsWorld:
         random_size, client_agents, is_wide = rng.choice(SIZES), rng.choice(CLIENT_AGENTS), rng.random() < WIDE_SHARE
         self.size = servers or (1 if is_wide else random_size)
         datacenters = ("dc1", "dc2") if is_wide else ("dc1",)
-        configuration = _configuration(seed)
+        configuration = _configuration(seed, datacenters)
         self.cluster = MemoryCluster(
             self.size, client_agents, datacenters=datacenters, seed=seed, configuration=configuration
         )
