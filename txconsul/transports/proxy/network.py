@@ -21,9 +21,10 @@ from txconsul.net.tunnels import Proxy, ProxyError, open_tunnel
 from txconsul.transports.context import TransportContext
 from txconsul.transports.providers import refuse_unknown_options
 from txconsul.transports.proxy.options import OPTIONS, parse_direct_networks, read_proxy
+from txconsul.transports.tls.link import LAN_CONNECT_SECONDS, WAN_CONNECT_SECONDS
 from txconsul.transports.tls.network import GossipOverTLS
 
-#: Seconds within which a tunnel must be open, unless the endpoint string has a C{timeout}: Twisted's default.
+#: Twisted's default timeout of a connection attempt.
 CONNECT_SECONDS = 30.0
 
 #: The options of the transport C{tls} that apply here too. Those that allow plaintext do not.
@@ -39,14 +40,16 @@ def make_network(options: Mapping[str, str], below: INetwork, context: Transport
     refuse_unknown_options(options, (*OPTIONS, *_GOSSIP_OPTIONS) if has_gossip else OPTIONS)
     proxy, direct = read_proxy(options), parse_direct_networks(options)
     if context.traffic == "gossip":
-        return GossipOverTLS(ProxiedNetwork(below, proxy, direct), context, options)
+        # A silent proxy must time out before the connection around its tunnel does, or no error would name it.
+        seconds = (WAN_CONNECT_SECONDS if context.link == "wan" else LAN_CONNECT_SECONDS) - 1
+        return GossipOverTLS(ProxiedNetwork(below, proxy, direct, connect_seconds=seconds), context, options)
 
     def has_tls() -> bool:
         return context.tls.outgoing(context.datacenter) is not None
 
     if not has_tls():
         raise ValueError(_NEEDS_TLS)
-    return ProxiedNetwork(below, proxy, direct, has_tls)
+    return ProxiedNetwork(below, proxy, direct, has_tls=has_tls)
 
 
 @implementer(INetwork)
@@ -58,16 +61,20 @@ class ProxiedNetwork:
         below: INetwork,
         proxy: Proxy,
         direct: Sequence[IPv4Network | IPv6Network] = (),
+        *,
+        connect_seconds: float = CONNECT_SECONDS,
         has_tls: Callable[[], bool] = lambda: True,
     ) -> None:
         """
         @param direct: addresses in these networks are reached without the proxy.
-        @param has_tls: whether the caller adds TLS. It is called for each tunnel, since a reload can turn TLS off.
+        @param connect_seconds: the time for opening a tunnel, unless the endpoint string has a C{timeout}.
+        @param has_tls: whether the caller adds TLS. It is called for each connection, since a reload can turn TLS off.
         """
         self.clock = below.clock
         self._below = below
         self._proxy = proxy
         self._direct = direct
+        self._connect_seconds = connect_seconds
         self._has_tls = has_tls
         self._warnings = ThrottledLog(self.clock, "txconsul.transports")
 
@@ -84,14 +91,14 @@ class ProxiedNetwork:
         if kind != "tcp" or not {"host", "port"} <= arguments.keys():
             raise ValueError(f"cannot connect through a proxy to {description}")
         target = Target(arguments["host"], int(arguments["port"]))
-        if self._is_direct(target.host):
-            connected: Deferred[IProtocol] = self._below.connect(description, factory)
-            return connected
-        if self._has_tls():
-            opening = open_tunnel(self._below, self._proxy, target.host, target.port, factory)
-            opening.addTimeout(float(arguments.get("timeout", CONNECT_SECONDS)), self.clock, self._raise_timeout)
-        else:
+        opening: Deferred[IProtocol]
+        if not self._has_tls():
             opening = fail(ProxyError(self._proxy, _NEEDS_TLS))
+        elif self._is_direct(target.host):
+            opening = self._below.connect(description, factory)
+        else:
+            opening = open_tunnel(self._below, self._proxy, target.host, target.port, factory)
+            opening.addTimeout(float(arguments.get("timeout", self._connect_seconds)), self.clock, self._raise_timeout)
         return opening.addErrback(self._log_proxy_error, target)
 
     def _is_direct(self, host: str) -> bool:
