@@ -109,7 +109,7 @@ class ServerPort(Factory):
         @param connections_per_client_max: 0 for no limit.
         """
         self.protocols: dict[int, Maker] = {}
-        self.connections: set[Connection] = set()
+        self.connections: dict[Connection, None] = {}
         self.clock = clock
         self.handshake_timeout = handshake_timeout
         self.connections_per_client_max = connections_per_client_max
@@ -142,14 +142,14 @@ class ServerPort(Factory):
 
     def add_connection(self, connection: Connection) -> None:
         """Count a new connection towards the limit of its client."""
-        self.connections.add(connection)
+        self.connections[connection] = None
         if connection.client:
             self._accepted.add()
             self._by_client[connection.client] += 1
 
     def remove_connection(self, connection: Connection) -> None:
         """Stop counting a closed connection."""
-        self.connections.discard(connection)
+        self.connections.pop(connection, None)
         if connection.client:
             self._by_client[connection.client] -= 1
             if not self._by_client[connection.client]:
