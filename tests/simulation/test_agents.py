@@ -103,7 +103,7 @@ class MistakeTests(SynchronousTestCase):
         async def compare(syncing: AntiEntropy) -> None:
             """The catalog is assumed to be correct."""
 
-        with patch.object(AntiEntropy, "_compare", compare):
+        with patch.object(AntiEntropy, "_compare_with_catalog", compare):
             self.assertIn("running0 does not see everything right in 180.0 s", self.found(range(40, 400)))
 
     @long_search
