@@ -1,0 +1,16 @@
+"""The transport C{tls} passes the contract of all transports."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import TestCase
+
+from txconsul.testing import contracts
+from txconsul.transports.tls.provider import TLSTransport
+
+
+class TLSTransportTests(contracts.TransportContract, TestCase):
+    links = ("lan", "rpc", "wan")
+    bad_options = ({"max_connections": "0"}, {"send_plaintext": "true"})
+
+    def make_provider(self) -> TLSTransport:
+        return TLSTransport()
