@@ -1,8 +1,8 @@
 """
 All interfaces with exchangeable implementations.
 
-Read this second, after README. Networks and stores have contract tests in L{txconsul.testing.contracts}, which run for
-every implementation.
+Read this second, after README. Plugins, networks and stores have contract tests in L{txconsul.testing.contracts}, which
+run for every implementation.
 """
 
 from __future__ import annotations

@@ -12,7 +12,6 @@ from tests.agent.configuring import ConfigurationTestCase
 from tests.endpoints.serving import Served
 from txconsul.agent import reloading
 from txconsul.agent.configuration import Configuration
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.agent.configuration.sections.agent import SOA
 from txconsul.agent.configuration.setting_declaration import Section
@@ -20,7 +19,7 @@ from txconsul.agent.listeners.dns import reloadable_dns
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.monitoring.telemetry import Telemetry
-from txconsul.errors import RetryElsewhere, TooManyRequests
+from txconsul.errors import ConfigurationError, RetryElsewhere, TooManyRequests
 from txconsul.http.server import HTTPFactory
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.keys import KeyRequest

@@ -22,11 +22,11 @@ from tests.providers.sample_plugins import (
     returning,
 )
 from txconsul.agent.configuration import agent_flags, load
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.startup_validation import validate_configuration
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.spiffe import AuthorityID, ServerID
+from txconsul.errors import ConfigurationError
 from txconsul.net.interfaces import global_reactor
 from txconsul.plugins import PluginKind
 from txconsul.providers.plugin_lookup import SEARCH_INTERVAL_SECONDS

@@ -9,10 +9,9 @@ from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.sections.transports import LINKS, hide_secrets, installed_transports
-from txconsul.errors import TxconsulError
+from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import IMetricSink, INetwork, ITransportProvider
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.plugins import TRANSPORTS, PluginError, describe_import_errors

@@ -20,7 +20,6 @@ import msgspec
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration import Configuration, load
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.flags import AgentFlags
 from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.sections.transports import DEFAULT_TRANSPORT
@@ -38,7 +37,7 @@ from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.dns.message import make_name
-from txconsul.errors import TxconsulError
+from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import OutgoingTLS

@@ -13,11 +13,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.configuration.decode import decode
 from txconsul.agent.configuration.deprecated import move_deprecated, move_user_interface
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.schema import CONFIGURATION, DEPRECATED, keys
 from txconsul.agent.configuration.sections.cluster import CA_KEYS
 from txconsul.agent.configuration.sections.definitions import SERVICE
 from txconsul.agent.configuration.value_types import Block, BlockList, BlockMap, Kind, Scalar
+from txconsul.errors import ConfigurationError
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse as parse_hcl
 from txconsul.language.jsontext import BadJSONText, parse_object

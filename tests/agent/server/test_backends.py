@@ -16,10 +16,9 @@ from zope.interface import implementer
 from tests.agent.configuring import host_info
 from tests.storage.held_worker import HeldWorker
 from txconsul.agent.configuration import Configuration, agent_flags, load
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.server.backends import OpenBackend, configured_backend, find_backend
 from txconsul.agent.startup_validation import validate_configuration
-from txconsul.errors import DiskFailed
+from txconsul.errors import ConfigurationError, DiskFailed
 from txconsul.interfaces import IRaftStoreProvider
 from txconsul.plugins import PluginError
 from txconsul.storage.backend import RaftStores, StoreContext

@@ -11,10 +11,10 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.configuration import agent_flags, load
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.storage import Directory, StorageFailed
+from txconsul.errors import ConfigurationError
 from txconsul.storage.file_system import Files
 
 

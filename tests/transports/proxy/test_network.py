@@ -17,7 +17,7 @@ from zope.interface.verify import verifyObject
 from tests.agent.certificates.test_internal_tls import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
 from tests.net.test_memory import Sides
 from tests.transports.proxy.fake_proxy import FakeProxy
-from txconsul.agent.configuration.errors import ConfigurationError
+from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Wire

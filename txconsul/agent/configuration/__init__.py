@@ -16,12 +16,12 @@ import msgspec
 from txconsul.agent.configuration.addresses import Address
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.build import build
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.sources import collect
 from txconsul.agent.configuration.start_validation import validate_for_start
 from txconsul.agent.configuration.validation import validate
+from txconsul.errors import ConfigurationError
 
 __all__ = [
     "AGENT_FLAGS",

@@ -11,7 +11,6 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.schema import CONFIGURATION
 from txconsul.agent.configuration.value_types import (
     STRING,
@@ -25,6 +24,7 @@ from txconsul.agent.configuration.value_types import (
     Scalar,
     Strings,
 )
+from txconsul.errors import ConfigurationError
 from txconsul.records.weak_decode import brief, opaque
 
 _INTEGER_RANGES = {

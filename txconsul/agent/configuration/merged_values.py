@@ -7,8 +7,7 @@ import os
 from collections.abc import Sequence
 from typing import Any
 
-from txconsul.agent.configuration.errors import ConfigurationError
-from txconsul.errors import several
+from txconsul.errors import ConfigurationError, several
 from txconsul.language.duration import SECOND, BadDuration, format_duration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.hcl.key_line_numbers import KeyLines

@@ -16,12 +16,11 @@ from dataclasses import dataclass, field
 
 from txconsul.agent.configuration.decode import decode
 from txconsul.agent.configuration.deprecated import move_deprecated
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.flags import AgentFlags
 from txconsul.agent.configuration.merge import fold_single, leaves, merge, split_lists
 from txconsul.agent.configuration.own_files import DATA_FILES, is_own_file
 from txconsul.agent.configuration.schema import DEFAULTS, DEV, FIXED, FIXED_DEV
-from txconsul.errors import several
+from txconsul.errors import ConfigurationError, several
 from txconsul.language.hcl.key_line_numbers import KeyLines
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse as parse_hcl

@@ -6,12 +6,12 @@ import ipaddress
 import socket
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.environment import Environment
 from txconsul.agent.reloading import Change, Part
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
+from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 
