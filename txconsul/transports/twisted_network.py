@@ -141,7 +141,7 @@ class _UnixPort(unix.Port):
     def connectionLost(self, reason: Failure) -> None:
         """The socket's file may be gone already."""
         with suppress(OSError):
-            os.unlink(self.port)
+            os.unlink(self.getHost().name)
         tcp.Port.connectionLost(self, reason)
 
 
