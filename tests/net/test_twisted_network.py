@@ -52,6 +52,7 @@ class TwistedNetworkTests(SocketContract, TestCase):
         self.assertEqual([address, transport.getPeer()], [client.transport.getHost()] * 2)
         self.assertIsInstance(transport.getHost(), IPv4Address)
         self.assertTrue(transport.getTcpNoDelay() and transport.getTcpKeepAlive())
+        self.assertTrue(client.transport.getTcpNoDelay())
         transport.loseConnection()
         yield client.ended
 

@@ -5,13 +5,14 @@ A network on Twisted's endpoints, with all kinds of endpoint strings.
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from typing import Any
 
 from twisted.internet.abstract import isIPAddress, isIPv6Address
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.endpoints import clientFromString, serverFromString
 from twisted.internet.error import DNSLookupError
-from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IResolutionReceiver
+from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IResolutionReceiver, ITCPTransport
 from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
 
@@ -75,6 +76,15 @@ class _Addresses:
             self.addresses.errback(DNSLookupError(f"no address found for {self._name}"))
 
 
+def _no_delay(protocol: IProtocol) -> IProtocol:
+    """Switch Nagle's algorithm off. With delayed acknowledgements, it holds a second small request back for 40 ms."""
+    transport = getattr(protocol, "transport", None)
+    if ITCPTransport.providedBy(transport):
+        with suppress(OSError):  # Twisted's Unix sockets provide this interface, too
+            transport.setTcpNoDelay(True)
+    return protocol
+
+
 @implementer(INetwork)
 class ReactorNetwork:
     """
@@ -90,7 +100,7 @@ class ReactorNetwork:
         return maybeDeferred(lambda: serverFromString(self.clock, description).listen(factory))
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
-        return maybeDeferred(lambda: clientFromString(self.clock, description).connect(factory))
+        return maybeDeferred(lambda: clientFromString(self.clock, description).connect(factory)).addCallback(_no_delay)
 
     def resolve(self, name: str) -> Deferred[str]:
         return self.resolve_all(name).addCallback(lambda addresses: addresses[0])
