@@ -14,6 +14,7 @@ from twisted.names import dns
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.test_connection_limits import Idle
+from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.listeners.proxy_protocol import HEADER_SECONDS_MAX, Header, parse_header
 from txconsul.net.connection_limit import connections_allowed
 from txconsul.testing import MemoryCluster, memory_agent
@@ -147,6 +148,15 @@ class AgentTests(SynchronousTestCase):
             clients.append(self.send(text("127.0.0.1") + WRITE))
         self.assertEqual({(client.is_open, client.received) for client in clients}, {(False, b"")})
         self.assertEqual(sum("allow_proxy_protocol_from" in formatEvent(event) for event in events), 2)
+
+    def test_loopbackOnlyByDefault(self) -> None:
+        """Configured networks replace the default."""
+        for hcl, networks in (
+            ("", ("127.0.0.1/32", "::1/128")),
+            ('allow_proxy_protocol_from = ["10.0.0.2/32"]', ("10.0.0.2/32",)),
+            ("allow_proxy_protocol_from = []", ()),
+        ):
+            self.assertEqual(load(agent_flags(["-dev", f"-hcl={hcl}"])).allow_proxy_protocol_from, networks)
 
     def test_withoutHeader(self) -> None:
         """A client without a header is refused, and a slow header ends in time. A finished one has no limit."""

@@ -158,7 +158,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     )
     allow_proxy_protocol_from: Networks = setting(
         "Networks (CIDR) of the load balancers that may connect to `haproxy:` addresses, and name the client.",
-        default=["127.0.0.1/32", "::1/128"],
+        otherwise="`127.0.0.1/32`, `::1/128`",
     )
     rpc_bind: Address = computed_field("RPCBindAddr")
     rpc_advertise: Address = computed_field("RPCAdvertiseAddr")

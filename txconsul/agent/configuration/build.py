@@ -102,6 +102,8 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Confi
         "files": tuple(sources.files),
         "warnings": (),
     }
+    if values.get("allow_proxy_protocol_from") is None:  # no default, since the lists of files are added to that
+        derived["allow_proxy_protocol_from"] = ("127.0.0.1/32", "::1/128")
     fields = _read_fields("", values, derived | network | retry_join | sections)
     dns = msgspec.structs.replace(sections["dns"], recursors=recursors)
     configuration = Configuration(**fields | {"dns": dns, "tls": build_tls(values)})

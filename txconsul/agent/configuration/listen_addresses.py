@@ -59,6 +59,7 @@ def build_listen_addresses(
         if not endpoints:
             continue
         values.warn_if(not addresses, f"{key} has no effect, because {port_key} turns the listener off")
+        values.warn_if(0 < len(addresses) < len(configured), f"{key}: its plain addresses need {port_key}")
         for address in addresses:
             other = keys.get(address.endpoint())
             values.refuse_if(other, f"{key}: {address} is already configured in {other}", key)
