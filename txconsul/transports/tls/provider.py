@@ -19,6 +19,7 @@ class TLSTransport:
     name = "tls"
 
     def network(self, options: Mapping[str, str], below: INetwork, context: TransportContext) -> INetwork:
+        from txconsul.transports.tls.calls import CallsOverTLS
         from txconsul.transports.tls.network import OPTIONS, GossipOverTLS
 
         refuse_unknown_options(options, OPTIONS)
@@ -28,7 +29,4 @@ class TLSTransport:
             raise ValueError("it is for links between agents; for clients, use ports.https and ports.grpc_tls")
         if context.link == "rpc" and options:
             raise ValueError("its options are for gossip, which this link does not carry")
-        # Calls have the TLS of the server port.
-        if context.tls.outgoing(context.datacenter) is None:
-            raise ValueError("calls would not be encrypted: set tls.internal_rpc.verify_outgoing")
-        return below
+        return CallsOverTLS(below, context)
