@@ -244,6 +244,15 @@ class PluginTests(DirectoryTestCase):
             self.assertIn("backend 'one'", error)
             self.assertIn(text, error)
 
+    def test_secretInError(self) -> None:
+        def validate(options: dict[str, str]) -> None:
+            raise ValueError(f"cannot use {options['url']}")
+
+        self.plugins[0].validate = validate
+        options = {"url": "postgres://me:s3cret@db/raft?api_key=t0ken"}
+        error = self.assertRaises(PluginError, find_backend, "one", options, self.plugins)
+        self.assertIn("cannot use postgres://me:hidden@db/raft?hidden", str(error))
+
     def test_invalidName(self) -> None:
         for name in ("../x", "wal"):
             self.assertRaises(PluginError, find_backend, name, {}, [Plugin(name)])

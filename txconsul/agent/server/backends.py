@@ -12,6 +12,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from zope.interface.verify import verifyObject
 
+from txconsul.agent.configuration.sections.transports import hide_secrets
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
 from txconsul.plugins import RAFT_BACKENDS, PluginError
@@ -85,7 +86,7 @@ def find_backend(name: str, options: Mapping[str, str], plugins: Iterable[object
             f"a Raft backend cannot be named {provider.name!r}: use up to 64 letters, digits, '-' and '_', and none of"
             f" {', '.join(BUILT_IN_NAMES)}"
         )
-    with _naming_errors(provider):
+    with _naming_errors(provider, options):
         provider.validate(dict(options))
     return Backend(provider, options)
 
@@ -126,10 +127,10 @@ class OpenBackend:
             new_worker=self._new_worker,
             cache_bytes=backend.cache_bytes,
         )
-        self._provider = provider
+        self._provider, self._options = provider, backend.options
         self._stores: RaftStores | None = None
         try:
-            with _naming_errors(provider):
+            with _naming_errors(provider, backend.options):
                 self._stores = stores = _verified(provider.open(dict(backend.options), context))
                 self.log, self.stable = stores.log, stores.stable
                 self.snapshots = self._open_snapshots(directory, stores)
@@ -144,7 +145,7 @@ class OpenBackend:
     def publish_metrics(self, metrics: IMetricSink) -> None:
         """@raise PluginError: the plugin failed."""
         assert self._stores is not None
-        with _naming_errors(self._provider):
+        with _naming_errors(self._provider, self._options):
             self._stores.publish_metrics(metrics)
 
     def close(self) -> Deferred[None]:
@@ -189,7 +190,7 @@ def _verified(stores: object) -> RaftStores:
 
 
 @contextmanager
-def _naming_errors(provider: IRaftStoreProvider) -> Iterator[None]:
+def _naming_errors(provider: IRaftStoreProvider, options: Mapping[str, str]) -> Iterator[None]:
     """Convert a plugin's exceptions to a L{PluginError} with its name. Those of txconsul have their own texts."""
     try:
         yield
@@ -199,4 +200,5 @@ def _naming_errors(provider: IRaftStoreProvider) -> Iterator[None]:
         if isinstance(provider, SegmentBackend):
             raise
         reason = str(error) if isinstance(error, ValueError) else f"{type(error).__name__}: {error}"
-        raise PluginError(f"the Raft backend {provider.name!r} cannot be used: {reason}") from error
+        reason = hide_secrets(reason, options)
+        raise PluginError(f"the Raft backend {provider.name!r} cannot be used: {reason}") from None

@@ -33,18 +33,18 @@ def may_be_secret(key: str, value: str) -> bool:
 
 def hide_secrets(text: str, options: Mapping[str, str]) -> str:
     """
-    Remove secret values, and the passwords of URLs, from a plugin's error.
+    Remove secret values, and the passwords and queries of URLs, from a plugin's error.
 
     >>> hide_secrets("bad: http://me:s3cret@proxy, t0ken", {"url": "http://me:s3cret@proxy", "token": "t0ken"})
     'bad: http://me:hidden@proxy, hidden'
     """
     for key, value in options.items():
         if may_be_secret(key, "") and not key.endswith(("file", "path")):
-            secret = value
+            secrets = [value]
         else:
             credentials = value.rpartition("@")[0].split("://", 1)[-1]
-            secret = credentials.split(":", 1)[-1]
-        for form in (secret, repr(secret)[1:-1]) if secret else ():
+            secrets = [credentials.split(":", 1)[-1], value.partition("?")[2] if "://" in value else ""]
+        for form in (form for secret in secrets if secret for form in (secret, repr(secret)[1:-1])):
             text = re.sub(rf"(?<!\w){re.escape(form)}(?!\w)", "hidden", text)
     return text
 
