@@ -7,7 +7,7 @@ from itertools import count, pairwise
 from typing import Any
 
 from cryptography import x509
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, fail
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -26,7 +26,7 @@ from txconsul.agent.startup_validation import validate_configuration
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.spiffe import AuthorityID, ServerID
-from txconsul.errors import ConfigurationError
+from txconsul.errors import ConfigurationError, Unavailable
 from txconsul.net.interfaces import global_reactor
 from txconsul.plugins import PluginKind
 from txconsul.providers.plugin_lookup import SEARCH_INTERVAL_SECONDS
@@ -217,6 +217,23 @@ class AuthorityTests(ClusterCase):
         self.assertIn("CA has not finished initializing", self.refused("GET", "/v1/connect/ca/roots"))
         self.done("PUT", CONFIGURATION, {"Provider": "consul"})
         self.assert_signs(*self.roots())
+
+    def test_firstProviderUnavailable(self) -> None:
+        """A plugin whose service is down can be replaced, too."""
+        self.factory.faults = {"root": lambda *_: fail(Unavailable("the service is down"))}
+        self.start(1, [self.factory], LABELLED)
+        self.done("PUT", CONFIGURATION, {"Provider": "consul"})
+        self.assert_signs(*self.roots())
+
+    def test_sameRootInPlugin(self) -> None:
+        """When a plugin takes over the built-in root, its private key leaves the replicated state."""
+        self.start(1, [self.factory], {})
+        self.cluster.advance(2)
+        table = self.cluster.leader().agent.server.store.tables.ca_builtin
+        (row,) = table.rows.values()
+        self.factory.faults = {"root": returning(row.root_cert)}
+        self.done("PUT", CONFIGURATION, {"Provider": "labelled", "Config": {"Label": "a"}})
+        self.assertNotIn(row.private_key, [other.private_key for other in table.rows.values()])
 
     def test_incomplete(self) -> None:
         """A provider without all methods is refused before it is used."""

@@ -71,7 +71,10 @@ class IdentitySchema:
             for parent in parents:
                 holder = holder.setdefault(parent, {})  # type: ignore[assignment]
             holder[last] = value
-        record = msgspec.convert(nested, self._record)
+        try:
+            record = msgspec.convert(nested, self._record)
+        except msgspec.ValidationError as error:  # no ValueError in older releases of msgspec
+            raise ValueError(str(error)) from None
         variables = {
             variable: values[name] if key is None else values[name].get(key, "")
             for variable, (name, key) in self._variables.items()

@@ -237,7 +237,7 @@ class CertificateAuthority(Service):
     async def _configure(self, requested: CAConfiguration) -> None:
         try:
             await self._initialize()
-        except (InvalidRequest, PluginTimedOut):
+        except (InvalidRequest, Unavailable):
             # The first configuration does not work. The operator must be able to replace it.
             if _has_same_settings(requested, self._require_configuration()):
                 raise
@@ -268,9 +268,13 @@ class CertificateAuthority(Service):
             if requested.provider != present.provider or isinstance(provider, BuiltinCA):
                 await self._forget(requested)
             raise InvalidRequest(f"error generating CA root certificate: {error}") from None
+        # The built-in CA has its private key in the state, where it must not stay when a plugin takes the key over.
+        leaves_built_in = present.provider == "consul" and not isinstance(provider, BuiltinCA)
         if active is not None and active.id == root.id:
             self._require_unchanged(present)
             await self._propose_change(CARequest(op="set-config", config=requested))
+            if leaves_built_in:
+                await self._forget(present)
             return False
         # Two roots of one key, such as a renewed certificate, may share their data.
         has_new_key = active is None or _public_key(active) != _public_key(root)
@@ -286,7 +290,7 @@ class CertificateAuthority(Service):
             if has_new_key or isinstance(provider, BuiltinCA):
                 await self._forget(requested)
             raise
-        if active is not None and (has_new_key or isinstance(provider, BuiltinCA)):
+        if active is not None and (has_new_key or leaves_built_in or isinstance(provider, BuiltinCA)):
             await self._forget(present)
         return True
 
