@@ -177,7 +177,8 @@ class MarkingStableStore:
 class MarkingLog:
     """
     A plugin's log, which records in the marker whether it has entries: after the first ones are durable, and before the
-    sync that deletes the last ones. So after a crash, the marker claims no entries that the log does not have.
+    sync that deletes the last ones. If the plugin makes that deletion durable earlier, a crash before the marker is
+    written causes a needless refusal to start.
     """
 
     def __init__(self, log: ILogStore, marker: MarkerFile, worker: Worker) -> None:
