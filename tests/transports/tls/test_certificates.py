@@ -16,6 +16,7 @@ from txconsul.net.dialing import factory_for
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.net.tls.client import ClientTLS
 from txconsul.transports.tls import connection, wire
+from txconsul.transports.tls.calls import CallsOverTLS
 
 DOMAIN = "spiffe://11111111-2222-3333-4444-555555555555.consul"
 AGENT = f"{DOMAIN}/agent/client/dc/dc1/id/n1"
@@ -118,7 +119,7 @@ class CertificateTests(HostsTestCase):
         calls = {"link": "wan", "traffic": "calls"}
         error = self.assertRaises(ValueError, Host, self.wire, "", InternalTLS(self.configuration(files)), {}, **calls)
         self.assertIn("verify_outgoing", str(error))
-        self.assertIs(Host(self.wire, "", self.tls(), {}, **calls).network, self.wire)
+        self.assertIsInstance(Host(self.wire, "", self.tls(), {}, **calls).network, CallsOverTLS)
 
     def test_reload(self) -> None:
         """New connections use reloaded files at once, and old ones do not last."""
