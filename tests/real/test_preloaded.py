@@ -57,6 +57,15 @@ class PreloadedTests(ProcessTestCase):
         self.comes(lambda: runs(agent), False)
         self.comes(lambda: runs(background), False)
 
+    def test_killed_at_once(self) -> None:
+        """The agent of a killed command ends even if the process that supervises it gets no CPU time."""
+        command, agent = self.start()
+        supervisor = parent(agent)
+        os.kill(supervisor, signal.SIGSTOP)
+        self.addCleanup(os.kill, supervisor, signal.SIGCONT)
+        os.kill(command.popen.pid, signal.SIGKILL)
+        self.comes(lambda: runs(agent), False)
+
     def test_invalid(self) -> None:
         """A wrong value is refused by its name."""
         process = self.run_agent("-dev", env={VARIABLE: "1m"}, umask=0o27)

@@ -225,6 +225,7 @@ def _supervise(connection: socket.socket) -> NoReturn:
             _run_command(files, *marshal.loads(request))
         for file in files:  # a reader of its output gets to the end once the agent has ended
             os.close(file)
+        _kill_on_close(connection, pid)
         connection.sendall(_NUMBER.pack(pid))
         poll = select.poll()
         poll.register(open_process(pid), select.POLLIN)
@@ -238,6 +239,20 @@ def _supervise(connection: socket.socket) -> NoReturn:
         if pid:  # it cannot be supervised
             _send_signal(pid, signal.SIGKILL)
         os._exit(0)
+
+
+def _kill_on_close(connection: socket.socket, pid: int) -> None:
+    """
+    Let the kernel kill a process when the other end of a connection closes.
+
+    The signal is then sent before anyone learns that the command has ended. A signal from the supervising process comes
+    later, and the agent could serve requests in between.
+    """
+    import fcntl
+
+    fcntl.fcntl(connection, fcntl.F_SETOWN, pid)
+    fcntl.fcntl(connection, fcntl.F_SETSIG, signal.SIGKILL)
+    fcntl.fcntl(connection, fcntl.F_SETFL, fcntl.fcntl(connection, fcntl.F_GETFL) | os.O_ASYNC)
 
 
 def _run_command(
