@@ -9,11 +9,10 @@ is returned directly; only a request that must wait gets a Deferred.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from types import GeneratorType
 from typing import Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
@@ -21,31 +20,26 @@ from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import SLICE_SECONDS, DoorContext
-from txconsul.door.method_registry import Endpoint, NoCommit, Read, ReadResponse, Rule, ServerMethod, T, Write
+from txconsul.door.forwarding import Forwarding
+from txconsul.door.method_registry import Endpoint, Read, ReadResponse, Rule, ServerMethod, T, Write
 from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import Destination, place
-from txconsul.door.retries import Retry, blocking_seconds, may_repeat
+from txconsul.door.retries import Retry
 from txconsul.door.server_context import ServerContext
+from txconsul.door.writes import Writes
 from txconsul.driver import TimeSlicer
 from txconsul.errors import (
-    InvalidRequest,
-    NoKnownServers,
     NoLeader,
-    NoPathToDatacenter,
     NotCaughtUp,
     NotReadyForConsistentReads,
     NotYetWritten,
-    RequestRefused,
-    TxconsulError,
     UnknownMethod,
 )
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
-from txconsul.records.command import Command
 from txconsul.records.query import Context, ReadRequest, Relayed
-from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import Key, table
 
 # Enum members that each request needs: looking them up in their class is slow.
@@ -56,8 +50,6 @@ _NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)
 
 #: Permissions depend on these, and so do responses.
 _ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
-
-_WriteCall = tuple[Write, Record, Context, Retry | None]
 
 
 @implementer(ICaller)
@@ -72,9 +64,6 @@ class Door:
 
     def __init__(self, context: DoorContext, methods: dict[str, Endpoint]) -> None:
         self.context = context
-        if isinstance(context, ServerContext):
-            #: For reads and writes of the state. A client agent forwards them all.
-            self._server = context
         self._methods = methods = dict(methods)
         self._waiting: list[Deferred[None]] = []
         self.counts = RequestMetrics(context.metrics, methods)
@@ -84,6 +73,11 @@ class Door:
         self._seconds = context.clock.seconds
         #: The long work of forwarded calls does not wait behind that of this agent's own clients.
         self._forwarded_slices = TimeSlicer(context.clock, SLICE_SECONDS)
+        self._forwarding = Forwarding(context, self._hold)
+        if isinstance(context, ServerContext):
+            #: For reads and writes of the state. A client agent forwards them all.
+            self._server = context
+            self._writes = Writes(context, self._timers, self._forwarded_slices, self._route, self._hold)
         for name, timer in self._timers.items():
             endpoint = methods[name]
             if isinstance(endpoint, Read):
@@ -161,13 +155,13 @@ class Door:
         if where is _HERE:
             try:
                 if isinstance(endpoint, Write):
-                    return self._write(endpoint, request, context, retry)
+                    return self._writes.write(endpoint, request, context, retry)
                 if isinstance(endpoint, Read) or endpoint.rule is _READ:
                     return self._read(endpoint, request, context, retry)
                 return self._run_timed(endpoint, request, self.context.authorize(context, endpoint))
             except _NOT_YET:
                 return self._retry_when_ready(Failure(), endpoint, request, context, retry)
-        return self._forward(endpoint, request, context, retry, where)
+        return self._forwarding.forward(endpoint, request, context, retry, where)
 
     def _retry_when_ready(
         self, failure: Failure, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None
@@ -179,61 +173,6 @@ class Door:
         """
         if isinstance(failure.value, TokenUnresolved):
             return failure.value.known.addCallback(lambda _: self._route(endpoint, request, context, retry))
-        return self._hold(endpoint, request, context, retry, failure)
-
-    def _forward(
-        self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, where: Destination
-    ) -> object:
-        """Forward a request. The caller gets the response as if the method had run here."""
-        forwarder = self.context.forwarder
-        if forwarder is None:
-            if where is Destination.DATACENTER:
-                raise NoPathToDatacenter()
-            return self._hold(endpoint, request, context, retry)
-        if where is Destination.NOWHERE:
-            return self._hold(endpoint, request, context, retry)
-        if where is Destination.DATACENTER and context.token and not self.context.status.caught_up:
-            # it is not known yet whether the token exists only here
-            return self._hold(endpoint, request, context, retry)
-        if where is Destination.DATACENTER and self._is_local_token(context.token):
-            # other datacenters do not have this token, and would refuse any request with it
-            context = Context(source=context.source)
-            if getattr(request, "token", ""):
-                request = replace(request, token="")
-        started = self._seconds()
-        try:
-            response = forwarder.send(where, endpoint.name, request, context)
-        except TxconsulError as error:
-            return self._on_forward_failed(Failure(error), endpoint, request, context, retry, where, started)
-        return response.addErrback(self._on_forward_failed, endpoint, request, context, retry, where, started)
-
-    def _is_local_token(self, secret: str) -> bool:
-        token = self.context.store.tables.acl.tokens.rows.get(secret)
-        return token is not None and token.local
-
-    def _on_forward_failed(
-        self,
-        failure: Failure,
-        endpoint: Endpoint,
-        request: Record,
-        context: Context,
-        retry: Retry | None,
-        where: Destination,
-        started: float,
-    ) -> object:
-        """Try again after a pause, or as soon as there is another leader, if the request may be repeated."""
-        server = self.context
-        if isinstance(failure.value, NoKnownServers) and server.clock.seconds() < server.searching_until:
-            retry = retry or Retry(server.searching_until, server.hold_timeout)
-            return self._hold(endpoint, request, context, retry, failure)
-        options = getattr(request, "options", None)
-        if not isinstance(failure.value, TxconsulError) or not may_repeat(
-            failure.value, where, options is not None and not isinstance(endpoint, Write)
-        ):
-            failure.raiseException()
-        if retry is None:
-            longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
-            retry = Retry(started + server.hold_timeout + longest, server.hold_timeout)
         return self._hold(endpoint, request, context, retry, failure)
 
     def _read_with_max_stale(
@@ -385,86 +324,10 @@ class Door:
             return response.addCallback(self._record_duration, timer, started)
         return self._record_duration(response, timer, started)
 
-    # ---- writing ----
-
-    def _write(self, endpoint: Write, request: Record, context: Context, retry: Retry | None) -> object:
-        server = self._server
-        started = self._seconds()
-        authorizer = self._server.authorize(context, endpoint)
-        call = endpoint, request, context, retry
-        prepared = endpoint.function(server.store, request, authorizer, server.leader)
-        if type(prepared) is GeneratorType:
-            prepared = self._slicer_for(context).result(prepared)
-            if type(prepared) is Deferred:
-                return prepared.addCallback(self._commit, authorizer, started, call)
-        return self._commit(prepared, authorizer, started, call)
-
-    def _commit(self, prepared: Record | NoCommit, authorizer: Authorizer, started: float, call: _WriteCall) -> object:
-        if type(prepared) is NoCommit:
-            return prepared.value
-        server, endpoint = self._server, call[0]
-        if endpoint.before is not None and (commands := endpoint.before(server.store, prepared)):
-            return self._propose_first(commands, call)
-        done = server.consensus.propose(encode_command(endpoint.command, prepared), prepared)
-        if server.token_resolver is not None:
-            done = self._record_pending(prepared, done)
-        if endpoint.after is not None:
-            after = endpoint.after
-            done.addCallback(lambda result: after(prepared, result, server.leader))
-        if endpoint.visible is not None:
-            filter_reply = endpoint.visible
-            done.addCallback(lambda value: self._slicer_for(call[2]).result(filter_reply(value, authorizer)))
-        done.addCallbacks(
-            self._record_duration,
-            self._on_write_failed,
-            callbackArgs=(self._timers.get(endpoint.name), started),
-            errbackArgs=call,
-        )
-        return done
-
-    def _propose_first(self, commands: list[tuple[Command, Record]], call: _WriteCall) -> Deferred[object]:
-        """Commit a part of a write, and then route it again. It continues if the caller cancels the request."""
-        propose = self._server.consensus.propose
-        proposals = [propose(encode_command(command, record), record) for command, record in commands]
-        committed = gatherResults(proposals, consumeErrors=True)
-        repeated = committed.addCallbacks(
-            lambda _: self._route(*call), lambda failure: self._on_write_failed(failure.value.subFailure, *call)
-        )
-        done: Deferred[object] = Deferred()
-        repeated.chainDeferred(done)
-        return done
-
-    def _record_pending(self, command: object, proposal: Deferred[object]) -> Deferred[object]:
-        """Keep a command among the pending writes until it has a result, also if the caller cancels the request."""
-        pending = self._server.leader.pending
-        entries = [] if proposal.called else pending.add(self._server.store, command)
-        if not entries:
-            return proposal
-
-        def remove_pending(result: object) -> object:
-            pending.remove(entries)
-            return result
-
-        done: Deferred[object] = Deferred()
-        proposal.addBoth(remove_pending).chainDeferred(done)
-        return done
-
-    def _slicer_for(self, context: Context) -> TimeSlicer:
-        return self._forwarded_slices if type(context) is Relayed else self._server.slices
-
     def _record_duration(self, result: T, timer: Sample | None, started: float) -> T:
         if timer is not None:
             timer.add((self._seconds() - started) * 1000)
         return result
-
-    def _on_write_failed(
-        self, failure: Failure, endpoint: Write, request: Record, context: Context, retry: Retry | None
-    ) -> object:
-        if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
-            return self._hold(endpoint, request, context, retry)
-        if endpoint.refusal and isinstance(failure.value, RequestRefused):
-            raise InvalidRequest(f"{endpoint.refusal}: {failure.value}")
-        return failure
 
 
 def _on_verify_timeout(result: object, seconds: float) -> None:

@@ -9,6 +9,7 @@ Source: Consul's documentation of C{rpc_hold_timeout}, and its growing, jittered
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -19,7 +20,9 @@ from txconsul.records.base import Record
 
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
+    from twisted.python.failure import Failure
 
+    from txconsul.door.method_registry import Endpoint
     from txconsul.records.query import Context, QueryOptions
 
 #: The first pause is at most C{hold_timeout} divided by this; each further one may be twice as long.
@@ -27,6 +30,11 @@ PAUSES = 16
 
 #: Errors of requests that were certainly not carried out.
 _NOT_CARRIED_OUT = (NoLeader, Unreachable, LeaderNotTracked)
+
+#: Routes a request again. Returns the response, or a Deferred of it.
+RouteAgain = Callable[["Endpoint", Record, "Context", "Retry | None"], object]
+#: Holds a request until there is a leader, or after a failure for a pause, and then routes it again.
+Hold = Callable[["Endpoint", Record, "Context", "Retry | None", "Failure | None"], object]
 
 
 class RequestForwarder(Protocol):

@@ -1,0 +1,78 @@
+"""The door's part for requests that another server must run: send them, and repeat them where that is safe."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from twisted.python.failure import Failure
+
+from txconsul.door.door_context import DoorContext
+from txconsul.door.method_registry import Endpoint, Write
+from txconsul.door.request_routing import Destination
+from txconsul.door.retries import Hold, Retry, blocking_seconds, may_repeat
+from txconsul.errors import NoKnownServers, NoPathToDatacenter, TxconsulError
+from txconsul.records.base import Record
+from txconsul.records.query import Context
+
+
+class Forwarding:
+    """Forwards the requests of one door."""
+
+    def __init__(self, agent: DoorContext, hold: Hold) -> None:
+        self._agent = agent
+        self._hold = hold
+        self._seconds = agent.clock.seconds
+
+    def forward(
+        self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, where: Destination
+    ) -> object:
+        """Forward a request. The caller gets the response as if the method had run here."""
+        forwarder = self._agent.forwarder
+        if forwarder is None:
+            if where is Destination.DATACENTER:
+                raise NoPathToDatacenter()
+            return self._hold(endpoint, request, context, retry, None)
+        if where is Destination.NOWHERE:
+            return self._hold(endpoint, request, context, retry, None)
+        if where is Destination.DATACENTER and context.token and not self._agent.status.caught_up:
+            # it is not known yet whether the token exists only here
+            return self._hold(endpoint, request, context, retry, None)
+        if where is Destination.DATACENTER and self._is_local_token(context.token):
+            # other datacenters do not have this token, and would refuse any request with it
+            context = Context(source=context.source)
+            if getattr(request, "token", ""):
+                request = replace(request, token="")
+        started = self._seconds()
+        try:
+            response = forwarder.send(where, endpoint.name, request, context)
+        except TxconsulError as error:
+            return self._on_forward_failed(Failure(error), endpoint, request, context, retry, where, started)
+        return response.addErrback(self._on_forward_failed, endpoint, request, context, retry, where, started)
+
+    def _is_local_token(self, secret: str) -> bool:
+        token = self._agent.store.tables.acl.tokens.rows.get(secret)
+        return token is not None and token.local
+
+    def _on_forward_failed(
+        self,
+        failure: Failure,
+        endpoint: Endpoint,
+        request: Record,
+        context: Context,
+        retry: Retry | None,
+        where: Destination,
+        started: float,
+    ) -> object:
+        """Try again after a pause, or as soon as there is another leader, if the request may be repeated."""
+        server = self._agent
+        if isinstance(failure.value, NoKnownServers) and server.clock.seconds() < server.searching_until:
+            retry = retry or Retry(server.searching_until, server.hold_timeout)
+            return self._hold(endpoint, request, context, retry, failure)
+        options = getattr(request, "options", None)
+        if not isinstance(failure.value, TxconsulError) or not may_repeat(
+            failure.value, where, options is not None and not isinstance(endpoint, Write)
+        ):
+            failure.raiseException()
+        if retry is None:
+            longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
+            retry = Retry(started + server.hold_timeout + longest, server.hold_timeout)
+        return self._hold(endpoint, request, context, retry, failure)
