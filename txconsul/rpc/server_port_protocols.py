@@ -44,6 +44,8 @@ class FirstByte(IntEnum):
     TLS_INSECURE = 7
     GRPC = 8
     RAFT_FORWARDING = 9
+    #: Only between txconsul agents; see L{txconsul.rpc.frames}.
+    FRAMES = 0x78
 
 
 #: Makes the protocol for a connection from an address; None refuses it.
