@@ -12,20 +12,22 @@ from __future__ import annotations
 
 import argparse
 import base64
+import itertools
 import random
 import resource
 import selectors
 import signal
 import socket
+import struct
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import closing, suppress
 from threading import Event
 from typing import Any
 
-from benchmarks.agents import HTTP_PORT, address, memory_mb, raise_file_limit
+from benchmarks.agents import DNS_PORT, HTTP_PORT, address, memory_mb, raise_file_limit
 from benchmarks.load import Load, cpu_seconds_since, run_dnsperf, run_wrk
 from benchmarks.report import print_header, print_row
 from benchmarks.secured import (
@@ -33,6 +35,7 @@ from benchmarks.secured import (
     READ_CATALOG,
     Connection,
     Datacenter,
+    RequestFailed,
     SecuredAgent,
     empty_datacenter,
     wait_for,
@@ -44,10 +47,13 @@ BIG_SERVICE = 500
 BATCH = 126
 #: HTTP checks of the client agent, each with an interval of a second.
 HTTP_CHECKS = 1000
-#: The workloads during which ten checks change each second.
-WITH_CHURN = ("health-random", "health-client", "dns-random", "dns-client")
+#: The secret of the token of a service, by its number.
+SERVICE_TOKEN = "5e1f7a3c-0000-4000-8000-%012d"
 
 Operation = dict[str, object]
+Workload = Callable[[], Load]
+#: Returns the operation for the change with this number.
+Change = Callable[[int], Operation]
 
 
 def set_key(number: int) -> Operation:
@@ -74,7 +80,13 @@ def set_instance(node: int, name: str) -> list[Operation]:
     return [{"Service": {"Verb": "set", "Node": f"host{node}", "Service": service}}, set_check(node, name)]
 
 
-def repeat_until_measurable(run: Callable[[], Load]) -> Load:
+def dns_query(name: str) -> bytes:
+    """A query for the A records of a name."""
+    labels = b"".join(b"%c%b" % (len(label), label) for label in name.encode().split(b"."))
+    return struct.pack("!6H", 1, 0, 1, 0, 0, 0) + labels + struct.pack("!B2H", 0, 1, 1)
+
+
+def repeat_until_measurable(run: Workload) -> Load:
     """Run a load until the agents have used a second of CPU time, at most five times, and add up the results."""
     total = run()
     for _ in range(4):
@@ -137,6 +149,8 @@ class Setup:
     def __init__(self, datacenter: Datacenter, keys: int, services: int, seconds: int) -> None:
         self._datacenter, self._keys, self._services, self._seconds = datacenter, keys, services, seconds
         self._nodes = max(BIG_SERVICE, services // 5)
+        self._changes = itertools.count()
+        self._has_service_tokens = False
         settings = {
             "ports": {"http": HTTP_PORT, "https": HTTPS_PORT, "grpc": -1, "grpc_tls": -1},
             "limits": {"http_max_conns_per_client": 8000},
@@ -185,25 +199,92 @@ class Setup:
         self._apply([operation for node in range(BIG_SERVICE) for operation in set_instance(node, "big")])
         return cpu_us / len(instances)
 
-    @contextmanager
-    def churn(self) -> Iterator[None]:
-        """Change the status of ten random checks each second while the block runs."""
-        stop = Event()
+    def _change_small_service(self, count: int) -> Operation:
+        number = random.randrange(self._services)
+        return set_check(number * 3 % self._nodes, f"svc{number}", ("warning", "passing")[count % 2])
 
-        def change_checks() -> None:
-            status = "warning"
-            while not stop.wait(0.1):
-                number = random.randrange(self._services)
-                self._put(self.server, "txn", [set_check(number * 3 % self._nodes, f"svc{number}", status)])
-                status = "passing" if status == "warning" else "warning"
+    def _change_big_service(self, count: int) -> Operation:
+        """An instance of C{big} fails, or the one that has failed passes again."""
+        return set_check(count // 2 % BIG_SERVICE, "big", ("critical", "passing")[count % 2])
 
-        with ThreadPoolExecutor(1) as thread:
-            changes = thread.submit(change_checks)
-            try:
-                yield
-            finally:
-                stop.set()
-            changes.result()
+    def _change_service_list(self, count: int) -> Operation:
+        """A service gets another tag."""
+        service = {"ID": "tagged", "Service": "tagged", "Tags": [f"build{count}"]}
+        return {"Service": {"Verb": "set", "Node": "host0", "Service": service}}
+
+    def _with_churn(self, workload: Workload, change: Change) -> Workload:
+        """A workload during which there are ten changes each second."""
+
+        def run() -> Load:
+            stop = Event()
+
+            def make_changes() -> None:
+                while not stop.wait(0.1):
+                    self._put(self.server, "txn", [change(next(self._changes))])
+
+            with ThreadPoolExecutor(1) as thread:
+                changes = thread.submit(make_changes)
+                try:
+                    load = workload()
+                finally:
+                    stop.set()
+                changes.result()
+            return load
+
+        return run
+
+    def _after_changes(self, request: Callable[[], object], change: Change) -> Workload:
+        """A workload in which each request follows a change. The CPU time includes the changes."""
+
+        def run() -> Load:
+            agents = self._datacenter.agents
+            before = [agent.cpu_seconds() for agent in agents]
+            count, deadline = 0, time.monotonic() + self._seconds
+            while time.monotonic() < deadline:
+                self._put(self.server, "txn", [change(next(self._changes))])
+                request()
+                count += 1
+            return Load(count, 0, cpu_seconds_since(agents, before))
+
+        return run
+
+    def _get(self, path: str) -> None:
+        """Send one request to the client agent."""
+        with closing(Connection(self.client.host, None, self._token)) as connection:
+            connection.get(path)
+
+    def _query_big_service(self) -> None:
+        """Send one DNS query to the client agent."""
+        with socket.socket(type=socket.SOCK_DGRAM) as udp:
+            udp.settimeout(20)
+            udp.sendto(dns_query("big.service.consul"), (self.client.host, DNS_PORT))
+            if not int.from_bytes(udp.recv(4096)[6:8], "big"):
+                raise RequestFailed("the DNS response has no answer")
+
+    def _create_service_tokens(self) -> None:
+        """Create a token for each service, with its identity."""
+
+        def create(numbers: range) -> None:
+            with closing(Connection(self.server.host, None, self._datacenter.management)) as connection:
+                for number in numbers:
+                    identities = [{"ServiceName": f"svc{number}"}]
+                    connection.put("acl/token", {"SecretID": SERVICE_TOKEN % number, "ServiceIdentities": identities})
+
+        with ThreadPoolExecutor(16) as threads:
+            list(threads.map(create, (range(first, self._services, 16) for first in range(16))))
+        self._has_service_tokens = True
+
+    def _with_service_tokens(self, agent: SecuredAgent, path: str) -> Workload:
+        """A workload of HTTP requests about random services, each with the token of the service."""
+
+        def run() -> Load:
+            if not self._has_service_tokens:
+                self._create_service_tokens()
+            workload = self._http(agent, path, self._services, token=SERVICE_TOKEN)
+            workload()  # the first use of each token is not measured
+            return workload()
+
+        return run
 
     def _http(
         self,
@@ -215,20 +296,22 @@ class Setup:
         connections: int = 32,
         https: bool = False,
         reconnect: bool = False,
-    ) -> Callable[[], Load]:
-        """A workload of HTTP requests. A C{%d} in the path is replaced by a random number below C{count}."""
-        headers = f'["X-Consul-Token"]="{self._token}"' + (', ["Connection"]="close"' if reconnect else "")
+        token: str = "",
+    ) -> Workload:
+        """A workload of HTTP requests. A C{%d} in the path or token is replaced by a random number below C{count}."""
+        headers = f'["X-Consul-Token"]=string.format("{token or self._token}", n)'
+        headers += ', ["Connection"]="close"' if reconnect else ""
         body = 'string.rep("y", 90) .. math.random(1000000000)' if method == "PUT" else "nil"
-        target = f'string.format("{path}", math.random(0, {count - 1}))'
         script = (
             "init = function() math.randomseed(os.time()) end\n"
-            f'request = function() return wrk.format("{method}", {target}, {{{headers}}}, {body}) end\n'
+            f"request = function() local n = math.random(0, {count - 1})\n"
+            f'return wrk.format("{method}", string.format("{path}", n), {{{headers}}}, {body}) end\n'
         )
         url = f"https://{agent.host}:{HTTPS_PORT}" if https else f"http://{agent.host}:{HTTP_PORT}"
         agents = self._datacenter.agents
         return lambda: repeat_until_measurable(lambda: run_wrk(agents, url, connections, self._seconds, script))
 
-    def _dns(self, agent: SecuredAgent, services: Sequence[str], outstanding: int = 16) -> Callable[[], Load]:
+    def _dns(self, agent: SecuredAgent, services: Sequence[str], outstanding: int = 16) -> Workload:
         """A workload of A queries for random ones of these services."""
 
         def run() -> Load:
@@ -249,29 +332,42 @@ class Setup:
             before = [agent.cpu_seconds() for agent in agents]
             return Load(target.serve(2 * self._seconds), 0, cpu_seconds_since(agents, before))
 
-    def workloads(self) -> dict[str, Callable[[], Load]]:
+    def workloads(self) -> dict[str, Workload]:
         """The workloads by name. C{http-checks} is the last, because its checks keep running."""
         server, client, http, dns = self.server, self.client, self._http, self._dns
         key, health = "/v1/kv/app/%d", "/v1/health/service/svc%d?passing"
         names = [f"svc{number}" for number in range(self._services)]
+        churn, after = self._with_churn, self._after_changes
+        small, big, listed = self._change_small_service, self._change_big_service, self._change_service_list
+        big_health = http(client, "/v1/health/service/big?passing", connections=2)
+        service_list = http(client, "/v1/catalog/services", connections=1)
+        big_dns = dns(client, ["big"], 2)
         return {
-            "kv-one": http(server, key),
-            "kv-random": http(server, key, self._keys),
-            "kv-https": http(server, key, self._keys, https=True),
-            "kv-https-new": http(server, key, self._keys, https=True, reconnect=True, connections=4),
             "kv-client": http(client, key, self._keys),
             "kv-client-single": http(client, key, self._keys, connections=1),
             "put-client": http(client, key, self._keys, method="PUT"),
             "put-client-single": http(client, key, self._keys, method="PUT", connections=1),
+            "health-client": churn(http(client, health, self._services), small),
+            "dns-client": churn(dns(client, names), small),
+            "health-big-client": big_health,
+            "health-big-client-churn": churn(big_health, big),
+            "health-big-client-changed": after(lambda: self._get("health/service/big?passing"), big),
+            "dns-big-client": big_dns,
+            "dns-big-client-churn": churn(big_dns, big),
+            "dns-big-client-changed": after(self._query_big_service, big),
+            "services-client": service_list,
+            "services-client-churn": churn(service_list, listed),
+            "services-client-changed": after(lambda: self._get("catalog/services"), listed),
+            "kv-random": http(server, key, self._keys),
+            "kv-https": http(server, key, self._keys, https=True),
+            "kv-https-new": http(server, key, self._keys, https=True, reconnect=True, connections=4),
+            "health-random": churn(http(server, health, self._services), small),
+            "dns-random": churn(dns(server, names), small),
+            "kv-one": http(server, key),
             "health-one": http(server, health),
-            "health-random": http(server, health, self._services),
-            "health-client": http(client, health, self._services),
-            "health-big-client": http(client, "/v1/health/service/big?passing", connections=2),
-            "services-client": http(client, "/v1/catalog/services", connections=1),
             "dns-one": dns(server, names[:1]),
-            "dns-random": dns(server, names),
-            "dns-client": dns(client, names),
-            "dns-big-client": dns(client, ["big"], 2),
+            "health-client-tokens": churn(self._with_service_tokens(client, health), small),
+            "health-random-tokens": churn(self._with_service_tokens(server, health), small),
             "http-checks": self._run_http_checks,
         }
 
@@ -294,8 +390,7 @@ def measure(setup: Setup, only: Sequence[str]) -> int:
     failed = 0
     print_header("request", "CPU µs", "server + client agent", "p99 ms", "failed")
     for name in only or workloads:
-        with setup.churn() if name in WITH_CHURN else nullcontext():
-            load = workloads[name]()
+        load = workloads[name]()
         time.sleep(1)  # requests that are still in progress must not count for the next workload
         if not load.requests:
             print_row(name, "-", "-", "-", "all")

@@ -47,9 +47,10 @@ class Benchmark(NamedTuple):
 
 
 BENCHMARKS = (
-    Benchmark("lifelike", "", "--seconds 1 --keys 100 --services 20 --only kv-client,dns-client", 105, compares=True),
+    Benchmark("lifelike", "", "--seconds 1 --keys 100 --services 20 --only kv-client,dns-client", 150, compares=True),
     Benchmark("server", "--seconds 3", "--seconds 1 --only kv-put,dns,watchers", 35, compares=True),
     Benchmark("cluster", "--seconds 3", "--seconds 1 --only follower-put", 35, compares=True),
+    Benchmark("scale", "", "--agents 25 --seconds 1", 180, compares=True),
     Benchmark("failover", "--kills 12", "--kills 1", 60),
     Benchmark("long_requests", "", "--scale 0.01 --only catalog --only list", 200),
     Benchmark("startup", "", "--keys 1000", 15),
