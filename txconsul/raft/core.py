@@ -12,7 +12,7 @@ expect of each other. C{docs/internals/raft.md} lists the departures.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from txconsul.codec import gomsgpack
 from txconsul.errors import NoLeader, RequestRefused, Unavailable
@@ -126,22 +126,28 @@ class RaftCore(Elections, Follower):
         return self.log.commit
 
     def propose(self, data: bytes, now: float, *, extensions: bytes | None = None, appended_at: bytes = NO_TIME) -> int:
-        """
-        Append a command to the leader's log.
+        """Append one command; see L{propose_all}."""
+        return self.propose_all((data,), now, extensions=extensions, appended_at=appended_at)
 
-        @return: the entry's index. L{Commit} reports when it is committed.
+    def propose_all(
+        self, commands: Iterable[bytes], now: float, *, extensions: bytes | None = None, appended_at: bytes = NO_TIME
+    ) -> int:
+        """
+        Append commands to the leader's log, at least one.
+
+        @return: the index of the first entry. L{Commit} reports when entries are committed.
         @raise NoLeader: this server is not the leader, or is transferring its leadership. Nothing was appended.
         """
-        leadership = self._leadership
-        if leadership is None or not leadership.accepting:
-            raise self._no_leader_error()
+        self._require_leadership()
         self._now = now
-        log = self.log
-        index = log.last + 1
-        log.append(
-            Entry(index=index, term=self.term, data=data, extensions=extensions, appended_at=appended_at),
+        first, term = self.log.last + 1, self.term
+        self.log.append(
+            *[
+                Entry(index=index, term=term, data=data, extensions=extensions, appended_at=appended_at)
+                for index, data in enumerate(commands, first)
+            ]
         )
-        return index
+        return first
 
     def barrier(self, now: float, *, appended_at: bytes = NO_TIME) -> int:
         """

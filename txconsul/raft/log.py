@@ -123,12 +123,12 @@ class RaftLog:
 
     # ---- appending ----
 
-    def append(self, entry: Entry) -> None:
-        """Append the next entry. L{take_unsaved} returns it for storage."""
-        self._tail.append(entry)
-        self._unsaved.append(entry)
-        self.last = entry.index
-        self.last_term = entry.term
+    def append(self, *entries: Entry) -> None:
+        """Append the next entries, at least one. L{take_unsaved} returns them for storage."""
+        self._tail += entries
+        self._unsaved += entries
+        self.last = entries[-1].index
+        self.last_term = entries[-1].term
 
     def take_unsaved(self) -> tuple[Entry, ...]:
         """Return the entries appended since the last call; they must be made durable."""
