@@ -256,7 +256,7 @@ def _of_datacenters(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
     """The request for the list of datacenters. Only the parameters for consistency and caching have an effect."""
     freshness = {name: values for name, values in target.query.items() if name in _FRESHNESS}
     return DCSpecificRequest(
-        options=read_options(target._replace(query=freshness), api.settings.read_defaults),
+        options=read_options(Target(target.path, freshness), api.settings.read_defaults),
         datacenter=api.settings.datacenter,
     )
 
