@@ -180,7 +180,10 @@ class PoolTests(WireCase):
     def test_goneAway(self) -> None:
         """If a server accepts no new streams, a new connection is used when possible."""
         old = self.call("Test.Wait", b"\x80")
-        self.calling.go_away()
+        connection: Any
+        (connection,) = self.calling.active
+        connection.multiplex.session.go_away()
+        connection.multiplex.schedule_drain()
         self.settle()
         self.assertEqual(self.pool.peers, [])
         self.waiting[0].callback(b"\x01")

@@ -2,7 +2,7 @@
 Encodes and decodes msgpack piece by piece, for values that are too long to be handled at once.
 
 Both follow the declared shape of the value, so a long list may be at any depth. The results equal those of
-L{txconsul.codec.gomsgpack}, which handles each piece.
+L{txconsul.codec.gomsgpack} or L{txconsul.codec.typed_msgpack}, which handles each piece.
 """
 
 from __future__ import annotations
@@ -33,6 +33,18 @@ map_header: Callable[[int], bytes] = _packer.pack_map_header
 #: Converts some items of a list to a list, or some of a map to a map.
 Convert = Callable[[Any], object]
 Steps = Generator[None, None, Any]
+#: Encodes a short value of a declared type.
+Encode = Callable[[Shape, object], bytes]
+#: Returns the function that decodes short values of a declared type.
+DecoderFor = Callable[[Shape], Callable[[bytes | memoryview], Any]]
+
+
+def _encode_as_consul(shape: Shape, value: object) -> bytes:
+    return pack(encoder(shape)(value))
+
+
+def _consul_decoder(shape: Shape) -> Callable[[bytes | memoryview], Any]:
+    return lambda data: decoder(shape)(unpack(data))
 
 
 # ---- encoding ----
@@ -43,7 +55,7 @@ def encode_record(record: Record) -> bytes | Iterator[bytes]:
     return encode(record) if weigh(record) <= PIECE_BYTES else pieces(Shape(Kind.RECORD, type(record), False), record)
 
 
-def pieces(shape: Shape, value: object) -> Iterator[bytes]:
+def pieces(shape: Shape, value: object, encode_short: Encode = _encode_as_consul) -> Iterator[bytes]:
     """
     Encode a value in pieces. Only strings and values without a declared type are not split.
 
@@ -51,7 +63,7 @@ def pieces(shape: Shape, value: object) -> Iterator[bytes]:
     """
     ready: list[bytes] = []
     size = 0
-    for part in _encode_parts(shape, value):
+    for part in _encode_parts(shape, value, encode_short):
         ready.append(part)
         size += len(part)
         if size >= STEP_BYTES:
@@ -60,29 +72,28 @@ def pieces(shape: Shape, value: object) -> Iterator[bytes]:
     yield b"".join(ready)
 
 
-def _encode_parts(shape: Shape, value: Any) -> Iterator[bytes]:
-    write = encoder(shape)
+def _encode_parts(shape: Shape, value: Any, encode_short: Encode) -> Iterator[bytes]:
     if value is None or shape.kind not in _CONTAINERS:
-        yield pack(write(value))
+        yield encode_short(shape, value)
         return
     if shape.kind is Kind.RECORD:
-        yield from _encode_record_parts(shape.of, value)
+        yield from _encode_record_parts(shape.of, value, encode_short)
         return
     is_map = shape.kind is Kind.MAP
     header = map_header if is_map else list_header
     yield header(len(value))
     for group, is_long in groups(Members((key, value[key]) for key in sorted(value)) if is_map else value):
         if not is_long:
-            yield pack(write(group))[len(header(len(group))) :]
+            yield encode_short(shape, group)[len(header(len(group))) :]
         elif is_map:
             ((key, item),) = group.items()
             yield pack(key)
-            yield from _encode_parts(shape.of, item)
+            yield from _encode_parts(shape.of, item, encode_short)
         else:
-            yield from _encode_parts(shape.of, group[0])
+            yield from _encode_parts(shape.of, group[0], encode_short)
 
 
-def _encode_record_parts(kind: type[Record], record: Record) -> Iterator[bytes]:
+def _encode_record_parts(kind: type[Record], record: Record, encode_short: Encode) -> Iterator[bytes]:
     long = {
         field.wire: field
         for field in fields_of(kind)
@@ -96,7 +107,7 @@ def _encode_record_parts(kind: type[Record], record: Record) -> Iterator[bytes]:
     for name in names:
         yield pack(name)
         if name in long:
-            yield from _encode_parts(long[name].shape, getattr(record, long[name].attribute))
+            yield from _encode_parts(long[name].shape, getattr(record, long[name].attribute), encode_short)
         else:
             yield pack(short[name])
 
@@ -107,7 +118,8 @@ def _encode_record_parts(kind: type[Record], record: Record) -> Iterator[bytes]:
 class StepReader:
     """Decodes the values of some data, one after the other. All methods and their steps may raise L{BadMessage}."""
 
-    def __init__(self, data: bytes | memoryview) -> None:
+    def __init__(self, data: bytes | memoryview, decoder_for: DecoderFor = _consul_decoder) -> None:
+        self._decoder_for = decoder_for
         self._data = memoryview(data)
         self._at = 0
 
@@ -150,7 +162,7 @@ class StepReader:
         while left:
             count, data = self._take(left, 2 if is_map else 1, STEP_BYTES)
             if count:
-                batch = decoder(shape)(unpack(header(count) + data))
+                batch = self._decoder_for(shape)(header(count) + data)
             elif is_map:
                 key = decoder(_TEXT)(self.plain())
                 batch = {key: (yield from self.value(shape.of))}

@@ -13,6 +13,9 @@ from txconsul.errors import NoKnownServers, NoPathToDatacenter, TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.query import Context
 
+# Enum members that each request needs: looking them up in their class is slow.
+_DATACENTER, _NOWHERE = Destination.DATACENTER, Destination.NOWHERE
+
 
 class Forwarding:
     """Forwards the requests of one door."""
@@ -28,15 +31,15 @@ class Forwarding:
         """Forward a request. The caller gets the response as if the method had run here."""
         forwarder = self._agent.forwarder
         if forwarder is None:
-            if where is Destination.DATACENTER:
+            if where is _DATACENTER:
                 raise NoPathToDatacenter()
             return self._hold(endpoint, request, context, retry, None)
-        if where is Destination.NOWHERE:
+        if where is _NOWHERE:
             return self._hold(endpoint, request, context, retry, None)
-        if where is Destination.DATACENTER and context.token and not self._agent.status.caught_up:
+        if where is _DATACENTER and context.token and not self._agent.status.caught_up:
             # it is not known yet whether the token exists only here
             return self._hold(endpoint, request, context, retry, None)
-        if where is Destination.DATACENTER and self._is_local_token(context.token):
+        if where is _DATACENTER and self._is_local_token(context.token):
             # other datacenters do not have this token, and would refuse any request with it
             context = Context(source=context.source)
             if getattr(request, "token", ""):

@@ -126,7 +126,11 @@ class Relayed(Context, frozen=True):
 
     @ivar method: the received name of the method.
     @ivar body: the received body.
+    @ivar typed: the body has txconsul's own format, and the reply may have it too.
+    @ivar validator: identifies the result that the caller still has; empty for none. Only typed bodies have one.
     """
 
     method: str = ""
     body: bytes = b""
+    typed: bool = False
+    validator: bytes = b""

@@ -105,7 +105,7 @@ class CallServer:
         self.queue = FairQueue(clock, TURN_SECONDS_MAX)
         self.requests = metrics.counter("rpc.request")
         self.errors = metrics.counter("rpc.request_error")
-        self.active: set[_Connection | _Single] = set()
+        self.active: set[object] = set()
         self._pending = 0
 
     def add_pending(self) -> None:
@@ -146,10 +146,17 @@ class CallServer:
         """Return the protocol for a connection with one stream."""
         return _Single(self, address)
 
-    def go_away(self) -> None:
-        """Refuse new streams on all connections. Pending calls continue."""
-        for connection in list(self.active):
-            connection.go_away()
+    def report_failure(self, failure: Failure, method: str, peer: IAddress) -> str:
+        """Count a failed call, log it if it is not an ordinary error, and return the text for its client."""
+        error = failure.value
+        self.requests.add()
+        if not isinstance(error, TxconsulError):
+            _log.failure("call of {method} failed", failure, method=method)
+            return TxconsulError.text
+        if isinstance(error, UnknownMethod | BadMessage):
+            self.errors.add()
+            self.log_protocol_error(peer, "call", str(error))
+        return str(error) or TxconsulError.text
 
     def log_protocol_error(self, peer: IAddress, subject: str, text: str) -> None:
         """Log a protocol error of a client, with a rate limit."""
@@ -410,18 +417,10 @@ class _StreamHandler:
         self._pending_response = None
         if self._over:
             return
-        error = failure.value
-        if isinstance(error, TxconsulError):
-            text = str(error)
-        else:
-            _log.failure("call of {method} failed", failure, method=request.method)
-            text = TxconsulError.text
-        self._server.requests.add()
-        self._write(call.reply(request.sequence, request.method, call.EMPTY, text or TxconsulError.text))
-        if isinstance(error, UnknownMethod | BadMessage):
+        text = self._server.report_failure(failure, request.method, self._origin.peer)
+        self._write(call.reply(request.sequence, request.method, call.EMPTY, text))
+        if isinstance(failure.value, UnknownMethod | BadMessage):
             # Go's servers do the same, and it stops clients that send invalid requests.
-            self._server.errors.add()
-            self._server.log_protocol_error(self._origin.peer, "call", text)
             self._finish()
             self._channel.end()
             return
@@ -478,10 +477,6 @@ class _Connection:
         self._count(0)
         if why and why != "connection lost":
             self._server.log_protocol_error(self._peer, "session", why)
-
-    def go_away(self) -> None:
-        self.multiplex.session.go_away()
-        self.multiplex.schedule_drain()
 
 
 class _StreamChannel:
@@ -571,6 +566,3 @@ class _Single(BaseProtocol):
 
     def abandon(self, why: str) -> None:
         self.transport.abortConnection()
-
-    def go_away(self) -> None:
-        """See L{CallServer.go_away}: a connection with a single stream stays open while it is in use."""

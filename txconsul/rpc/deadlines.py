@@ -43,12 +43,14 @@ class Deadlines:
     def add(self, timed: Timed, seconds: float) -> None:
         """Call C{timed.on_timeout} after this many seconds, if it is not over by then."""
         heap = self._heap
-        heappush(heap, (self._clock.seconds() + seconds, next(self._number), timed))
+        added = (self._clock.seconds() + seconds, next(self._number), timed)
+        heappush(heap, added)
+        if heap[0] is added:
+            self._alarm.set(added[0])
         if len(heap) > self._room:
             heap[:] = [entry for entry in heap if not entry[2].over]
             heapify(heap)
             self._room = 2 * len(heap) + _SPENT_MAX
-        self._alarm.set(heap[0][0] if heap else None)
 
     def stop(self) -> None:
         """Cancel all timeouts."""

@@ -7,6 +7,9 @@ replies.
 Agents send the same requests again and again, and mostly get the same replies. So the decoded form of short bodies is
 cached by their bytes. This is safe because records are immutable, and lists in replies are shared anyway.
 
+Between txconsul agents, most requests and the replies with metadata are I{typed} (L{txconsul.codec.typed_msgpack}).
+Such a body starts with L{TYPED_MARK}. Only a typed request may get a typed reply, and each agent reads both formats.
+
 The functions for a record are compiled when they are first used: for all records, this would take a fifth of an agent's
 start.
 
@@ -18,10 +21,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import cached_property, lru_cache
 from itertools import chain
+from struct import Struct
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import msgspec
 
+from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, compile_map_encoder, decoder, encoder, from_wire, pack, unpack
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.codec.msgpack_pieces import StepReader, Steps, encode_record, pieces
@@ -37,6 +42,14 @@ Wire = TypeVar("Wire", bound=Record)
 
 #: An empty map.
 EMPTY = b"\x80"
+#: The first byte of a typed body. No msgpack value starts with it.
+TYPED_MARK = b"\xc1"
+
+#: After the mark, a typed request has the token, the validator and the record.
+_encode_typed_request = msgspec.msgpack.Encoder().encode
+_decode_typed_request = msgspec.msgpack.Decoder(tuple[bytes, bytes, msgspec.Raw]).decode
+#: The start of a typed reply: the mark, index, last contact, known leader, and filtered by ACLs. The value follows.
+_TYPED_HEADER = Struct(">cQd??")
 
 _STRING = Shape(Kind.SCALAR, str, False)
 #: Cached bodies for each direction, and the maximum size of each: some megabytes in all.
@@ -51,6 +64,8 @@ class RequestForm:
     @ivar record: the type of the body. If it has C{options} and a C{token}, they are encoded among its fields.
     @param outward: C{request -> body's record}, if that is another type than the endpoint's; C{inward}: the opposite
         conversion.
+    @param typed: the endpoint's type, if typed bodies need no such conversion. Without it, converted requests are
+        never typed.
     """
 
     def __init__(
@@ -58,10 +73,27 @@ class RequestForm:
         record: type[Wire],
         outward: Callable[[Request], Wire] | None = None,
         inward: Callable[[Wire], Request] | None = None,
+        typed: type[Request] | None = None,
     ) -> None:
         self.record: type[Record] = record
         self._to_wire: Callable[[Any], Record] | None = outward
         self._from_wire: Callable[[Any], Record] | None = inward
+        self._typed_shape = Shape(Kind.RECORD, typed or record, False)
+
+    @cached_property
+    def is_typed(self) -> bool:
+        """Whether it has a typed form. Values without a declared type need the limits of the other decoder."""
+        if self._to_wire is not None and self._typed_shape.of is self.record:
+            return False
+        has_token = self._has_options or any(field.wire == "Token" for field in fields_of(self.record))
+        fields = typed_msgpack.nested_fields(self._typed_shape)
+        return has_token and not any(field.hide_wire or _is_undeclared(field.shape) for field in fields)
+
+    @cached_property
+    def _typed_decoder(self) -> Callable[[msgspec.Raw], Record]:
+        if not self.is_typed:
+            raise BadMessage("this request has no typed form")
+        return typed_msgpack.decoder(self._typed_shape)
 
     @cached_property
     def _has_options(self) -> bool:
@@ -97,6 +129,20 @@ class RequestForm:
             else self.read(body)
         )
 
+    def encode_typed(self, request: Record, token: str, validator: bytes = b"") -> bytes:
+        """As L{encode}, if L{is_typed}."""
+        secret = (token or getattr(request, "token", "")).encode("utf-8", "surrogateescape")
+        record = msgspec.Raw(typed_msgpack.encode(self._typed_shape, request))
+        return TYPED_MARK + _encode_typed_request((secret, validator, record))
+
+    def decode_typed(self, body: bytes) -> tuple[Record, str, bytes]:
+        """As L{decode}, and the validator."""
+        try:
+            secret, validator, record = _decode_typed_request(body[1:])
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise BadMessage(f"malformed msgpack: {error}") from None
+        return self._typed_decoder(record), secret.decode("utf-8", "surrogateescape"), validator
+
     def read(self, body: bytes) -> tuple[Record, str]:
         """Decode a body without the cache."""
         fields = _require_map(unpack(body))
@@ -114,6 +160,10 @@ class RequestForm:
 @lru_cache(_CACHED_BODIES_MAX)
 def _decode_request_cached(form: RequestForm, body: bytes) -> tuple[Record, str]:
     return form.read(body)
+
+
+def _is_undeclared(shape: Shape) -> bool:
+    return _is_undeclared(shape.of) if shape.kind in (Kind.LIST, Kind.MAP) else shape.kind is Kind.ANY
 
 
 _read_options = from_wire(QueryOptions)
@@ -309,6 +359,30 @@ class IndexedReply:
     def _decoder(self) -> Callable[[object], object]:
         return decoder(self._shape)
 
+    @cached_property
+    def is_typed(self) -> bool:
+        """Whether it has a typed form, which would contain fields that must not be sent."""
+        return not any(field.hide_wire for field in typed_msgpack.nested_fields(self._shape))
+
+    @cached_property
+    def _typed_decoder(self) -> Callable[[bytes], object]:
+        return typed_msgpack.decoder(self._shape)
+
+    def encode_typed(self, response: ReadResponse) -> Body:
+        """As L{encode}, if L{is_typed}."""
+        header = _TYPED_HEADER.pack(
+            TYPED_MARK, response.index, response.last_contact, response.known_leader, response.hidden
+        )
+        view, encode = response.view, self._encode_typed_value
+        value = encode(response.value) if view is None else view.rendering(encode, encode)
+        return header + value if isinstance(value, bytes) else chain((header,), value)
+
+    def _encode_typed_value(self, value: object) -> Body:
+        value = self._to_wire(value)
+        if weigh(value) <= PIECE_BYTES:
+            return typed_msgpack.encode(self._shape, value)
+        return pieces(self._shape, value, typed_msgpack.encode)
+
     def encode(self, response: ReadResponse, request: Record) -> Body:
         """Encode the map. If the value is cached, its bytes are cached, too."""
         view = response.view
@@ -333,6 +407,8 @@ class IndexedReply:
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
         """Decode the response with its metadata."""
+        if body[:1] == TYPED_MARK:
+            return _typed_response(body, self._from_wire(self._typed_decoder(body[_TYPED_HEADER.size :])))
         return _decode_reply_cached(self, body) if len(body) <= _CACHED_BYTES_MAX else self.read(body)
 
     def read(self, body: bytes) -> ReadResponse:
@@ -341,6 +417,11 @@ class IndexedReply:
         return self._read_response(self._from_wire(self._decoder(fields.get(self._field))), fields)
 
     def decode_in_steps(self, body: bytes) -> Steps:
+        if body[:1] == TYPED_MARK:
+            reader = StepReader(memoryview(body)[_TYPED_HEADER.size :], typed_msgpack.decoder)
+            value = yield from self._decode_value(reader)
+            reader.end()
+            return _typed_response(body, value)
         reader = StepReader(body)
         fields, decoded = yield from reader.fields({self._field: self._decode_value})
         reader.end()
@@ -360,6 +441,12 @@ class IndexedReply:
 @lru_cache(_CACHED_BODIES_MAX)
 def _decode_reply_cached(form: IndexedReply, body: bytes) -> ReadResponse:
     return form.read(body)
+
+
+def _typed_response(body: bytes, value: object) -> ReadResponse:
+    """Add the metadata of a typed reply to its value."""
+    _, index, contact, known, hidden = _TYPED_HEADER.unpack_from(body)
+    return ReadResponse(index, value, contact, known, hidden=hidden)
 
 
 def _int_or_zero(value: object) -> int:

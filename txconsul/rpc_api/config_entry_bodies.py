@@ -35,6 +35,8 @@ _LONG_STRING = b"\xdb"
 class _Change(RequestForm):
     """The encoding of requests that change an entry."""
 
+    is_typed = False  # the class of an entry depends on its kind
+
     def encode(self, request: Record, token: str) -> bytes:
         assert isinstance(request, ConfigEntryRequest)
         return pack(request_content(replace(request, token=token or request.token)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
@@ -12,7 +13,7 @@ from txconsul.interfaces import ICaller
 from txconsul.records.base import Record
 from txconsul.records.query import Relayed
 from txconsul.rpc.call import Body
-from txconsul.rpc_api.bodies import RawReply
+from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RawReply
 from txconsul.rpc_api.methods import SERVED, Method
 
 #: A longer reply of another server is passed on in pieces of this size.
@@ -45,20 +46,27 @@ class RPCEndpoint:
         row = self._served.get(method)
         if row is None:
             raise (UnknownMethod if method.partition(".")[0] in self._services else UnknownService)(method)
+        typed, validator = body[:1] == TYPED_MARK, b""
         try:
-            request, token = row.request.decode(body)
+            if typed:
+                request, token, validator = row.request.decode_typed(body)
+            else:
+                request, token = row.request.decode(body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
-        context = Relayed(token=token, source=source, method=method, body=body)
+        context = Relayed(token=token, source=source, validator=validator, method=method, body=body, typed=typed)
         response = self._door.call(row.name, request, context)
         if type(response) is Deferred:
-            return response.addCallback(_encode_reply, row, request)
-        return _encode_reply(response, row, request)
+            return response.addCallback(_encode_reply, row, request, context)
+        return _encode_reply(response, row, request, context)
 
 
-def _encode_reply(response: object, row: Method, request: Record) -> Body:
+def _encode_reply(response: Any, row: Method, request: Record, context: Relayed) -> Body:
     if type(response) is not RawReply:
-        return row.reply.encode(response, request)
+        form = row.reply
+        if context.typed and type(form) is IndexedReply and form.is_typed:
+            return form.encode_typed(response)
+        return form.encode(response, request)
     body = response.body
     if len(body) <= _RELAYED_BYTES:
         return body

@@ -26,10 +26,11 @@ from txconsul.records.base import Record
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
+from txconsul.rpc.frames import BODY_BYTES_MAX
 from txconsul.rpc.router import Router, Server
 from txconsul.rpc.snapshot.client import RemoteArchive
-from txconsul.rpc_api.bodies import LongReplyForm, RawReply
-from txconsul.rpc_api.methods import CALLED, Method
+from txconsul.rpc_api.bodies import LongReplyForm, RawReply, RequestForm
+from txconsul.rpc_api.methods import CALLED, SERVED, Method
 from txconsul.rpc_api.remote_errors import HOP, error_from_message
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
@@ -39,12 +40,14 @@ CALL_TIMEOUT = 60.0
 LONG_BYTES = 1 << 16
 
 _NO_CONNECTION = "rpc error getting client: "
+#: Looking up an enum member in its class is slow.
+_SERVER = Destination.SERVER
 
 
 class Calls(Protocol):
     """Sends calls. L{txconsul.rpc.pool.ConnectionPool} implements it."""
 
-    def call(self, peer: Peer, method: str, body: bytes, timeout: float) -> Deferred[bytes]:
+    def call(self, peer: Peer, method: str, body: bytes, timeout: float, framed: bool) -> Deferred[bytes]:
         """See L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
 
@@ -72,6 +75,7 @@ class Forwarder:
         peer_of: Callable[[Any], Peer],
         *,
         leader_address: Callable[[], str],
+        has_frames: Callable[[Any], bool] = lambda server: False,
         snapshots: Snapshots | None = None,
         hold_timeout: float = 7.0,
         default_query_time: float = 300.0,
@@ -83,6 +87,7 @@ class Forwarder:
         """
         @param peer_of: converts a server of the router for C{calls}.
         @param leader_address: returns the address of the leader's Raft; empty if there is no leader.
+        @param has_frames: whether a server accepts L{frames<txconsul.rpc.frames>} and typed bodies.
         @param snapshots: without it, snapshots can be saved and restored at the leader only.
         @param hold_timeout: seconds for which a server may hold a request while it has no leader.
         @param do_long: runs long work in steps, as L{Slices.result<txconsul.driver.TimeSlicer.result>}; without it,
@@ -91,6 +96,9 @@ class Forwarder:
         self._calls = calls
         self._router = router
         self._peer_of = peer_of
+        self._has_frames = has_frames
+        #: The last server that was called, its peer, and whether it has frames.
+        self._last: tuple[Server, Peer, bool] | None = None
         self._leader_address = leader_address
         self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str], Deferred[Any]]] = {}
         if snapshots is not None:
@@ -107,10 +115,10 @@ class Forwarder:
     def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
         """
         See L{RequestForwarder<txconsul.door.retries.RequestForwarder>}. A request that came by RPC is forwarded
-        unchanged, and its reply is returned as an L{RawReply}.
+        unchanged if the server can read it, and its reply is returned as an L{RawReply}.
         """
         server = self._choose_server(where, request, context)
-        peer = self._peer_of(server)
+        _, peer, framed = self._look_up(server)
         row = CALLED.get(method)
         if row is None:
             snapshot_call = self._snapshot_calls.get(method)
@@ -119,9 +127,13 @@ class Forwarder:
             return snapshot_call(peer, request, context.token).addErrback(self._on_failure, server)
         if type(context) is Relayed:
             name, body = context.method, context.body
+            if context.typed and not (framed and len(body) <= BODY_BYTES_MAX):
+                form = SERVED[name].request
+                body = form.encode(*form.decode_typed(body)[:2])
         else:
-            name, body = row.wire_name, row.request.encode(request, context.token)
-        response: Deferred[Any] = self._calls.call(peer, name, body, self._timeout(request))
+            name, body = row.wire_name, _encode_request(row.request, request, context.token, framed)
+        timeout = self._timeout(request)
+        response: Deferred[Any] = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX)
         response.addCallbacks(
             _raw_reply if type(context) is Relayed else self._decode_reply,
             self._on_failure,
@@ -140,9 +152,18 @@ class Forwarder:
         @return: as L{send}, but errors do not name the server.
         """
         row = CALLED[method]
-        body = row.request.encode(request, token)
-        response = self._calls.call(self._peer_of(server), row.wire_name, body, self.call_timeout)
+        _, peer, framed = self._look_up(server)
+        body = _encode_request(row.request, request, token, framed)
+        response = self._calls.call(
+            peer, row.wire_name, body, self.call_timeout, framed and len(body) <= BODY_BYTES_MAX
+        )
         return response.addCallback(self._decode_reply, row, request)
+
+    def _look_up(self, server: Server) -> tuple[Server, Peer, bool]:
+        last = self._last
+        if last is None or last[0] is not server:
+            last = self._last = server, self._peer_of(server), self._has_frames(server)
+        return last
 
     def _decode_reply(self, body: bytes, row: Method, request: Record) -> object:
         """Decode a reply. This returns a Deferred if it takes long."""
@@ -156,7 +177,7 @@ class Forwarder:
 
     def _choose_server(self, where: Destination, request: Any, context: Context) -> Server:
         router = self._router
-        if where is Destination.SERVER:
+        if where is _SERVER:
             return router.local()
         if where is Destination.DATACENTER:
             server = router.remote_server(request.datacenter)
@@ -192,6 +213,15 @@ class Forwarder:
             prefix = _NO_CONNECTION if isinstance(error, errors.Unreachable) else HOP
             raise type(error)(message if message.startswith(prefix) else prefix + message) from None
         failure.raiseException()
+
+
+def _encode_request(form: RequestForm, request: Record, token: str, framed: bool) -> bytes:
+    """A typed body if it can be sent in a frame, otherwise Consul's."""
+    if framed and form.is_typed:
+        body = form.encode_typed(request, token)
+        if len(body) <= BODY_BYTES_MAX:
+            return body
+    return form.encode(request, token)
 
 
 def _unreadable_reply(row: Method, error: Exception) -> errors.PeerMisbehaved:

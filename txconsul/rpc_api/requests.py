@@ -103,7 +103,9 @@ FORMS = {
     AssignServiceManualVIPsRequest: _same_fields(wire.AssignServiceManualVIPsBody, AssignServiceManualVIPsRequest),
     FederationStateOf: RequestForm(FederationStateQuery, _state_to_wire, _state_from_wire),
     OperatorUsageRequest: _same_fields(wire.UsageBody, OperatorUsageRequest),
-    ServiceSpecificRequest: RequestForm(wire.ServiceSpecificBody, _service_to_wire, _service_from_wire),
+    ServiceSpecificRequest: RequestForm(
+        wire.ServiceSpecificBody, _service_to_wire, _service_from_wire, typed=ServiceSpecificRequest
+    ),
 }
 NOBODY = RequestForm(wire.EmptyBody, lambda request: wire.EmptyBody(), lambda body: DCSpecificRequest())
 DATACENTERS = RequestForm(

@@ -1,0 +1,73 @@
+"""
+msgspec's own msgpack, for calls between txconsul agents. One call into C converts between bytes and declared types.
+
+It has the field names of L{txconsul.codec.gomsgpack}, whose decoders can also read it. So that module handles the
+rare values that msgspec refuses, such as strings that are not UTF-8.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import cache
+from types import GenericAlias
+from typing import Any
+
+import msgspec
+
+from txconsul.codec import gomsgpack
+from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
+
+#: Maps are sorted, as in Consul's format. Any other iterable is encoded as a list.
+_encode = msgspec.msgpack.Encoder(enc_hook=list, order="deterministic").encode
+
+
+def encode(shape: Shape, value: object) -> bytes:
+    """Encode a value of a declared type."""
+    try:
+        return _encode(value)
+    except UnicodeEncodeError:
+        return gomsgpack.pack(gomsgpack.encoder(shape)(value))
+
+
+@cache
+def decoder(shape: Shape) -> Callable[[bytes | memoryview | msgspec.Raw], Any]:
+    """The function that decodes a value of a declared type. It raises L{BadMessage<gomsgpack.BadMessage>}."""
+    decode_strictly = msgspec.msgpack.Decoder(_python_type(shape)).decode
+
+    def decode(data: bytes | memoryview | msgspec.Raw) -> object:
+        try:
+            try:
+                return decode_strictly(data)
+            except (msgspec.DecodeError, UnicodeDecodeError):
+                return gomsgpack.decoder(shape)(gomsgpack.unpack(memoryview(data)))
+        except RecursionError:  # a record may contain one of its own class
+            raise gomsgpack.BadMessage("malformed msgpack: nested too deeply") from None
+
+    return decode
+
+
+def nested_fields(shape: Shape) -> Iterator[Field]:
+    """The fields of all records that a value of this type may contain, at any depth."""
+    seen: set[type] = set()
+    shapes = [shape]
+    while shapes:
+        shape = shapes.pop()
+        if shape.kind in (Kind.LIST, Kind.MAP):
+            shapes.append(shape.of)
+        elif shape.kind is Kind.RECORD and shape.of not in seen:
+            seen.add(shape.of)
+            for field in fields_of(shape.of):
+                shapes.append(field.shape)
+                yield field
+
+
+def _python_type(shape: Shape) -> Any:
+    if shape.kind is Kind.ANY:
+        return Any
+    if shape.kind is Kind.LIST:
+        declared = GenericAlias(tuple, (_python_type(shape.of), ...))
+    elif shape.kind is Kind.MAP:
+        declared = GenericAlias(dict, (str, _python_type(shape.of)))
+    else:
+        declared = shape.of
+    return declared | None if shape.optional else declared

@@ -1,0 +1,140 @@
+"""Calls to a txconsul server, in L{frames<txconsul.rpc.frames>}."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.driver import Alarm, TimeSlicer
+from txconsul.errors import PeerMisbehaved, RemoteError
+from txconsul.rpc import frames
+from txconsul.rpc.frames import CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
+from txconsul.rpc.link import Link, LinkKey, PendingCall, Pool, lost_error
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT
+
+#: A longer reply is returned as a C{memoryview}. A copy of this size takes up to two milliseconds.
+_COPIED_BYTES_MAX = 1 << 20
+
+
+class FrameLink(Link):
+    """
+    A connection with frames to a server. Calls wait until the server is ready. So if it refuses the connection, none
+    was sent, and all may be repeated.
+    """
+
+    def __init__(self, pool: Pool, key: LinkKey) -> None:
+        super().__init__(pool, key)
+        self._connection = _ClientConnection(pool.clock, self._on_frame, self._on_closed)
+        self._calls: dict[int, PendingCall] = {}
+        #: What was received of long replies.
+        self._pieces: dict[int, bytearray] = {}
+
+    def connect(self) -> None:
+        self._dial(FirstByte.FRAMES, self._connection)
+
+    def _transmit(self, pending_call: PendingCall) -> None:
+        self.active += 1
+        pending_call.holder = self
+        self._calls[pending_call.sequence] = pending_call
+        self._connection.send(CALL, pending_call.sequence, b"%b %b" % (pending_call.method.encode(), pending_call.body))
+
+    def _disconnect(self) -> None:
+        self._connection.close()
+
+    def abandon(self, pending_call: PendingCall) -> bool:
+        """See L{CallHolder<txconsul.rpc.link.CallHolder>}."""
+        if self._calls.pop(pending_call.sequence, None) is not None:
+            self._pieces.pop(pending_call.sequence, None)
+            self._connection.send(frames.CANCEL, pending_call.sequence)
+            self._on_call_ended()
+        return True
+
+    def _on_frame(self, kind: int, number: int, payload: bytes) -> None:
+        """Frames of unknown calls are ignored: they were on their way when the call was cancelled."""
+        if kind == REPLY or kind == frames.ERROR or kind == frames.RESET:
+            pending_call = self._calls.pop(number, None)
+            if pending_call is None:
+                return
+            self._on_call_ended()
+            earlier = self._pieces.pop(number, None)
+            if kind == REPLY:
+                pending_call.end(payload if earlier is None else _complete_body(earlier, payload))
+            elif kind == frames.ERROR:
+                pending_call.fail(RemoteError(payload.decode("utf-8", "replace")))
+            else:
+                pending_call.fail(lost_error("stream reset"))
+        elif kind == frames.PIECE:
+            self._on_piece(number, payload)
+        elif kind != frames.READY:
+            raise BadFrame(f"a frame of the unknown kind {kind}")
+        elif not self._is_ready:
+            self._on_ready()
+
+    def _on_piece(self, number: int, piece: bytes) -> None:
+        pending_call = self._calls.get(number)
+        if pending_call is None:
+            return
+        body = self._pieces.setdefault(number, bytearray())
+        confirmed_steps = len(body) // WINDOW_STEP
+        body += piece
+        limit = self._pool.reply_bytes_max
+        if len(body) > limit:
+            self.abandon(pending_call)
+            pending_call.fail(PeerMisbehaved(f"{self.peer.address} sent a response of more than {limit} bytes"))
+            return
+        for _ in range(confirmed_steps, len(body) // WINDOW_STEP):
+            self._connection.send(frames.MORE, number)
+
+    def _on_closed(self, why: str) -> None:
+        calls, self._calls = self._calls, {}
+        self._pieces.clear()
+        self.active = 0
+        super()._on_closed(why)
+        TimeSlicer(self._pool.clock).run(_fail_in_steps(calls.values(), why or "session closed"))
+
+
+def _complete_body(body: bytearray, last_piece: bytes) -> bytes:
+    body += last_piece
+    return bytes(body) if len(body) <= _COPIED_BYTES_MAX else memoryview(body)  # type: ignore[return-value]
+
+
+def _fail_in_steps(calls: Iterable[PendingCall], why: str) -> Iterator[None]:
+    """A follower has the blocking queries of thousands of agents on one connection."""
+    for pending_call in calls:
+        pending_call.fail(lost_error(why))
+        yield
+
+
+class _ClientConnection(FrameConnection):
+    """The client's side of a connection. It sends pings, and accepts any data as their response."""
+
+    def __init__(
+        self, clock: IReactorTime, on_frame: Callable[[int, int, bytes], None], on_closed: Callable[[str], None]
+    ) -> None:
+        super().__init__(clock)
+        self.on_frame = on_frame  # type: ignore[method-assign, assignment]
+        self._closed = on_closed
+        self._keepalive = Alarm(clock, self._on_keepalive)
+        #: When the last ping was sent, until its timeout.
+        self._pinged_at: float | None = None
+
+    def connectionMade(self) -> None:
+        super().connectionMade()
+        self._keepalive.start(KEEPALIVE_INTERVAL)
+
+    def on_closed(self, why: str) -> None:
+        self._keepalive.cancel()
+        self._closed(why)
+
+    def _on_keepalive(self) -> None:
+        if self._pinged_at is None:
+            self._pinged_at = self._seconds()
+            self._keepalive.start(KEEPALIVE_TIMEOUT)
+            self.send(frames.PING, 0)
+        elif self.received_at < self._pinged_at:
+            self.close("no response to a keepalive ping")
+        else:
+            self._keepalive.set(self._pinged_at + KEEPALIVE_INTERVAL)
+            self._pinged_at = None
