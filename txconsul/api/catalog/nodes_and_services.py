@@ -350,7 +350,7 @@ class NoStreamingServer(Unavailable):
 def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]:
     action = _reads(catalog.health_service_nodes, prepare, _render_health, meta_on_error=False, cached=True)["GET"]
 
-    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    def serve(api: API, call: Call, request: Request) -> object:
         if not (call.prepared.options.use_cache and _uses_streaming(api, call)):
             return action.serve(api, call, request)
         deferred: Deferred[Any] = maybeDeferred(action.serve, api, call, request)
