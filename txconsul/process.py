@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import os
 import resource
+import select
 import signal
 import socket
 import sys
@@ -17,6 +18,7 @@ from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorCore, IReactorTime
+from twisted.internet.main import installReactor
 
 from txconsul.children import set_child_file_limit
 from txconsul.errors import TxconsulError
@@ -65,6 +67,14 @@ def notify(state: str, environment: Mapping[str, str] = os.environ) -> bool:
     except OSError:
         return False
     return True
+
+
+def install_agent_reactor() -> None:
+    """Install L{AgentReactor<txconsul.net.epoll_reactor.AgentReactor>}, if there is epoll and no reactor yet."""
+    if hasattr(select, "epoll") and "twisted.internet.reactor" not in sys.modules:
+        from txconsul.net.epoll_reactor import AgentReactor
+
+        installReactor(AgentReactor())
 
 
 def monotonic(reactor: IReactorTime) -> None:

@@ -11,7 +11,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionClosed
 from twisted.internet.interfaces import IHandshakeListener, IProtocol, IProtocolFactory, ITransport
 from twisted.internet.protocol import Factory, Protocol, connectionDone
-from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
@@ -22,7 +21,8 @@ from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import UNLIMITED, TLSLimits
-from txconsul.net.tls.errors import tls_connection, tls_error, untrusted_reason
+from txconsul.net.tls.errors import tls_error
+from txconsul.net.tls.transport import TLSFactory
 
 #: The host of an address that names none.
 LOOPBACK = "127.0.0.1"
@@ -145,8 +145,6 @@ class TLSHandshake(Protocol):
             self.transport.abortConnection()
 
     def handshakeCompleted(self) -> None:
-        if untrusted_reason(tls_connection(self.transport)):
-            return  # the connection is being closed for that
         inner = self._factory.buildProtocol(self.transport.getPeer())
         assert inner is not None
         inner.makeConnection(self.transport)
@@ -199,10 +197,9 @@ async def _connect(network: INetwork, target: Target, factory: Any, connect: Con
     if tls is None:
         return await connect(target, factory)
     creator = tls.settings.client(tls.verify, tls.protocols).creator(tls.name(target.host))
-    wrapped = TLSMemoryBIOFactory(creator, True, factory_for(lambda: TLSHandshake(factory)), network.clock)
-    wrapped.noisy = False
-    outer = await connect(target, wrapped)
-    return await outer.wrappedProtocol.completed
+    handshake = TLSHandshake(factory)
+    await connect(target, TLSFactory(creator, factory_for(lambda: handshake), is_client=True))
+    return await handshake.completed
 
 
 def _as_cannot_dial(reason: Failure, target: Target) -> Failure:

@@ -1,7 +1,8 @@
 """
-The default network: its own listeners for TCP and unix sockets, and Twisted's endpoints for everything else.
+The default network: its own listeners for TCP and unix sockets, its own TCP connections to IP addresses, and Twisted's
+endpoints for everything else.
 
-Each accepted connection is a L{Stream}, with one recv and at most one send in a turn. Protocols are ordinary
+Each of its own connections is a L{Stream}, with one recv and at most one send in a turn. Protocols are ordinary
 L{IProtocol}s, and run unchanged on L{ReactorNetwork}.
 """
 
@@ -30,11 +31,12 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
+from txconsul.net.connecting import ConnectionAttempt, parse_destination
 from txconsul.net.datagrams import open_datagrams
 from txconsul.net.inherited import inherited_listener
 from txconsul.net.interfaces import IReactor
 from txconsul.net.listeners import BACKLOG, open_listener
-from txconsul.net.poller import Poller, poller_for
+from txconsul.net.poller import Poller, ReactorPoller, poller_for
 from txconsul.net.reactor import ReactorNetwork, parse_datagrams, parse_description
 from txconsul.net.stream import SocketName, Stream, address_of
 
@@ -172,6 +174,8 @@ class DirectNetwork:
         self.clock: IReactor = reactor
         self._early = dict(early or {})
         self._poller = poller
+        # Outgoing connections are few, and some are Raft's: none waits behind others for a poller's share of a turn.
+        self._outgoing = poller or ReactorPoller(reactor)
         self._others = ReactorNetwork(reactor)
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
@@ -188,7 +192,12 @@ class DirectNetwork:
         return self._others.listen(description, factory)
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
-        return self._others.connect(description, factory)
+        destination = parse_destination(description)
+        if destination is None:
+            return self._others.connect(description, factory)
+        attempt = ConnectionAttempt(destination, factory, self.clock, self._outgoing)
+        attempt.start()
+        return attempt.connected
 
     def resolve(self, name: str) -> Deferred[str]:
         return self._others.resolve(name)

@@ -27,7 +27,7 @@ class IStreamTransport(ITransport, IConsumer, IPushProducer):
         """Close the connection at once; unsent data is lost."""
 
     def loseWriteConnection() -> None:
-        """Stop sending after what was written, and continue receiving. TLS needs L{txconsul.net.tls.half_close}."""
+        """Stop sending after what was written, and continue receiving."""
 
 
 class IReactor(IReactorCore, IReactorTime, IReactorFDSet, IReactorFromThreads):

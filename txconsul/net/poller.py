@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import select
 from collections.abc import Sequence
+from functools import partial
 from typing import Protocol
 
 from twisted.internet.error import ConnectionLost
@@ -77,12 +78,13 @@ class _WriteQueue:
 
     def __init__(self, reactor: IReactor) -> None:
         self._reactor = reactor
+        self._at_end_of_turn = getattr(reactor, "call_before_wait", None) or partial(reactor.callLater, 0)
         self._sending: list[IBufferedDescriptor] = []
         self._serving = False  # all are sent when this is over
 
     def send(self, descriptor: IBufferedDescriptor) -> None:
         if not self._sending and not self._serving:
-            self._reactor.callLater(0, self._send_all)
+            self._at_end_of_turn(self._send_all)
         self._sending.append(descriptor)
 
     def _send_all(self) -> None:
@@ -158,7 +160,8 @@ class EpollPoller(_WriteQueue):
                 self._left = events[done:]
                 break
         self._serving = False
-        self._send_all()
+        if self._sending:
+            self._send_all()
 
     @staticmethod
     def _handle_event(descriptor: IBufferedDescriptor, event: int) -> BaseException | None:

@@ -8,7 +8,7 @@ not accept is sent when it becomes writable. So a request that is answered in it
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
@@ -57,10 +57,12 @@ class Stream:
     """A connected socket, its protocol, and the data that is not sent yet."""
 
     __slots__ = (
+        "_before_send",
         "_close_reason",
         "_family",
         "_half_closeable",
         "_lost",
+        "_on_lost",
         "_peer",
         "_poller",
         "_producer",
@@ -89,8 +91,10 @@ class Stream:
         self._reactor = reactor
         self._poller = poller
         self._protocol: Any = None
+        self._on_lost: Callable[[], object] | None = None
         self._unsent: list[bytes | memoryview] = []
         self._size = 0
+        self._before_send: Callable[[], object] | None = None
         self._sending = False  # flush is due at the end of this turn
         self._reading = True
         self._writing = False
@@ -103,8 +107,9 @@ class Stream:
         self._half_closeable = False
         self.disconnecting = False
 
-    def start(self, protocol: IProtocol) -> None:
-        """Connect the protocol, and start reading."""
+    def start(self, protocol: IProtocol, on_lost: Callable[[], object] | None = None) -> None:
+        """Connect the protocol, and start reading. @param on_lost: called after its C{connectionLost}."""
+        self._on_lost = on_lost
         self._protocol = protocol
         self._half_closeable = IHalfCloseableProtocol.providedBy(protocol)
         self._poller.add(self)
@@ -164,11 +169,15 @@ class Stream:
         self._poller.remove(self)
         self._socket.close()
         self._unsent = []
+        self._before_send = None
         producer, self._producer = self._producer, None
         protocol, self._protocol = self._protocol, None
         if producer is not None:
             producer.stopProducing()
         protocol.connectionLost(reason)
+        on_lost, self._on_lost = self._on_lost, None
+        if on_lost is not None:
+            on_lost()
 
     # ---- writing ----
 
@@ -187,6 +196,15 @@ class Stream:
     def writeSequence(self, data: Iterable[bytes]) -> None:
         self.write(b"".join(data))
 
+    def call_before_send(self, function: Callable[[], object]) -> None:
+        """Call a function before the next send or orderly close. So TLS encrypts the writes of a turn together."""
+        if self._lost:
+            return
+        self._before_send = function
+        if not self._sending:
+            self._sending = True
+            self._poller.send(self)
+
     def _limit_unsent(self) -> None:
         if not self._writing:
             why = self.flush()
@@ -203,6 +221,11 @@ class Stream:
 
         @return: why the connection has ended, if it has.
         """
+        if self._lost:
+            return None
+        if (before_send := self._before_send) is not None:
+            self._before_send = None
+            before_send()
         self._sending = False
         held = self._unsent
         while held:
@@ -261,6 +284,8 @@ class Stream:
         """See L{ITCPTransport}: close once everything written is sent."""
         if self._lost or self.disconnecting:
             return
+        if self._before_send is not None:
+            self._before_send()
         self.disconnecting = True
         if not self._unsent:
             self._close_soon(ConnectionDone())

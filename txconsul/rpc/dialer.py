@@ -29,7 +29,7 @@ from txconsul.net.dialing import escape_argument, factory_for
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
-from txconsul.net.tls.half_close import HalfClosableTLSFactory
+from txconsul.net.tls.transport import TLSTransport
 from txconsul.rpc.server_port_protocols import FirstByte
 
 #: Seconds within which a connection must be established (Consul's default dial timeout).
@@ -101,9 +101,8 @@ class Dialer:
             first = _Announcing(bytes([kind]), protocol)
         else:
             outer, inner = (kind, b"") if kind is FirstByte.TLS_INSECURE else (FirstByte.TLS, bytes([kind]))
-            inside = secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer)
-            tls = HalfClosableTLSFactory(creator, True, factory_for(lambda: inside), self._network.clock)
-            first = _Announcing(bytes([outer]), tls.buildProtocol(None))
+            secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer)
+            first = _Announcing(bytes([outer]), TLSTransport(creator, secured, is_client=True))
         description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
             description += f":bindAddress={escape_argument(self._bind_address)}"
@@ -158,9 +157,7 @@ class _Secured(TimeoutMixin, _Announcing):
         self.setTimeout(DIAL_TIMEOUT)
 
     def handshakeCompleted(self) -> None:
-        """See L{IHandshakeListener}. This is also called when the certificate is not accepted."""
-        if self.transport.disconnecting:
-            return
+        """See L{IHandshakeListener}."""
         self.setTimeout(None)
         self.announce()
         self.ready.callback(None)

@@ -23,7 +23,8 @@ from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
-from txconsul.net.tls.half_close import HalfClosableTLS, HalfClosableTLSFactory
+from txconsul.net.tls.handshakes import HandshakeQueue
+from txconsul.net.tls.transport import TLSTransport
 
 #: Seconds within which a new connection must send its first byte (Consul's C{rpc_handshake_timeout}).
 HANDSHAKE_TIMEOUT = 5.0
@@ -93,6 +94,8 @@ class ServerPort(Factory):
         bytes are closed. The same makers are used inside TLS. The one for L{FirstByte.TLS_INSECURE} is only used inside
         TLS.
     @ivar connections: the open connections.
+    @ivar server_hosts: the IP addresses of the other servers. Their TLS handshakes do not wait behind those of client
+        agents, so that a new leader can be elected while thousands of these reconnect.
     """
 
     noisy = False
@@ -112,6 +115,8 @@ class ServerPort(Factory):
         """
         self.protocols: dict[int, Maker] = {}
         self.connections: dict[Connection, None] = {}
+        self.server_hosts: frozenset[str] = frozenset()
+        self.handshakes = HandshakeQueue(clock)
         self.clock = clock
         self.handshake_timeout = handshake_timeout
         self.connections_per_client_max = connections_per_client_max
@@ -202,7 +207,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         """
         Whether the connection is in use without a client certificate. Requests for a first certificate do not count.
         """
-        if self.inner is None or isinstance(self.inner, HalfClosableTLS) or self._inside is FirstByte.TLS_INSECURE:
+        if self.inner is None or isinstance(self.inner, TLSTransport) or self._inside is FirstByte.TLS_INSECURE:
             return False
         return self._inside is None or tls_connection(self.transport).get_peer_certificate() is None
 
@@ -241,8 +246,8 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         options = tls.incoming if kind is FirstByte.TLS else tls.insecure
         if options is None:
             return self._refuse(kind, "{peer} asks for TLS, for which there is no certificate: closed")
-        inside = Factory.forProtocol(lambda: Connection(port, "", kind))
-        return HalfClosableTLSFactory(options, False, inside, port.clock).buildProtocol(None)
+        handshakes = None if self.client in port.server_hosts else port.handshakes
+        return TLSTransport(options, Connection(port, "", kind), is_client=False, handshakes=handshakes)
 
     def _refuse(self, subject: object, text: str, **values: object) -> IProtocol | None:
         """Log why the connection gets no protocol, and return None."""

@@ -8,13 +8,13 @@ from OpenSSL import SSL, crypto
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred
 from twisted.internet.ssl import Certificate, CertificateOptions, trustRootFromCertificates
+from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.trial.unittest import TestCase
 
 from tests.net.tls.test_contexts import CA, CLIENT, SERVER
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.tls.certificates import Identity
-from txconsul.net.tls.contexts import wrap
 
 
 def _x509(certificate: Any) -> crypto.X509:
@@ -57,7 +57,7 @@ class PeerCase(TestCase):
                 options["trustRoot"] = trustRootFromCertificates([Certificate(_x509(CA[0]))])
             if protocols:
                 options["acceptableProtocols"] = list(protocols)
-            factory = wrap(CertificateOptions(**options), factory, self.network.clock)
+            factory = TLSMemoryBIOFactory(CertificateOptions(**options), False, factory, self.network.clock)
         port = await self.network.listen("tcp:0:interface=127.0.0.1", factory)
         self.addCleanup(port.stopListening)
         return f"127.0.0.1:{port.getHost().port}"

@@ -18,7 +18,7 @@ from tests.net.tls.test_contexts import CA, SERVER
 from txconsul.net.memory import Wire
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS
-from txconsul.net.tls.half_close import HalfClosableTLSFactory
+from txconsul.net.tls.transport import TLSFactory
 
 
 @implementer(IHalfCloseableProtocol)
@@ -93,8 +93,8 @@ class HalvesTests(SynchronousTestCase):
         def plain(protocol: Protocol) -> Any:
             return Factory.forProtocol(lambda: protocol)  # type: ignore[arg-type]
 
-        one.listen("tcp:1", HalfClosableTLSFactory(options, False, plain(server), clock))
-        other.connect("tcp:10.0.0.1:1", HalfClosableTLSFactory(creator, True, plain(client), clock))
+        one.listen("tcp:1", TLSFactory(options, plain(server), is_client=False))
+        other.connect("tcp:10.0.0.1:1", TLSFactory(creator, plain(client), is_client=True))
         for _ in range(200):
             clock.advance(0.01)
         self.assertEqual(clock.getDelayedCalls(), [])

@@ -11,8 +11,9 @@ from twisted.protocols.tls import TLSMemoryBIOFactory
 from tests.transports.tls.hosts import PORT, Host, HostsTestCase
 from txconsul.interfaces import ISecureNetwork
 from txconsul.net.dialing import factory_for
+from txconsul.net.tls import handshakes
 from txconsul.testing.contracts.networks import Collector, Echo
-from txconsul.transports.tls import connection, outgoing, wire
+from txconsul.transports.tls import outgoing, wire
 
 
 class PacketTests(HostsTestCase):
@@ -210,10 +211,10 @@ class HandshakeQueueTests(HostsTestCase):
     def test_turns(self) -> None:
         """Handshakes beyond the time of one turn run in later turns, first those that have begun."""
         clock, done = Clock(), []
-        queue = connection.HandshakeQueue(clock)
+        queue = handshakes.HandshakeQueue(clock)
 
         def step(number: int) -> None:
-            clock.rightNow += connection.TURN_SECONDS * 0.6
+            clock.rightNow += handshakes.TURN_SECONDS * 0.6
             done.append(number)
 
         for number in range(5):
@@ -227,8 +228,8 @@ class HandshakeQueueTests(HostsTestCase):
 
     def test_delayedHandshakes(self) -> None:
         """Connections whose handshakes had to wait work."""
-        self.patch(connection.HandshakeQueue, "is_busy", True)
-        self.patch(connection.HandshakeQueue, "run", lambda queue, step, is_first: self.clock.callLater(0.01, step))
+        self.patch(handshakes.HandshakeQueue, "is_busy", True)
+        self.patch(handshakes.HandshakeQueue, "run", lambda queue, step, is_first: self.clock.callLater(0.01, step))
         a, b = self.host("10.0.0.1"), self.host("10.0.0.2")
         self.assertTrue(self.send(a, b, seconds=0.2))
         self.assertTrue(self.send(a, b))

@@ -133,12 +133,20 @@ class InternalTLS:
                 protocols=(),
                 min_version=version,
                 cipher_suites=suites,
+                resume=True,
             )
             self.insecure = server_options(presented, protocols=(), min_version=version, cipher_suites=suites)
         caller = self._issued if self._issued.chain else self._own
         caller = caller._replace(trusted=(*self._own.trusted, *self._received_server_cas))
         # An agent without a certificate may not have the CA's certificate yet.
-        self._client = ClientTLS(caller, verify=bool(caller.trusted), min_version=version, cipher_suites=suites)
+        self._client = ClientTLS(
+            caller,
+            verify=bool(caller.trusted),
+            min_version=version,
+            cipher_suites=suites,
+            # A ticket lacks the intermediate certificates, which server_problem needs for Raft's connections.
+            resume=not self._configuration.server,
+        )
         self._mutual = MutualSettings(
             caller,
             (*self._agents_mesh, *self._issued.trusted),

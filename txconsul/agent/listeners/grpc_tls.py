@@ -14,7 +14,6 @@ from twisted.internet.defer import DeferredLock
 from twisted.internet.interfaces import IAddress, IOpenSSLServerConnectionCreator
 from twisted.internet.protocol import BaseProtocol, Factory, Protocol
 from twisted.internet.ssl import CertificateOptions
-from twisted.protocols.tls import TLSMemoryBIOProtocol
 from zope.interface import implementer
 
 from txconsul.agent.configuration.addresses import wildcard_last
@@ -26,6 +25,7 @@ from txconsul.interfaces import INetwork
 from txconsul.net.dialing import TLSHandshake
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.contexts import RenewableOptions, wrap
+from txconsul.net.tls.errors import tls_connection
 
 #: The most seconds for a handshake.
 HANDSHAKE_SECONDS = 5.0
@@ -117,7 +117,7 @@ class GRPCTLSPort:
 
     # ---- connections ----
 
-    def serverConnectionForTLS(self, tlsProtocol: TLSMemoryBIOProtocol) -> SSL.Connection:
+    def serverConnectionForTLS(self, tlsProtocol: object) -> SSL.Connection:
         """See L{IOpenSSLServerConnectionCreator}."""
         service = self._envoys or self._peers
         assert service is not None
@@ -139,10 +139,7 @@ class GRPCTLSPort:
 
 
 class _AfterTLS(Factory):
-    """
-    Starts HTTP/2 when the TLS handshake is done: a protocol that writes earlier is paused, and then does not read
-    either.
-    """
+    """Starts HTTP/2 when the TLS handshake is done, since the server name selects the gRPC server."""
 
     noisy = False
 
@@ -156,8 +153,7 @@ class _AfterTLS(Factory):
 
         def make_protocol() -> BaseProtocol:
             transport = handshake.transport
-            assert isinstance(transport, TLSMemoryBIOProtocol)
-            server = self._port.server_for(transport.getHandle())
+            server = self._port.server_for(tls_connection(transport))
             if server is None:
                 transport.abortConnection()
                 return Protocol()

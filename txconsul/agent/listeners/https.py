@@ -35,7 +35,7 @@ class HTTPSOptions(RenewableOptions):
         """
         settings = configuration.tls.https
         own = _read_identity(settings)
-        options = _tls_options(settings, own, issued if issued.chain else self._signed, _HTTP1)
+        options = _tls_options(settings, own, issued if issued.chain else self._signed, _HTTP1, resume=True)
 
         def apply() -> None:
             self._settings, self._own, self.options = settings, own, options
@@ -45,7 +45,7 @@ class HTTPSOptions(RenewableOptions):
     def use(self, signed: Identity) -> None:
         """Use this server's new certificate from the mesh's CA, unless one is configured."""
         self._signed = signed
-        self.options = _tls_options(self._settings, self._own, signed, _HTTP1)
+        self.options = _tls_options(self._settings, self._own, signed, _HTTP1, resume=True)
 
 
 def serves_envoys(configuration: Configuration) -> bool:
@@ -66,7 +66,7 @@ def _read_identity(settings: TLSProtocol) -> Identity:
 
 
 def _tls_options(
-    settings: TLSProtocol, own: Identity, issued: Identity, protocols: Sequence[bytes]
+    settings: TLSProtocol, own: Identity, issued: Identity, protocols: Sequence[bytes], *, resume: bool = False
 ) -> CertificateOptions:
     presented = own if own.chain else issued
     if not presented.chain:
@@ -77,4 +77,5 @@ def _tls_options(
         min_version=settings.tls_min_version,
         cipher_suites=settings.tls_cipher_suites,
         protocols=protocols,
+        resume=resume,
     )

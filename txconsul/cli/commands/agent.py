@@ -30,6 +30,10 @@ def run(call: Call) -> int:
         # Before the other imports, which take a while. Other transports are validated first, and open their own ports.
         early = open_early(configuration) if configuration.transports.are_default else {}
 
+        from txconsul.process import handle_signals, install_agent_reactor, monotonic, stop_once
+
+        install_agent_reactor()
+
         from twisted.internet import reactor
 
         from txconsul.agent.startup import assemble, explain_error, log_file, syslog
@@ -42,7 +46,6 @@ def run(call: Call) -> int:
         return 1
 
     from txconsul.agent.logs.formatting import start_logging
-    from txconsul.process import handle_signals, monotonic, stop_once
 
     monotonic(reactor)
     change_log_level = start_logging(configuration.log.level, configuration.log.json, file, syslog(configuration))

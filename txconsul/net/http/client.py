@@ -14,7 +14,6 @@ from urllib.parse import SplitResult, urljoin, urlsplit
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IProtocol, IProtocolFactory
-from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
 
 from txconsul.errors import PeerMisbehaved
@@ -24,6 +23,7 @@ from txconsul.net.dial_errors import as_cancelled
 from txconsul.net.dialing import LOOPBACK, Target, TLSOptions, as_go_error, dial, factory_for
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for, tunnel
+from txconsul.net.tls.transport import TLSFactory
 
 #: As many as Go's client follows.
 REDIRECTS_MAX = 10
@@ -220,7 +220,7 @@ def request(
     connection = HTTPClientProtocol()
     factory: IProtocolFactory = factory_for(lambda: connection)
     if tls is not None:
-        factory = TLSMemoryBIOFactory(tls, True, factory, network.clock)
+        factory = TLSFactory(tls, factory, is_client=True)
     encoded = "\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + data
     connecting: Deferred[IProtocol] = network.connect(description, factory)
     return connecting.addCallbacks(

@@ -8,7 +8,7 @@ Source: RFC 6125 and RFC 9525 (names), RFC 6066, section 3 (no server name for a
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from weakref import WeakKeyDictionary
@@ -31,6 +31,8 @@ from txconsul.net.tls.contexts import (
     trust_root,
 )
 from txconsul.net.tls.errors import set_untrusted, untrusted_reason, verify_callback
+from txconsul.net.tls.records import is_resumed
+from txconsul.net.tls.sessions import ClientSessions, SessionLifetime
 
 
 class CertificateError(Exception):
@@ -50,12 +52,14 @@ class ClientTLS:
         cipher_suites: Sequence[str] = (),
         now: float | None = None,
         limits: TLSLimits = UNLIMITED,
+        resume: bool = False,
     ) -> None:
         """
         @param verify: whether the certificate must be of a trusted authority and have the expected name.
         @param protocols: for ALPN, the preferred one first.
         @param min_version: as for L{server_options<txconsul.net.tls.contexts.server_options>}, like C{cipher_suites}.
         @param now: when certificates must be valid, in seconds since 1970; None for the time of each handshake.
+        @param resume: resume sessions with verified servers; see L{txconsul.net.tls.sessions}.
         @raise TLSUnusable: a version or cipher suite is unknown.
         """
         options = protocol_arguments(min_version, cipher_suites)
@@ -63,7 +67,8 @@ class ClientTLS:
             options["trustRoot"] = trust_root(identity) if identity.trusted else platformTrust()
         self._verify = verify
         self._protocols = list(protocols)
-        self._context = CertificateOptions(**options).getContext()
+        self._sessions = ClientSessions() if resume else None
+        self._context = CertificateOptions(**options, enableSessionTickets=resume).getContext()
         identity.load_into(self._context)
         limits.apply(self._context)
         if verify:
@@ -76,32 +81,73 @@ class ClientTLS:
 
     def creator(self, name: str | None) -> _Creator:
         """
-        Creates connections for L{twisted.protocols.tls.TLSMemoryBIOFactory}.
+        Creates connections for L{TLSTransport<txconsul.net.tls.transport.TLSTransport>}, or for Twisted's.
 
         @param name: the host name or address that the certificate must have; None for any.
         """
-        return _Creator(self._context, name, self._verify, self._protocols)
+        return _Creator(self._context, name, self._verify, self._protocols, self._sessions)
 
 
-#: The names to verify. Kept here because the connections' application data is Twisted's.
-_names: WeakKeyDictionary[SSL.Connection, str] = WeakKeyDictionary()
+class _Handshake:
+    """What is left to do for a connection when OpenSSL has verified the server's chain."""
+
+    def __init__(self, name: str | None, sessions: ClientSessions | None, server: Hashable) -> None:
+        self._name = name
+        self._sessions = sessions
+        self._key = (name, server)
+        self._lifetime: SessionLifetime | None = None
+        self._is_verified = False
+
+    def offer_session(self, connection: SSL.Connection) -> None:
+        """Try to resume the last session with this server."""
+        if self._sessions is not None:
+            self._lifetime = self._sessions.offer(self._key, connection)
+
+    def verify(self, connection: SSL.Connection) -> str:
+        """Return why the server is not accepted; empty if it is. A resumed session has its certificate, too."""
+        if self._name is not None and (problem := _name_problem(connection, self._name)):
+            return problem
+        if self._sessions is not None and not is_resumed(connection):
+            self._lifetime = SessionLifetime(connection.get_verified_chain() or ())
+        self._is_verified = True
+        return ""
+
+    def keep_session(self, connection: SSL.Connection) -> None:
+        """Keep the session for the next connection, if the server is accepted."""
+        if self._is_verified and self._sessions is not None and self._lifetime is not None:
+            self._sessions.keep(self._key, connection, self._lifetime)
+
+
+#: Kept here because the connections' application data is their transport.
+_handshakes: WeakKeyDictionary[SSL.Connection, _Handshake] = WeakKeyDictionary()
 
 
 @implementer(IOpenSSLClientConnectionCreator)
 class _Creator:
-    def __init__(self, context: SSL.Context, name: str | None, verify: bool, protocols: list[bytes]) -> None:
+    def __init__(
+        self,
+        context: SSL.Context,
+        name: str | None,
+        verify: bool,
+        protocols: list[bytes],
+        sessions: ClientSessions | None,
+    ) -> None:
         self._context = context
         self._name = name
         self._verify = verify
         self._protocols = protocols
+        self._sessions = sessions
 
     def clientConnectionForTLS(self, protocol: IProtocol) -> SSL.Connection:
         connection = SSL.Connection(self._context, None)
         connection.set_app_data(protocol)
         if self._protocols:
             connection.set_alpn_protos(self._protocols)
-        if self._verify and self._name is not None:
-            _names[connection] = self._name
+        if self._verify:
+            transport = getattr(protocol, "transport", None)  # Twisted's TLS has none yet
+            server = None if transport is None else transport.getPeer()
+            _handshakes[connection] = handshake = _Handshake(self._name, self._sessions, server)
+            handshake.offer_session(connection)
         if self._name and not _is_address(self._name):
             # An invalid name fails later, when the certificate is verified.
             with suppress(UnicodeError):
@@ -113,18 +159,29 @@ def _is_address(name: str) -> bool:
     return isIPAddress(name) or isIPv6Address(name)
 
 
-def _info_callback(connection: SSL.Connection, where: int, ret: int) -> None:
-    """Verifies the name when the handshake is done. OpenSSL calls this, so it must not raise."""
-    name = _names.get(connection)
-    if not where & SSL.SSL_CB_HANDSHAKE_DONE or name is None or untrusted_reason(connection):
-        return
+def _name_problem(connection: SSL.Connection, name: str) -> str:
     try:
         (verify_ip_address if _is_address(name) else verify_hostname)(connection, name)
     except (VerificationError, ValueError, UnicodeError):
-        why = f"certificate is not valid for {name}"
-    except Exception as error:
-        why = str(error)
-    else:
+        return f"certificate is not valid for {name}"
+    return ""
+
+
+def _info_callback(connection: SSL.Connection, where: int, ret: int) -> None:
+    """Verifies the name when the handshake is done. OpenSSL calls this, so it must not raise."""
+    is_done = where & SSL.SSL_CB_HANDSHAKE_DONE
+    if not is_done and where != SSL.SSL_CB_CONNECT_EXIT:
         return
-    set_untrusted(connection, why)
-    connection.get_app_data().failVerification(Failure(CertificateError(why)))
+    handshake = _handshakes.get(connection)
+    if handshake is None or untrusted_reason(connection):
+        return
+    if not is_done:  # this follows the end of the handshake, and each ticket that TLS 1.3 sends later
+        handshake.keep_session(connection)
+        return
+    try:
+        why = handshake.verify(connection)
+    except Exception as error:
+        why = str(error) or type(error).__name__
+    if why:
+        set_untrusted(connection, why)
+        connection.get_app_data().failVerification(Failure(CertificateError(why)))

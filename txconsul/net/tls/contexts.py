@@ -8,7 +8,7 @@ Source: the C{tls} block of Consul's agent configuration; OpenSSL's names of cip
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -21,12 +21,13 @@ from twisted.internet.ssl import (
     TLSVersion,
     trustRootFromCertificates,
 )
-from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOFactory
 from zope.interface import implementer
 
 from txconsul.net.tls.certificates import Identity, TLSUnusable
 from txconsul.net.tls.errors import verify_callback
-from txconsul.net.tls.half_close import WithoutFrames
+from txconsul.net.tls.handshakes import HandshakeQueue
+from txconsul.net.tls.sessions import SessionLifetime
+from txconsul.net.tls.transport import TLSFactory
 
 if TYPE_CHECKING:
     from constantly import NamedConstant  # type: ignore[import-untyped]
@@ -57,6 +58,9 @@ CIPHER_SUITES = {
     "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA": "ECDHE-RSA-AES128-SHA",
     "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA": "ECDHE-RSA-AES256-SHA",
 }
+
+#: See L{SSL.Context.set_verify}.
+_Verify = Callable[[SSL.Connection, crypto.X509, int, int, int], bool]
 
 
 class TLSLimits(NamedTuple):
@@ -97,6 +101,7 @@ def server_options(
     min_version: str = "",
     cipher_suites: Sequence[str] = (),
     protocols: Sequence[bytes] = (b"http/1.1",),
+    resume: bool = False,
 ) -> CertificateOptions:
     """
     The TLS options of a listener.
@@ -106,6 +111,8 @@ def server_options(
     @param min_version: a key of L{TLS_VERSIONS}; empty means TLS 1.2.
     @param cipher_suites: keys of L{CIPHER_SUITES}, for TLS 1.2 and below; empty means Twisted's default.
     @param protocols: for ALPN.
+    @param resume: let clients resume their sessions; see L{txconsul.net.tls.sessions}. The context is then replaced
+        from time to time, so do not change it.
     @raise TLSUnusable: something is missing, or a name is unknown.
     """
     if not identity.chain:
@@ -115,15 +122,45 @@ def server_options(
         if not identity.trusted:
             raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names an authority")
         options["trustRoot"] = trust_root(identity)
-    certificate_options = CertificateOptions(**options)
-    context = certificate_options.getContext()
-    identity.load_into(context)
-    certificate_options.certificate = identity.chain[0]  # only to be read: the context exists already
-    context.set_alpn_select_callback(partial(_select_protocol, tuple(protocols)))
-    if verify_incoming:
-        context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback)
-        trust_partial_chains(context)
-    return certificate_options
+
+    def create(verify: _Verify) -> CertificateOptions:
+        certificate_options = CertificateOptions(**options, enableSessionTickets=resume)
+        context = certificate_options.getContext()
+        identity.load_into(context)
+        certificate_options.certificate = identity.chain[0]  # only to be read: the context exists already
+        context.set_alpn_select_callback(partial(_select_protocol, tuple(protocols)))
+        if verify_incoming:
+            context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, verify)
+            trust_partial_chains(context)
+        return certificate_options
+
+    return _ResumingOptions(create) if resume else create(verify_callback)
+
+
+class _ResumingOptions(CertificateOptions):
+    """Only the context that has issued a ticket can decrypt it. So a new context ends all sessions."""
+
+    def __init__(self, create: Callable[[_Verify], CertificateOptions]) -> None:
+        self._create = create
+        self._renew()
+
+    def _renew(self) -> None:
+        self._lifetime = SessionLifetime()
+        self._current = self._create(partial(_verify_for, self._lifetime))
+        self.certificate = self._current.certificate
+
+    def getContext(self) -> SSL.Context:
+        if self._lifetime.is_over:
+            self._renew()
+        return self._current.getContext()
+
+
+def _verify_for(
+    lifetime: SessionLifetime, connection: SSL.Connection, certificate: crypto.X509, number: int, depth: int, good: int
+) -> bool:
+    if good:
+        lifetime.limit_to(certificate)
+    return verify_callback(connection, certificate, number, depth, good)
 
 
 def _select_protocol(ours: Sequence[bytes], connection: SSL.Connection, theirs: Sequence[bytes]) -> Any:
@@ -183,19 +220,11 @@ class RenewableOptions:
         return SSL.Connection(self.options.getContext(), None)
 
 
-class _Transport(WithoutFrames, BufferingTLSTransport):
-    """Twisted's transport; see L{WithoutFrames}."""
-
-
-def wrap(
-    options: CertificateOptions | RenewableOptions, factory: IProtocolFactory, clock: IReactorTime
-) -> TLSMemoryBIOFactory:
+def wrap(options: CertificateOptions | RenewableOptions, factory: IProtocolFactory, clock: IReactorTime) -> TLSFactory:
     """
-    Wrap a factory in TLS.
+    Wrap the factory of a listener in TLS.
 
     @param options: see L{server_options}.
     @param clock: an L{IReactorTime}.
     """
-    secure = TLSMemoryBIOFactory(options, False, factory, clock)
-    secure.protocol = _Transport
-    return secure
+    return TLSFactory(options, factory, is_client=False, handshakes=HandshakeQueue(clock))

@@ -18,7 +18,7 @@ _NOT_YET_VALID, _EXPIRED = 9, 10
 #: OpenSSL's errors for a peer that does not speak TLS.
 _NO_TLS = frozenset({"wrong version number", "http request", "packet length too long", "record layer failure"})
 
-#: Kept here because the connections' application data is Twisted's.
+#: Kept here because the connections' application data is their transport.
 _untrusted: WeakKeyDictionary[SSL.Connection, str] = WeakKeyDictionary()
 
 

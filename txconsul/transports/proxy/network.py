@@ -14,6 +14,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
+from txconsul.net.connecting import CONNECT_SECONDS
 from txconsul.net.dialing import Target
 from txconsul.net.reactor import parse_description
 from txconsul.net.throttled_log import ThrottledLog
@@ -23,9 +24,6 @@ from txconsul.transports.providers import refuse_unknown_options
 from txconsul.transports.proxy.options import OPTIONS, parse_direct_networks, read_proxy
 from txconsul.transports.tls.link import LAN_CONNECT_SECONDS, WAN_CONNECT_SECONDS
 from txconsul.transports.tls.network import GossipOverTLS
-
-#: Twisted's default timeout of a connection attempt.
-CONNECT_SECONDS = 30.0
 
 #: The options of the transport C{tls} that apply here too. Those that allow plaintext do not.
 _GOSSIP_OPTIONS = ("max_connections",)

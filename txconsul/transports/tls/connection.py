@@ -1,13 +1,7 @@
-"""
-One TLS connection between agents.
-
-Twisted's TLS transport does a handshake as soon as its bytes arrive. Here handshakes take turns, because thousands of
-members may connect at once.
-"""
+"""One TLS connection between agents. It has a limited lifetime, and gets its protocol after the handshake."""
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
@@ -22,10 +16,9 @@ from zope.interface import implementer
 from txconsul.errors import Unavailable
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.errors import tls_error
+from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.transports.tls.wire import ALERT_RECORD, HANDSHAKE_RECORD, INCOMPATIBLE
 
-#: Seconds of one turn after which further handshakes wait.
-TURN_SECONDS = 0.003
 #: Seconds after which a connection is closed. So a certificate that has expired, or whose CA was removed, loses access.
 LIFETIME_SECONDS = 600.0
 #: Seconds that the other side has to read the rest and to close its side.
@@ -35,46 +28,6 @@ _READ_BYTES = 1 << 15
 
 class TLSFailed(Unavailable):
     """There is no TLS connection with the other agent, and a new attempt would end alike. The text has the reason."""
-
-
-class HandshakeQueue:
-    """
-    Runs the steps of handshakes, for a limited time in each turn of the reactor. Those that have begun come first, so
-    that under overload some end in time instead of none.
-    """
-
-    def __init__(self, clock: IReactorTime) -> None:
-        self._clock = clock
-        self._first_steps: deque[Callable[[], object]] = deque()
-        self._later_steps: deque[Callable[[], object]] = deque()
-        self._spent = 0.0
-        self._next_turn: IDelayedCall | None = None
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether a new step would have to wait."""
-        return self._spent >= TURN_SECONDS or bool(self._first_steps or self._later_steps)
-
-    def run(self, step: Callable[[], object], *, is_first: bool = True) -> None:
-        """Run a step now, or in a later turn. @param is_first: whether it begins a handshake."""
-        if not self.is_busy:
-            self._measure(step)
-        else:
-            (self._first_steps if is_first else self._later_steps).append(step)
-
-    def _measure(self, step: Callable[[], object]) -> None:
-        started_at = self._clock.seconds()
-        try:
-            step()
-        finally:
-            self._spent += self._clock.seconds() - started_at
-            if (self._spent or self.is_busy) and self._next_turn is None:
-                self._next_turn = self._clock.callLater(0, self._start_turn)
-
-    def _start_turn(self) -> None:
-        self._next_turn, self._spent = None, 0.0
-        while (steps := self._later_steps or self._first_steps) and self._spent < TURN_SECONDS:
-            self._measure(steps.popleft())
 
 
 @implementer(ITransport)

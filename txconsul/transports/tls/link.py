@@ -13,8 +13,9 @@ from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import as_cancelled
 from txconsul.net.dialing import factory_for
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.transports.context import TransportContext
-from txconsul.transports.tls.connection import HandshakeQueue, TLSConnection, TLSFailed
+from txconsul.transports.tls.connection import TLSConnection, TLSFailed
 
 #: The default of the option C{max_connections}.
 CONNECTIONS_MAX = 128

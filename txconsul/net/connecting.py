@@ -1,0 +1,170 @@
+"""Outgoing TCP connections of the default network. Each becomes a L{Stream}."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from functools import lru_cache
+from typing import NamedTuple
+
+from twisted.internet.abstract import isIPAddress, isIPv6Address
+from twisted.internet.defer import Deferred
+from twisted.internet.error import ConnectBindError, ConnectingCancelledError, NoProtocol, TimeoutError, getConnectError
+from twisted.internet.interfaces import IDelayedCall, IProtocol, IProtocolFactory, IWriteDescriptor
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from txconsul.net.interfaces import IReactor
+from txconsul.net.poller import Poller
+from txconsul.net.reactor import parse_description
+from txconsul.net.stream import Stream, address_of
+
+#: Twisted's default timeout of a connection attempt.
+CONNECT_SECONDS = 30
+#: Parsed endpoint strings that are kept, since health checks connect to the same ones again and again.
+DESTINATIONS_MAX = 4096
+
+
+class Destination(NamedTuple):
+    """@ivar source: the local address; empty for the system's choice."""
+
+    family: socket.AddressFamily
+    address: tuple[str, int]
+    timeout: int
+    source: str
+
+
+@lru_cache(DESTINATIONS_MAX)
+def parse_destination(description: str) -> Destination | None:
+    """
+    Parse an endpoint string for TCP to an IP address; None for all others, and for invalid ones.
+
+    >>> parse_destination("tcp:10.0.0.1:8300").address, parse_destination("tcp:example.org:80")
+    (('10.0.0.1', 8300), None)
+    """
+    kind, positional, named = parse_description(description)
+    arguments = dict(zip(("host", "port"), positional, strict=False)) | named
+    host, port, source = arguments.pop("host", ""), arguments.pop("port", ""), arguments.pop("bindAddress", "")
+    timeout = arguments.pop("timeout", str(CONNECT_SECONDS))
+    if kind != "tcp" or arguments or not port.isdecimal() or not timeout.isdecimal() or int(port) > 0xFFFF:
+        return None
+    is_address = isIPv6Address if ":" in host else isIPAddress
+    if not all(is_address(address) and "%" not in address for address in (host, source or host)):
+        return None
+    return Destination(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, int(port)), int(timeout), source)
+
+
+@implementer(IWriteDescriptor)
+class ConnectionAttempt:
+    """
+    Connects a socket. It starts and stops the factory, and has the errors of Twisted's endpoints.
+
+    @ivar connected: fires with the protocol, never within L{start}. It can be cancelled.
+    """
+
+    def __init__(self, destination: Destination, factory: IProtocolFactory, reactor: IReactor, poller: Poller) -> None:
+        self.connected: Deferred[IProtocol] = Deferred(self._on_cancelled)
+        self._destination = destination
+        self._factory = factory
+        self._reactor = reactor
+        self._poller = poller
+        self._socket: socket.socket | None = None
+        self._call: IDelayedCall | None = None
+        self._is_watched = False
+
+    def start(self) -> None:
+        """Start to connect."""
+        self._factory.doStart()
+        try:
+            is_connected = self._connect()
+        except (OSError, ConnectBindError) as error:
+            why = getConnectError(error) if isinstance(error, OSError) else error.with_traceback(None)
+            self._call = self._reactor.callLater(0, self._fail, why)
+            return
+        if is_connected:
+            self._call = self._reactor.callLater(0, self._succeed)
+        else:
+            self._is_watched = True
+            self._reactor.addWriter(self)
+            self._call = self._reactor.callLater(self._destination.timeout, self._fail, TimeoutError())
+
+    def _connect(self) -> bool:
+        """Return whether the socket is connected already, as it usually is to a port of this machine."""
+        family, address, _, source = self._destination
+        self._socket = new_socket = socket.socket(family)
+        new_socket.setblocking(False)
+        new_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if source:
+            try:
+                new_socket.bind((source, 0))
+            except OSError as error:
+                raise ConnectBindError(error.errno, error.strerror) from None
+        number = new_socket.connect_ex(address)
+        if number == errno.EINPROGRESS:
+            number = new_socket.connect_ex(address)  # this only asks for the state
+        if number not in (0, errno.EISCONN, errno.EALREADY):
+            raise OSError(number, os.strerror(number))
+        return number != errno.EALREADY
+
+    # ---- the reactor's side ----
+
+    def fileno(self) -> int:
+        """The socket's number, or -1."""
+        return -1 if self._socket is None else self._socket.fileno()
+
+    def logPrefix(self) -> str:
+        return type(self._factory).__name__
+
+    def doWrite(self) -> None:
+        """The attempt is over."""
+        if (error := self._socket_error()) is None:
+            self._succeed()
+        else:
+            self._fail(error)
+
+    def connectionLost(self, reason: Failure) -> None:
+        """The attempt has failed, or the reactor stops."""
+        if self._socket is not None:
+            self._fail(self._socket_error() or getConnectError(reason.value))
+
+    def _socket_error(self) -> Exception | None:
+        assert self._socket is not None
+        number = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        return getConnectError((number, os.strerror(number))) if number else None
+
+    # ---- the end ----
+
+    def _succeed(self) -> None:
+        family, address, _, _ = self._destination
+        try:
+            protocol = self._factory.buildProtocol(address_of(family, address))
+            if protocol is None:
+                raise NoProtocol()
+        except Exception:
+            self._fail(Failure())
+            return
+        connected = self._stop_waiting()
+        if connected is not None:  # the factory may have cancelled the attempt
+            Stream(connected, address, self._reactor, self._poller).start(protocol, self._factory.doStop)
+        if not self.connected.called:
+            self.connected.callback(protocol)
+
+    def _fail(self, why: Exception | Failure) -> None:
+        if (unconnected := self._stop_waiting()) is not None:
+            unconnected.close()
+        self._factory.doStop()
+        self.connected.errback(why)
+
+    def _on_cancelled(self, connected: Deferred[IProtocol]) -> None:
+        if self._call is not None:
+            self._fail(ConnectingCancelledError(address_of(self._destination.family, self._destination.address)))
+
+    def _stop_waiting(self) -> socket.socket | None:
+        """Return the socket, which this attempt no longer owns."""
+        if self._call is not None and self._call.active():
+            self._call.cancel()
+        if self._is_watched:
+            self._reactor.removeWriter(self)
+        taken, self._socket, self._call = self._socket, None, None
+        return taken

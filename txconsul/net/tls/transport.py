@@ -1,0 +1,384 @@
+"""
+TLS on a connection of any network, in the place of Twisted's C{TLSMemoryBIOProtocol}.
+
+It takes a fraction of the time for each message, handshakes can take turns, and one side can stop sending and still
+receive, as with TCP. Go's programs use that, to end a snapshot's archive for example.
+
+Source: RFC 8446, section 6.1: a close_notify alert closes one direction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import cast
+
+from OpenSSL import SSL, crypto
+from twisted.internet.error import ConnectionDone, ConnectionLost
+from twisted.internet.interfaces import (
+    IAddress,
+    IHalfCloseableProtocol,
+    IHandshakeListener,
+    INegotiated,
+    IOpenSSLClientConnectionCreator,
+    IOpenSSLServerConnectionCreator,
+    IProducer,
+    IProtocol,
+    IProtocolFactory,
+    ITCPTransport,
+    ITransport,
+)
+from twisted.internet.protocol import connectionDone
+from twisted.internet.ssl import CertificateOptions
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.tls.handshakes import HandshakeQueue
+from txconsul.net.tls.records import RECORD_BYTES_MAX, Records
+
+#: Makes OpenSSL's connections.
+Creator = CertificateOptions | IOpenSSLClientConnectionCreator | IOpenSSLServerConnectionCreator
+
+_log = Logger()
+
+
+@implementer(IProtocol, IStreamTransport, INegotiated)
+class TLSTransport:
+    """
+    The protocol of a connection, and the transport of the protocol inside TLS.
+
+    That protocol is connected at once. What it writes before the end of the handshake is kept without a limit. An
+    L{IHandshakeListener} is called when the peer is accepted. An L{IHalfCloseableProtocol} gets C{readConnectionLost}
+    when the peer stops sending, and has to close the connection itself.
+    """
+
+    __slots__ = (
+        "_call_before_send",
+        "_connection",
+        "_creator",
+        "_handshakes",
+        "_has_received",
+        "_is_client",
+        "_is_established",
+        "_is_over",
+        "_is_paused",
+        "_is_queued",
+        "_producer",
+        "_protocol",
+        "_read_ended",
+        "_reason",
+        "_records",
+        "_sent_close_notify",
+        "_size",
+        "_unsent",
+        "_write_ended",
+        "disconnecting",
+        "transport",
+    )
+    transport: IStreamTransport
+
+    def __init__(
+        self, creator: Creator, protocol: IProtocol, *, is_client: bool, handshakes: HandshakeQueue | None = None
+    ) -> None:
+        """@param handshakes: None to do each step of the handshake as soon as its bytes arrive."""
+        self.disconnecting = False
+        self._creator = creator
+        self._protocol = protocol
+        self._is_client = is_client
+        self._handshakes = handshakes
+        self._unsent: list[bytes] = []
+        self._size = 0
+        self._producer: IProducer | None = None
+        self._reason: Failure | None = None
+        self._has_received = self._is_queued = self._is_paused = False  # during the handshake
+        self._is_established = self._is_over = False
+        self._read_ended = self._write_ended = self._sent_close_notify = False
+
+    # ---- the protocol of the connection ----
+
+    def makeConnection(self, transport: ITransport) -> None:
+        self.transport = transport  # type: ignore[assignment]
+        self._call_before_send: Callable[[Callable[[], object]], object] | None
+        self._call_before_send = getattr(transport, "call_before_send", None)
+        self._connection = connection = self._create_connection()
+        self._records = Records(connection)
+        self._protocol.makeConnection(self)
+        if self._is_client:
+            connection.set_connect_state()
+            self._continue_handshake()
+        else:
+            connection.set_accept_state()
+
+    def _create_connection(self) -> SSL.Connection:
+        creator = self._creator
+        if isinstance(creator, CertificateOptions):
+            return SSL.Connection(creator.getContext(), None)
+        create = creator.clientConnectionForTLS if self._is_client else creator.serverConnectionForTLS  # type: ignore[union-attr]
+        return create(self)  # type: ignore[arg-type]
+
+    def connectionMade(self) -> None:
+        """See L{IProtocol}. L{makeConnection} does all of it."""
+
+    def dataReceived(self, data: bytes) -> None:
+        if self._is_over or self._read_ended:
+            return
+        if not self._is_established:
+            self._on_handshake_data(data)
+            return
+        records = self._records
+        plaintext, error = records.decrypt(data)
+        if self._unsent or (not plaintext and records.has_output):  # the peer may have started another handshake
+            self._encrypt_unsent()
+        if plaintext:
+            self._protocol.dataReceived(plaintext)
+        if error is None or self._is_over:
+            return
+        if isinstance(error, SSL.ZeroReturnError):
+            self._on_close_notify()
+        else:
+            self._close(error)
+
+    def _on_close_notify(self) -> None:
+        self._read_ended = True
+        if self._sent_close_notify and self.disconnecting:
+            self._close()
+        elif IHalfCloseableProtocol.providedBy(self._protocol):
+            self._protocol.readConnectionLost()
+        else:
+            self.loseConnection()
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        if self._reason is not None:
+            reason = self._reason
+        elif not self._read_ended and isinstance(reason.value, ConnectionDone):
+            reason = Failure(ConnectionLost())  # only close_notify shows that nothing is missing
+        self._is_over = self.disconnecting = True
+        self._unsent, self._reason, self._producer = [], None, None
+        protocol = self._protocol
+        del self._protocol  # it refers to this object, as the application data may: break the cycles
+        if hasattr(self, "_connection"):  # or its creator has failed, and the protocol was never connected
+            self._connection.set_app_data(None)
+            self._connection.set_shutdown(SSL.SENT_SHUTDOWN)  # or OpenSSL would not resume the session
+            protocol.connectionLost(reason)
+
+    # ---- the handshake ----
+
+    def _on_handshake_data(self, data: bytes) -> None:
+        if not data:
+            return
+        self._connection.bio_write(data)
+        is_first, self._has_received = not self._has_received, True
+        handshakes = self._handshakes
+        if handshakes is None:
+            self._continue_handshake()
+            return
+        # A client that waits for the first step is still read, so that none is done for one that has given up.
+        if handshakes.is_busy and not is_first:
+            self._is_paused = True
+            self.transport.pauseProducing()
+        if not self._is_queued:
+            self._is_queued = True
+            handshakes.run(self._run_queued_step, is_first=is_first)
+
+    def _run_queued_step(self) -> None:
+        self._is_queued = False
+        if self._is_paused:
+            self._is_paused = False
+            self.transport.resumeProducing()
+        try:
+            self._continue_handshake()
+        except Exception:  # an application's error ends only its own connection
+            _log.failure("unhandled error while serving a connection")
+            self.abortConnection()
+
+    def _continue_handshake(self) -> None:
+        if self._is_over:
+            return
+        try:
+            self._connection.do_handshake()
+        except SSL.WantReadError:
+            self._send_output()
+            return
+        except SSL.Error as error:
+            self._close(error)
+            return
+        if self._is_over:  # see failVerification
+            return
+        self._is_established = True
+        self._encrypt_unsent()
+        if IHandshakeListener.providedBy(self._protocol):
+            self._protocol.handshakeCompleted()
+        self.dataReceived(b"")  # what has arrived with the last message of the handshake
+        self._records.shrink()
+
+    def failVerification(self, reason: Failure) -> None:
+        """Refuse the peer during the handshake. Nothing more is sent or delivered."""
+        self._reason = reason
+        self.abortConnection()
+
+    # ---- writing ----
+
+    def write(self, data: bytes) -> None:
+        """See L{ITransport}. Data is dropped once the connection is lost or closing."""
+        if self.disconnecting or self._write_ended or not data:
+            return
+        self._unsent.append(data)
+        self._size += len(data)
+        if self._call_before_send is None or self._size >= RECORD_BYTES_MAX:
+            self._encrypt_unsent()
+        elif len(self._unsent) == 1:
+            self._call_before_send(self._encrypt_unsent)
+
+    def writeSequence(self, data: Iterable[bytes]) -> None:
+        self.write(b"".join(data))
+
+    def _encrypt_unsent(self) -> None:
+        """Pass on what was written, and after it the close_notify that is due."""
+        if not self._is_established or self._is_over:
+            return
+        if self._unsent:
+            output, left, error = self._records.encrypt(b"".join(self._unsent))
+            self._unsent, self._size = [left] if left else [], len(left)
+            self.transport.write(output)
+            if error is not None:
+                if not isinstance(error, SSL.WantReadError):
+                    self._close(error)
+                return
+        else:
+            self._send_output()
+        if (self.disconnecting or self._write_ended) and not self._unsent and not self._is_over:
+            self._send_close_notify()
+
+    def _send_output(self) -> None:
+        if output := self._records.take_output():
+            self.transport.write(output)
+
+    # ---- closing ----
+
+    def loseConnection(self) -> None:
+        """
+        See L{ITransport}. The peer closes first: to close here could reset the connection before it has read all.
+        """
+        if self.disconnecting:
+            return
+        self.disconnecting = True
+        if self._is_established:
+            self._encrypt_unsent()
+        elif not self._unsent:
+            self.abortConnection()
+
+    def loseWriteConnection(self) -> None:
+        """Stop sending after what was written, and continue receiving."""
+        self._write_ended = True
+        self._encrypt_unsent()
+
+    def _send_close_notify(self) -> None:
+        if not self._sent_close_notify:
+            self._sent_close_notify = True
+            with suppress(SSL.Error):
+                self._connection.shutdown()
+            self._send_output()
+        if self._read_ended and self.disconnecting:
+            self._close()
+
+    def _close(self, error: SSL.Error | None = None) -> None:
+        """Send OpenSSL's last bytes, such as an alert, and close the connection."""
+        if self._is_over:
+            return
+        self._is_over = self.disconnecting = True
+        if error is not None:
+            self._reason = Failure(error.with_traceback(None))
+        producer = self._producer
+        self.unregisterProducer()  # Twisted's transports would wait for it
+        self._send_output()
+        self.transport.loseConnection()
+        if producer is not None:
+            producer.stopProducing()
+
+    def abortConnection(self) -> None:
+        """Close the connection at once; unsent data is lost."""
+        self._is_over = self.disconnecting = True
+        self.transport.abortConnection()
+
+    # ---- producers ----
+
+    def registerProducer(self, producer: IProducer, streaming: bool) -> None:
+        if self._is_over:
+            producer.stopProducing()
+        else:
+            self.transport.registerProducer(producer, streaming)
+            self._producer = producer
+
+    def unregisterProducer(self) -> None:
+        if self._producer is not None:
+            self._producer = None
+            self.transport.unregisterProducer()
+
+    def pauseProducing(self) -> None:
+        self.transport.pauseProducing()
+
+    def resumeProducing(self) -> None:
+        self.transport.resumeProducing()
+
+    def stopProducing(self) -> None:
+        self.transport.stopProducing()
+
+    # ---- addresses and options ----
+
+    def getPeer(self) -> IAddress:  # type: ignore[override]  # also of a unix socket
+        return self.transport.getPeer()
+
+    def getHost(self) -> IAddress:  # type: ignore[override]
+        return self.transport.getHost()
+
+    def getTcpNoDelay(self) -> bool:
+        return cast(ITCPTransport, self.transport).getTcpNoDelay()
+
+    def setTcpNoDelay(self, enabled: bool) -> None:
+        cast(ITCPTransport, self.transport).setTcpNoDelay(enabled)
+
+    def getTcpKeepAlive(self) -> bool:
+        return cast(ITCPTransport, self.transport).getTcpKeepAlive()
+
+    def setTcpKeepAlive(self, enabled: bool) -> None:
+        cast(ITCPTransport, self.transport).setTcpKeepAlive(enabled)
+
+    def getHandle(self) -> SSL.Connection:
+        """OpenSSL's connection."""
+        return self._connection
+
+    def getPeerCertificate(self) -> crypto.X509 | None:
+        """The peer's certificate, if it has one."""
+        return self._connection.get_peer_certificate()
+
+    @property
+    def negotiatedProtocol(self) -> bytes | None:
+        """The result of ALPN, if there is one."""
+        return self._connection.get_alpn_proto_negotiated() or None
+
+
+@implementer(IProtocolFactory)
+class TLSFactory:
+    """Puts the protocols of another factory inside TLS; see L{TLSTransport} for the parameters."""
+
+    def __init__(
+        self, creator: Creator, factory: IProtocolFactory, *, is_client: bool, handshakes: HandshakeQueue | None = None
+    ) -> None:
+        self._creator = creator
+        self._factory = factory
+        self._is_client = is_client
+        self._handshakes = handshakes
+
+    def doStart(self) -> None:
+        self._factory.doStart()
+
+    def doStop(self) -> None:
+        self._factory.doStop()
+
+    def buildProtocol(self, addr: IAddress | None) -> TLSTransport | None:
+        protocol = self._factory.buildProtocol(addr)  # type: ignore[arg-type]
+        if protocol is None:
+            return None
+        return TLSTransport(self._creator, protocol, is_client=self._is_client, handshakes=self._handshakes)
