@@ -41,6 +41,7 @@ class BadMessage(Corrupt):
     """The data is not valid msgpack, or has another structure than expected."""
 
 
+_strict_packer = msgpack.Packer(use_bin_type=False, autoreset=True)
 #: Any other iterable is encoded as a list.
 _packer = msgpack.Packer(use_bin_type=False, autoreset=True, unicode_errors="surrogateescape", default=list)
 _packer_single = msgpack.Packer(
@@ -49,9 +50,17 @@ _packer_single = msgpack.Packer(
 _packer_new_spec = msgpack.Packer(use_bin_type=True, autoreset=True, unicode_errors="surrogateescape")
 
 
-#: Encode any value with the old specification; maps must be sorted already.
-pack: Callable[[object], bytes] = _packer.pack
-#: The same with 32-bit floats.
+def pack(value: object) -> bytes:
+    """Encode any value with the old specification; maps must be sorted already."""
+    packed: bytes
+    try:
+        packed = _strict_packer.pack(value)  # in half the time: an error handler makes the packer copy each string
+    except (UnicodeEncodeError, TypeError):
+        packed = _packer.pack(value)
+    return packed
+
+
+#: Like L{pack}, with 32-bit floats.
 pack_single: Callable[[object], bytes] = _packer_single.pack
 
 
@@ -254,6 +263,39 @@ def _bind_constant(names: dict[str, object], value: object) -> str:
     return name
 
 
+def _bind_converter(
+    names: dict[str, object], compile: Callable[[type[Record]], Callable[[T], U]], record: type[Record]
+) -> str:
+    """
+    Bind the function for a nested record. Its first call compiles it, and puts the result in its own place.
+
+    A record that contains its own class keeps an indirect call. Python's stack is the limit of its nesting, and a
+    leader must not accept deeper commands than servers of earlier releases can decode.
+    """
+
+    def compile_and_convert(value: T) -> U:
+        convert = LazyConverter(compile, record) if _contains(record, record, set()) else compile(record)
+        names[name] = convert
+        return convert(value)
+
+    name = _bind_constant(names, compile_and_convert)
+    return name
+
+
+def _contains(record: type[Record], wanted: type[Record], visited: set[type[Record]]) -> bool:
+    """Whether a record can contain one of a class, at any depth."""
+    visited.add(record)
+    for field in fields_of(record):
+        shape = field.shape
+        while shape.kind in (Kind.LIST, Kind.MAP):
+            shape = shape.of
+        if shape.kind is Kind.RECORD and (
+            shape.of is wanted or (shape.of not in visited and _contains(shape.of, wanted, visited))
+        ):
+            return True
+    return False
+
+
 def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> str:
     """The expression that encodes the value of C{expression}."""
     if shape.kind is Kind.SCALAR or shape.kind is Kind.BYTES:
@@ -261,7 +303,7 @@ def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
     if shape.kind is Kind.ANY:
         return f"_any({expression})"
     if shape.kind is Kind.RECORD:
-        inner = _bind_constant(names, LazyConverter(to_wire, shape.of))
+        inner = _bind_converter(names, to_wire, shape.of)
         source = f"{inner}({expression})"
     elif shape.kind is Kind.LIST:
         if shape.of.kind in (Kind.SCALAR, Kind.BYTES):
@@ -298,7 +340,7 @@ def _decoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
     if shape.kind is Kind.ANY:
         return f"_any({expression})"
     if shape.kind is Kind.RECORD:
-        return f"{_bind_constant(names, LazyConverter(from_wire, shape.of))}({expression})"
+        return f"{_bind_converter(names, from_wire, shape.of)}({expression})"
     zero = _bind_constant(names, _zero_value(shape.of))
     inner = f"({_decoder_source(shape.of, 'x', names)} if x is not None else {zero})"
     if shape.kind is Kind.LIST:
@@ -319,8 +361,7 @@ def _zero_value(shape: Shape) -> object:
 
 class LazyConverter(Generic[T, U]):
     """
-    Compiles the function for a record when it is first used: a nested record may be recursive, and a program does not
-    use all records.
+    Compiles the function for a record when it is first used, because a program does not use all records.
 
     @param compile: L{to_wire} or L{from_wire}.
     """

@@ -10,8 +10,9 @@ Source: Consul's documentation of the KV store, sessions and transactions; docs/
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from txconsul.codec.config_entry import read_request, request_content
@@ -61,7 +62,7 @@ from txconsul.state.store import Store
 from txconsul.state.txn import transact
 
 
-class Row(NamedTuple):
+class Row(msgspec.Struct, frozen=True):
     """
     How one type of command is decoded and applied.
 
@@ -72,7 +73,7 @@ class Row(NamedTuple):
     record: type[Record]
     function: Callable[[Store, int, Any], object]
     read: Callable[[bytes], Record] | None = None
-    write: Callable[[Any], bytes] | None = None
+    write: Callable[[Any], bytes] = encode
 
 
 def _apply_kv(store: Store, index: int, request: KVSRequest) -> object:
@@ -288,6 +289,8 @@ COMMANDS: dict[int, Row] = {
     Command.PEERING_SECRETS_WRITE: _peering_command(SecretsWriteRequest, lambda s, i, r: s.peerings.write_secrets(r)),
 }
 
+_TYPE_BYTES = [bytes([value]) for value in range(256)]
+
 
 def encode_command(type_: int, record: Record, *, ignorable: bool = False) -> bytes:
     """
@@ -295,9 +298,7 @@ def encode_command(type_: int, record: Record, *, ignorable: bool = False) -> by
 
     @param ignorable: whether a server that does not know the command may skip it.
     """
-    write = COMMANDS[type_].write
-    body = encode(record) if write is None else write(record)
-    return bytes([type_ | IGNORABLE if ignorable else type_]) + body
+    return _TYPE_BYTES[type_ | IGNORABLE if ignorable else type_] + COMMANDS[type_].write(record)
 
 
 def decode_command(data: bytes) -> tuple[int, Record | None]:
@@ -315,7 +316,7 @@ def decode_command(data: bytes) -> tuple[int, Record | None]:
     if row is not None:
         if row.read is not None:
             return type_, row.read(data[1:])
-        return type_, decode(row.record, memoryview(data)[1:])
+        return type_, decode(row.record, data[1:])
     if data[0] & IGNORABLE:
         return type_, None
     raise UnknownCommand(f"cannot apply a command of type {_command_name(type_)}: this program does not know it")
