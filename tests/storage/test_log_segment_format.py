@@ -22,7 +22,6 @@ from txconsul.storage.log_segment_format import (
     encode_batch,
     encode_frames,
     encode_segment_header,
-    frame_bytes,
 )
 from txconsul.storage.segments import SegmentLog
 from txconsul.testing.contracts.stores import entries
@@ -83,7 +82,6 @@ class FrameTests(SynchronousTestCase):
         self.assertEqual(terms, [entry.term for entry in given_entries])
         for entry, offset in zip(given_entries, offsets, strict=True):
             self.assertEqual(decode_frame(data, offset - at, entry.index), entry)
-        self.assertEqual(sum(map(frame_bytes, given_entries)), len(data) - batch_bytes([0] * len(given_entries)))
 
     @given(st.data())
     def test_damagedBatch(self, drawn: st.DataObject) -> None:

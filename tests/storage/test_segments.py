@@ -64,8 +64,13 @@ class GroupCommitTests(SynchronousTestCase):
         self.disk.operations.clear()
 
     def test_oneWriteAndOneSync(self) -> None:
-        """Entries of many calls are written with one write and one fdatasync."""
-        for index in range(2, 100):
+        """Entries of many calls are written with one write and one fdatasync, over zeros that were written ahead."""
+        self.log_store.append(entries(2, 1))
+        self.log_store.sync()
+        self.worker.settle()
+        self.assertEqual(self.disk.operations, [("write", FIRST), ("write", FIRST), ("sync", FIRST)])
+        self.disk.operations.clear()
+        for index in range(3, 100):
             self.log_store.append(entries(index, 1))
         synced = self.log_store.sync()
         self.worker.settle()

@@ -5,13 +5,14 @@ The in-memory index of a segmented log: the positions of durable entries, the te
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
+from itertools import accumulate
 
 import msgspec
 
 from txconsul.records.raft.log import Entry
-from txconsul.storage.log_segment_format import BATCHES_FROM, Cut, frame_bytes
+from txconsul.storage.log_segment_format import BATCHES_FROM, Cut
 
 #: The memory of an entry in addition to its data: the record (80), its ints (64), the header of its data (33), its time
 #: (48), a place in a list (8), and rounding by the allocator.
@@ -135,25 +136,30 @@ class Tail:
     C{bytes_max}.
 
     @ivar first: index of the oldest cached entry, or the expected index of the next one.
-    @ivar bytes: their estimated memory.
     """
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._entries: list[Entry] = []
         self._gone = 0  # dropped entries at the front, deleted when there are many
+        #: The estimated memory of all entries ever cached, before each of C{_entries} and after the last.
+        self._totals = array("Q", [0])
         self.first = 1
-        self.bytes = 0
+
+    @property
+    def bytes(self) -> int:
+        """The estimated memory of the entries."""
+        return self._totals[-1] - self._totals[self._gone]
 
     def __len__(self) -> int:
         return len(self._entries) - self._gone
 
-    def append(self, entries: Sequence[Entry], frames: int) -> None:
-        """Cache new entries. C{frames} is their total length on disk, an estimate of their data."""
+    def append(self, entries: Sequence[Entry], lengths: Sequence[int]) -> None:
+        """Cache new entries. C{lengths} are those on disk, an estimate of their data."""
         if len(self._entries) == self._gone:
             self.first = entries[0].index
         self._entries.extend(entries)
-        self.bytes += frames + ENTRY_OVERHEAD_BYTES * len(entries)
+        self._totals.extend(accumulate(map(ENTRY_OVERHEAD_BYTES.__add__, lengths), initial=self._totals.pop()))
 
     def get(self, index: int) -> Entry:
         """Return a cached entry."""
@@ -167,24 +173,21 @@ class Tail:
     def truncate(self, index: int) -> None:
         """Remove all entries after C{index}."""
         keep = max(index - self.first + 1, 0) + self._gone
-        for entry in self._entries[keep:]:
-            self.bytes -= _memory_bytes(entry)
-        del self._entries[keep:]
+        del self._entries[keep:], self._totals[keep + 1 :]
         if len(self._entries) == self._gone:
-            self._entries.clear()
-            self._gone = self.bytes = 0
+            self._delete_dropped()
             self.first = index + 1
 
     def trim(self, durable: int) -> None:
         """Drop entries until the cache is within its limit. Entries after C{durable} always stay."""
-        while self.bytes > self._bytes_max and self.first <= durable and self._gone < len(self._entries):
-            self.bytes -= _memory_bytes(self._entries[self._gone])
-            self._gone += 1
-            self.first += 1
-        if self._gone > 256 and self._gone * 2 > len(self._entries):
-            del self._entries[: self._gone]
-            self._gone = 0
+        excess = bisect_left(self._totals, self._totals[-1] - self._bytes_max, self._gone) - self._gone
+        count = min(excess, durable - self.first + 1)
+        if count > 0:
+            self._gone += count
+            self.first += count
+            if self._gone > 256 and self._gone * 2 > len(self._entries):
+                self._delete_dropped()
 
-
-def _memory_bytes(entry: Entry) -> int:
-    return frame_bytes(entry) + ENTRY_OVERHEAD_BYTES
+    def _delete_dropped(self) -> None:
+        del self._entries[: self._gone], self._totals[: self._gone]
+        self._gone = 0

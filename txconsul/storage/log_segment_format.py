@@ -188,14 +188,6 @@ def batch_bytes(lengths: Sequence[int]) -> int:
     return BATCH_HEADER_BYTES + 4 * len(lengths) + sum(lengths)
 
 
-def frame_bytes(entry: Entry) -> int:
-    """The length of an entry's frame."""
-    size = _FRAME_BYTES + len(entry.data or b"")
-    if entry.extensions is not None or len(entry.appended_at) != _TIME_BYTES:
-        size += _EXTRA.size + len(entry.extensions or b"") + len(entry.appended_at)
-    return size
-
-
 def _header_crc(head: bytes | memoryview, salt: bytes, offset: int) -> int:
     return crc32(head, crc32(_PLACE.pack(salt, offset)))
 

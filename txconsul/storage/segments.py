@@ -54,6 +54,10 @@ TAIL_BYTES_MAX = 8 * 1024 * 1024
 _READ_BYTES_MAX = 1024 * 1024
 #: The most entries taken at once, so that a call that needs a few does not copy a long tail.
 _SLICE_ENTRIES_MAX = 1024
+#: Zeros that are written ahead of small batches. The first write to a preallocated block changes the file's metadata,
+#: which doubles the time of a sync. With these, only one sync in many pays that.
+_ZEROS_AHEAD_BYTES = 128 * 1024
+_SMALL_BATCH_BYTES = _ZEROS_AHEAD_BYTES // 4
 
 
 class _Flight(msgspec.Struct):
@@ -138,6 +142,7 @@ class SegmentLog:
         self._released = False
         self._ended_already = False
         self._write_descriptor: int | None = None  # of the last segment; used only in the thread
+        self._zeros_end = 0  # of the zeros written ahead in that segment; used only in the thread
         self._reading: tuple[Segment, int] | None = None
         self._to_delete: list[str] = []  # files to delete, the oldest first; used only in the thread
 
@@ -159,10 +164,7 @@ class SegmentLog:
         encode_frames(entries, self._parts, self._lengths)
         if not before:
             self._pending_first = first
-            added = sum(self._lengths)
-        else:
-            added = sum(self._lengths[before:])
-        self._tail.append(entries, added)
+        self._tail.append(entries, self._lengths[before:])
         if not self.last:
             self.first = first
             self._terms.truncate(0)
@@ -419,7 +421,7 @@ class SegmentLog:
                 files.unlink(new)
             raise
         self._close_write_descriptor()
-        self._write_descriptor = descriptor
+        self._write_descriptor, self._zeros_end = descriptor, 0
         with suppress(OSError):  # the segment is durable without it, and the next start writes the note
             write_newest(files, self._directory, Newest(segment.sequence, files.size(descriptor)))
 
@@ -429,6 +431,11 @@ class SegmentLog:
         with DiskErrors(segment.path):
             if self._write_descriptor is None:
                 self._write_descriptor = files.open(segment.path, os.O_RDWR)
+            end = segment.end + len(data)
+            if end > self._zeros_end and len(data) <= _SMALL_BATCH_BYTES:
+                # first, because a failed write must not leave a complete batch
+                self._zeros_end = min(end + _ZEROS_AHEAD_BYTES, segment.capacity)
+                write_all(files, self._write_descriptor, bytes(self._zeros_end - end), end)
             write_all(files, self._write_descriptor, data, segment.end)
         with DiskErrors(segment.path, is_lost=True):  # after a failed sync, the disk may have anything (fsync-gate)
             files.sync_data(self._write_descriptor)
