@@ -37,6 +37,16 @@ class Core(Protocol):
         """Return all outputs since the last call, in the order in which they must be carried out."""
 
 
+class Waiter(Protocol):
+    """Gets the outcome of some work, once. A Deferred is one; a plain object costs less than a callback on it."""
+
+    def callback(self, result: object, /) -> None:
+        """The work has succeeded. This must not raise."""
+
+    def errback(self, error: Exception, /) -> None:
+        """The work has failed. This must not raise."""
+
+
 #: A timer that fires more than this late waits for another turn.
 LATE_SECONDS = 0.05
 
@@ -112,18 +122,21 @@ class Driver:
         carry_out: Mapping[type, Callable[[Any], object]],
         drained: Callable[[], object] = lambda: None,
         failed: Callable[[Failure], object] | None = None,
+        feed: Callable[[], object] = lambda: None,
     ) -> None:
         """
         @param carry_out: a function for each output type; see L{HOLD}.
         @param drained: called after all outputs were carried out.
         @param failed: called with an exception of any of these functions or of the core. The driver has stopped then.
             Without it, the exception goes to the reactor.
+        @param feed: called before the outputs are collected, for inputs that the core gets in batches.
         """
         self.core = core
         self._clock = clock
         self._carry_out = carry_out
         self._drained = drained
         self._failed = failed
+        self._feed = feed
         self._alarm = Alarm(clock, self._on_alarm)
         self._soon: IDelayedCall | None = None
         self._draining = False
@@ -151,6 +164,7 @@ class Driver:
             self._soon = None
         self._draining = True
         try:
+            self._feed()
             self._carry_out_all()
             if not self._stopped:
                 self._drained()

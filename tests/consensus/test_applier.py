@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -43,7 +44,7 @@ class BudgetTests(SynchronousTestCase):
         machine: Any = SlowMachine(clock, entry_seconds, waking_seconds)
         applier = Applier(log, machine, clock, lambda: None, lambda _, reason: reason.raiseException(), list, float)
         for index in range(1, ENTRIES + 1) if proposed else ():
-            applier.add_proposal(index, EntryType.COMMAND, b"x", object())
+            applier.add_proposals(index, EntryType.COMMAND, [b"x"], [object()], [Deferred()])
         applier.commit(ENTRIES)
         clock.advance(0)
         self.assertEqual(applier.applied, ENTRIES)

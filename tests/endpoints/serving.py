@@ -15,7 +15,7 @@ from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import Read
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.server_context import ServerContext
-from txconsul.driver import finish
+from txconsul.driver import Waiter, finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import RequestRefused
 from txconsul.records.kv.sessions import Session
@@ -66,6 +66,10 @@ class Committing:
         result = self._machine.apply(self.last_index, data, record)
         self._machine.applied(self.last_index)
         return fail(result) if isinstance(result, Exception) else succeed(result)
+
+    def submit(self, data: bytes, record: object, waiter: Waiter) -> None:
+        """Pass on the outcome of L{propose}."""
+        self.propose(data, record).addCallbacks(waiter.callback, lambda failure: waiter.errback(failure.value))
 
     def verify(self) -> Deferred[None] | None:
         """Return the configured result."""

@@ -10,22 +10,22 @@ An unknown command stops the applying. A newer release can continue from there.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable
+from itertools import count, repeat
 
-from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.consensus.snapshots import Swap
+from txconsul.driver import Waiter
 from txconsul.errors import LeadershipLost, UnknownCommand
 from txconsul.interfaces import ILogStore, IStateMachine
 from txconsul.records.raft.log import EntryType
 
 #: A slice ends after this many seconds, so that heartbeats are not delayed.
 _SLICE_SECONDS = 0.005
-#: That includes the work at the end of a batch, such as waking watches. Entries get at least this share of the time.
+#: That includes waking watches and passing on the results. Entries get at least this share of the time.
 _APPLY_SHARE_MIN = 0.25
 #: Entries and bytes to read from the log at once.
 _READ_ENTRIES = 256
@@ -34,8 +34,10 @@ _READ_BYTES_MAX = 1 << 20
 _LOG_FROM = 1000
 _LOG_SECONDS = 3.0
 
-#: A proposal: index, type of the entry, its data, the caller's record, and the Deferred of the caller.
-_Proposal = tuple[int, int, bytes | None, object, "Deferred[object]"]
+_COMMAND = EntryType.COMMAND.value
+
+#: A proposal: index, type of the entry, its data, the caller's record, and who gets the result.
+_Proposal = tuple[int, int, bytes | None, object, Waiter]
 
 
 class Applier:
@@ -84,7 +86,7 @@ class Applier:
         self._working = False
         #: The share of the latest slice that applying its entries took.
         self._apply_share = 1.0
-        self._results: list[tuple[Deferred[object], object]] = []
+        self._results: list[tuple[Waiter, object]] = []
         self._logged_at: float | None = None
         self._started_at = 0.0
         self._started_at_index = 0
@@ -94,15 +96,16 @@ class Applier:
         self.obstacle = ""
         self.blocked_at = 0.0
 
-    def add_proposal(self, index: int, kind: int, data: bytes | None, record: object) -> Deferred[Any]:
+    def add_proposals(
+        self, first: int, kind: int, data: Iterable[bytes | None], records: Iterable[object], waiters: Iterable[Waiter]
+    ) -> None:
         """
-        Register a proposal of this server. Its index is higher than all before.
+        Register consecutive proposals of this server.
 
-        @return: a Deferred firing with the state machine's result, or with the index if the entry is not a command.
+        @param first: the index of the first one, which is higher than all before.
+        @param waiters: each gets the state machine's result, or the index if the entry is not a command.
         """
-        waiting: Deferred[object] = Deferred()
-        self._pending.append((index, kind, data, record, waiting))
-        return waiting
+        self._pending.extend(zip(count(first), repeat(kind), data, records, waiters, strict=False))
 
     def unapplied(self) -> list[object]:
         """The records of this server's proposals that are not applied yet, in order."""
@@ -111,7 +114,7 @@ class Applier:
     def give_up(self, after: int, error: Callable[[], Exception]) -> None:
         """Fail all proposals with an index above C{after}."""
         pending = self._pending
-        failing: list[Deferred[object]] = []
+        failing: list[Waiter] = []
         while pending and pending[-1][0] > after:
             failing.append(pending.pop()[4])
         for waiting in reversed(failing):
@@ -199,8 +202,9 @@ class Applier:
             except UnknownCommand as error:
                 self.obstacle = f"log entry {self.applied + 1} needs a newer release of txconsul: {error}"
                 self.blocked_at = self._clock.seconds()
+            applying = self._clock.seconds() - started_at
             if self.applied > before:
-                self._end_batch(started_at)
+                self._machine.applied(self.applied)
         except Exception:
             self._stopped = True
             self._failed(f"applying entry {self.applied + 1}", Failure())
@@ -213,6 +217,8 @@ class Applier:
                 waiting.errback(result)
             else:
                 waiting.callback(result)
+        total = self._clock.seconds() - started_at
+        self._apply_share = max(applying / total, _APPLY_SHARE_MIN) if total > 0 else 1.0
         if self.obstacle:
             self._blocked()
         elif self.applied < self._last_applicable_index() and not self._stopped:
@@ -222,12 +228,6 @@ class Applier:
         elif self._logged_at is not None:
             self._log_end()
         self._moved()
-
-    def _end_batch(self, started_at: float) -> None:
-        applying = self._clock.seconds() - started_at
-        self._machine.applied(self.applied)
-        total = self._clock.seconds() - started_at
-        self._apply_share = max(applying / total, _APPLY_SHARE_MIN) if total > 0 else 1.0
 
     def _last_applicable_index(self) -> int:
         """
@@ -246,13 +246,12 @@ class Applier:
             self._waited(now - self._committed_at)
             self._committed_at = None
         end = now + _SLICE_SECONDS * self._apply_share
-        command = EntryType.COMMAND.value
         index = self.applied + 1
         committed = self._last_applicable_index()
         while index <= committed:
             if pending and pending[0][0] == index:
                 _, kind, data, record, waiting = pending[0]
-                result = apply(index, data, record) if kind == command else index
+                result = apply(index, data, record) if kind == _COMMAND else index
                 del pending[0]
                 results.append((waiting, result))
                 self.applied = index
@@ -260,7 +259,7 @@ class Applier:
             else:
                 high = min(committed, pending[0][0] - 1) if pending else committed
                 for entry in self._log_store.entries(index, min(high + 1, index + _READ_ENTRIES), _READ_BYTES_MAX):
-                    if entry.type == command:
+                    if entry.type == _COMMAND:
                         if entry.extensions:
                             self._machine.apply_piece(index, entry.term, entry.data or b"", entry.extensions)
                         else:

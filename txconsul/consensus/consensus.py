@@ -1,9 +1,9 @@
 """
 One server of a Raft group: L{RaftCore<txconsul.raft.core.RaftCore>} with its log, state machine and peers.
 
-The driver collects the core's outputs once at the end of each reactor turn. So all proposals of a turn are written with
+The driver collects the core's outputs once at the end of each reactor turn. All proposals of a turn are written with
 one append and one sync (L{txconsul.consensus.disk_writes}), in parallel with the messages to the followers. What
-arrives during the sync forms the next batch.
+arrives during the sync forms the next batch (L{txconsul.consensus.proposals}).
 
 A full disk makes the server refuse writes, but nothing else. If the disk fails, or applying a committed entry raises an
 exception, the server stops: each observer is called once, and the process should exit. An unknown command does not stop
@@ -27,13 +27,14 @@ from txconsul.consensus.disk_writes import Durability
 from txconsul.consensus.leadership_transfer import LeadershipTransfer
 from txconsul.consensus.linearizable_reads import ReadBarriers
 from txconsul.consensus.observers import Observer, Observers
+from txconsul.consensus.proposals import Proposals
 from txconsul.consensus.raft_metrics import RaftMetrics
 from txconsul.consensus.snapshot_transfer import SnapshotTransfer
 from txconsul.consensus.snapshots import DiscardedSnapshot, SnapshotPolicy, Snapshots
 from txconsul.consensus.startup import Recovery, Startup, Stored
 from txconsul.consensus.status import Status
 from txconsul.consensus.user_snapshot_restore import UserRestore
-from txconsul.driver import HOLD, Driver, TimeSlicer
+from txconsul.driver import HOLD, Driver, TimeSlicer, Waiter
 from txconsul.errors import (
     DiskFull,
     LeadershipLost,
@@ -110,7 +111,6 @@ class Consensus(Status):
         self._rng = rng
         self._wall = wall
         self._releases = releases
-        self._appended_at: bytes | None = None
         self._timing = timing or Timing()
         metrics = metrics or Metrics()
         self._measures = RaftMetrics(metrics, clock.seconds)
@@ -129,7 +129,6 @@ class Consensus(Status):
             self._measures.record_wait,
         )
         self._reads = ReadBarriers(self._applier, clock)
-        self._add_proposal = self._applier.add_proposal
         self._observers = Observers()
         self._driver: Driver | None = None
         self._stopped = False
@@ -205,7 +204,7 @@ class Consensus(Status):
             clock=self._clock,
             resume=self._resume,
             synced=self._drain,
-            timed=self._measures.measure_sync,
+            timed=self._measures.record_sync,
             failed=self._fail,
         )
         self._snapshot_transfer = traffic = SnapshotTransfer(
@@ -222,6 +221,9 @@ class Consensus(Status):
             meta=meta,
         )
         self._transfer = LeadershipTransfer(core, self._clock, self._schedule_drain)
+        self._proposals = Proposals(
+            core, self._applier, self._measures, self._seconds, self._wall, self._schedule_drain
+        )
         self._measures.record_role(Role.FOLLOWER)
         self._driver = Driver(
             core,
@@ -246,6 +248,7 @@ class Consensus(Status):
             },
             self._on_drained,
             lambda failure: self._fail("driving the Raft core", failure),
+            self._proposals.append_if_due,
         )
         self._driver.drain()
 
@@ -274,6 +277,7 @@ class Consensus(Status):
         self._applier.stop(LeadershipLost)
         self._reads.stop()
         if self._driver is not None:
+            self._proposals.refuse(LeadershipLost)
             self._transfer.stop()
         if led:
             self._observers.notify(lambda observer: observer.role_changed(Role.STOPPED, self.core.term))
@@ -330,36 +334,30 @@ class Consensus(Status):
             It also fails with L{NoLeader} or L{NotYetUpgraded} (not proposed), L{DiskFull} (will not be applied),
             L{LeadershipLost} (may or may not be applied).
         """
-        needed = SINCE.get(data[0])
-        if needed is not None and (older := self.older_than(needed)):
-            release = ".".join(map(str, needed))
-            return fail(NotYetUpgraded(f"all servers need txconsul {release} for this; older: {', '.join(older)}"))
-        if self._restoring.holds_writes:
-            return self._restoring.write(data, record)
-        if not self.is_leader:
-            return fail(NoLeader())
-        stamp, first = self._appended_at, False
-        if stamp is None:
-            stamp, first = self._wall(), True
-            self._appended_at = stamp
-        if self.core.no_space:
-            return fail(DiskFull())
-        try:
-            index = self.core.propose(data, self._seconds(), appended_at=stamp)
-        except NoLeader as error:
-            return fail(error)
-        self._measures.proposals += 1
-        if first:
-            self._measures.record_dispatch(index)
-        self._driver.schedule_drain()  # type: ignore[union-attr]
-        return self._add_proposal(index, 0, data, record)
+        done: Deferred[Any] = Deferred()
+        self.submit(data, record, done)
+        return done
+
+    def submit(self, data: bytes, record: object, waiter: Waiter) -> None:
+        """Like L{propose}, but C{waiter} gets the outcome. A refusal may come before this returns."""
+        if data[0] in SINCE and (older := self.older_than(SINCE[data[0]])):
+            release = ".".join(map(str, SINCE[data[0]]))
+            waiter.errback(NotYetUpgraded(f"all servers need txconsul {release} for this; older: {', '.join(older)}"))
+        elif self._restoring.holds_writes:
+            self._restoring.write(data, record, waiter)
+        elif self.is_leader:
+            self._proposals.add(data, record, waiter)
+        else:
+            waiter.errback(NoLeader())
 
     def unapplied(self) -> list[object] | None:
         """
         The records of this leader's proposals that are not applied yet, in order; None while a user's snapshot is being
         restored.
         """
-        return None if self._restoring.holds_writes else self._applier.unapplied()
+        if self._restoring.holds_writes:
+            return None
+        return self._applier.unapplied() + (self._proposals.records() if self.is_leader else [])
 
     def recent_syncs(self, seconds: float) -> list[float]:
         """How long each sync of the log took that ended in the last C{seconds}, in seconds; at most the last 16."""
@@ -398,12 +396,19 @@ class Consensus(Status):
             return fail(Unavailable("a snapshot is being restored"))
         if not self.is_leader:
             return fail(NoLeader())
+        self._append_proposals()
         try:
             index = append(self._seconds())
         except TxconsulError as error:
             return fail(error)
+        done: Deferred[Any] = Deferred()
+        self._applier.add_proposals(index, kind, [None], [None], [done])
+        return done
+
+    def _append_proposals(self) -> None:
+        """Append the queued commands now, because what follows must come after them."""
+        self._proposals.append()
         self._schedule_drain()
-        return self._add_proposal(index, kind, None, None)
 
     def transfer_leadership(self, to: str | None = None) -> Deferred[None]:
         """
@@ -415,6 +420,7 @@ class Consensus(Status):
         """
         if not self.is_leader:
             return fail(NoLeader())
+        self._append_proposals()
         return self._transfer.start(to)
 
     # ---- reads ----
@@ -500,7 +506,6 @@ class Consensus(Status):
             self._driver.resume()
 
     def _on_drained(self) -> None:
-        self._appended_at = None
         self._durability.drained()
         if self.core.no_space:
             self._applier.give_up(self._applier.committed, NoSpaceAtOthers)
@@ -538,6 +543,7 @@ class Consensus(Status):
         if led:
             self.log.info("lost leadership in term {term}", term=output.term)
             self._applier.give_up(self._applier.committed, self._leadership_lost_error)
+            self._proposals.refuse(NoLeader)
             self._transfer.succeeded()
         else:
             self.log.info("leading in term {term}", term=output.term)

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -57,13 +56,13 @@ class Durability:
         clock: IReactorTime,
         resume: Callable[[], object],
         synced: Callable[[], object],
-        timed: Callable[[Deferred[int]], Deferred[int]],
+        timed: Callable[[float, float], object],
         failed: Callable[[str, Failure], object],
     ) -> None:
         """
         @param vote_worker: calls the stable store.
         @param resume: continues with the outputs that were held.
-        @param timed: measures a sync of the log; gets its Deferred and returns it.
+        @param timed: called with the start and the end of each successful sync of the log.
         @param synced: called after the core received the result of a write: drain it.
         @param failed: called with the failed operation and the failure, when the disk can no longer be trusted.
         """
@@ -175,11 +174,23 @@ class Durability:
         self._newest = None
         self._sends = []
         self._changed = False
-        done = self._timed(self._log_store.sync())
-        done.addCallbacks(self._sync_done, self._sync_failed, (newest, sends, self._era), {}, (sends, self._era), {})
-        done.addErrback(lambda failure: self._failed("syncing the log", failure))
+        started_at = self._clock.seconds()
+        done = self._log_store.sync()
+        done.addBoth(self._on_sync_ended, newest, sends, self._era, started_at)
 
-    def _sync_done(self, _: int, newest: Entry | None, sends: list[Send], era: int) -> None:
+    def _on_sync_ended(
+        self, outcome: int | Failure, newest: Entry | None, sends: list[Send], era: int, started_at: float
+    ) -> None:
+        try:
+            if isinstance(outcome, Failure):
+                self._sync_failed(outcome, sends, era)
+            else:
+                self._timed(started_at, self._clock.seconds())
+                self._sync_done(newest, sends, era)
+        except Exception:
+            self._failed("syncing the log", Failure())
+
+    def _sync_done(self, newest: Entry | None, sends: list[Send], era: int) -> None:
         if self._stopped:
             return
         if era != self._era:

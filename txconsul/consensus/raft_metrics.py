@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from twisted.internet.defer import Deferred
-
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.messages import Role
 
@@ -61,9 +59,10 @@ class RaftMetrics:
         self._dispatched: deque[tuple[int, float]] = deque()
         self.syncs: deque[tuple[float, float]] = deque(maxlen=_RECENT_SYNCS)
 
-    def record_dispatch(self, index: int) -> None:
-        """The first command of a turn got this index. Later commands of the turn are written together with it."""
-        self._dispatched.append((index, self._seconds()))
+    def record_dispatch(self, index: int, count: int, proposed_at: float) -> None:
+        """A batch of commands was appended. The first has this index, and was proposed at this time."""
+        self.proposals += count
+        self._dispatched.append((index, proposed_at))
 
     def record_commit(self, index: int) -> None:
         """Record the commit time of the batches up to this index."""
@@ -84,14 +83,7 @@ class RaftMetrics:
         if role in self._states:
             self._states[role].add()
 
-    def measure_sync(self, done: Deferred[int]) -> Deferred[int]:
-        """Measure a sync of the log, if it succeeds."""
-        started_at = self._seconds()
-
-        def on_done(index: int) -> int:
-            now = self._seconds()
-            self._syncs[self._leads].add((now - started_at) * 1000)
-            self.syncs.append((now, now - started_at))
-            return index
-
-        return done.addCallback(on_done)
+    def record_sync(self, started_at: float, now: float) -> None:
+        """A sync of the log has succeeded."""
+        self._syncs[self._leads].add((now - started_at) * 1000)
+        self.syncs.append((now, now - started_at))

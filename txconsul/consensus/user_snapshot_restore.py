@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
+from txconsul.driver import Waiter
+
 if TYPE_CHECKING:
     from txconsul.consensus.consensus import Consensus
 
@@ -21,18 +23,12 @@ class UserRestore:
 
     def __init__(self, consensus: Consensus) -> None:
         self._consensus = consensus
-        self._writes: list[tuple[bytes, object, Deferred[object]]] = []
+        self._writes: list[tuple[bytes, object, Waiter]] = []
         self.holds_writes = False
 
-    def write(self, data: bytes, record: object) -> Deferred[object]:
-        """
-        Propose a write later.
-
-        @return: as C{Consensus.propose}.
-        """
-        waiting: Deferred[object] = Deferred()
-        self._writes.append((data, record, waiting))
-        return waiting
+    def write(self, data: bytes, record: object, waiter: Waiter) -> None:
+        """Call C{Consensus.submit} later."""
+        self._writes.append((data, record, waiter))
 
     def run(self, take_over: Callable[[], Deferred[None]]) -> Deferred[None]:
         """
@@ -59,5 +55,5 @@ class UserRestore:
     def _release_writes(self) -> None:
         self.holds_writes = False
         held, self._writes = self._writes, []
-        for data, record, waiting in held:
-            self._consensus.propose(data, record).chainDeferred(waiting)
+        for write in held:
+            self._consensus.submit(*write)

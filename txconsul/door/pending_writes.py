@@ -7,9 +7,10 @@ owners, so L{txconsul.endpoints.acl.write_permissions} checks their names togeth
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any, NamedTuple
+
+import msgspec
 
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQueryRequest
@@ -35,6 +36,11 @@ QUERY = "query"  # the query's key
 #: A key in lower case, and its value.
 Entry = tuple[tuple[str, ...], "str | CheckOwner"]
 
+#: The commands that can give names to rows.
+RECORDED = frozenset(
+    {RegisterRequest, DeregisterRequest, TxnRequest, ConfigEntryRequest, IntentionRequest, PreparedQueryRequest}
+)
+
 _STORING_VERBS = ("set", "cas")
 
 
@@ -51,14 +57,29 @@ class CheckOwner(NamedTuple):
         return cls(check.node, check.service_id, check.service_name)
 
 
+class PendingWrite(msgspec.Struct, eq=False):
+    """A proposed command. @ivar entries: what the index has of it."""
+
+    store: Store
+    command: object
+    entries: list[Entry] = []
+
+
 class PendingWrites:
-    """An index of the leader's writes between their proposal and their result."""
+    """
+    An index of the leader's writes between their proposal and their result. A write is indexed only if another one is
+    authorized in that time.
+    """
 
     def __init__(self) -> None:
-        self._values: dict[tuple[str, ...], Counter[str | CheckOwner]] = {}
+        #: For each key, how many entries have each value.
+        self._values: dict[tuple[str, ...], dict[str | CheckOwner, int]] = {}
+        self._unindexed: dict[PendingWrite, None] = {}
 
     def get(self, *key: str) -> list[Any]:
         """The distinct names that pending writes give to a row, by kind of entry and key, in any letter case."""
+        if self._unindexed:
+            self._index()
         return [*self._values.get(_lowercase_key(*key), ())] if self._values else []
 
     def changes_node(self, store: Store, node: Node, skip_update: bool = False) -> bool:
@@ -74,28 +95,35 @@ class PendingWrites:
             _comparable_fields(node) != _comparable_fields(stored) or bool(self.get(NODE, node.node))
         )
 
-    def add(self, store: Store, command: object) -> list[Entry]:
+    def add(self, store: Store, command: object) -> PendingWrite:
         """
         Record a command that is being proposed.
 
         @return: the argument for L{remove}.
         """
-        entries = []
-        # one by one, since an operation of a transaction builds on those before it
-        for key, value in self._command_entries(store, command):
-            self._values.setdefault(key, Counter())[value] += 1
-            entries.append((key, value))
-        return entries
+        write = PendingWrite(store, command)
+        self._unindexed[write] = None
+        return write
 
-    def remove(self, entries: Iterable[Entry]) -> None:
+    def remove(self, write: PendingWrite) -> None:
         """Forget a command that was applied, or for which this server no longer waits."""
-        for key, value in entries:
+        self._unindexed.pop(write, None)
+        for key, value in write.entries:
             values = self._values[key]
             values[value] -= 1
             if not values[value]:
                 del values[value]
                 if not values:
                     del self._values[key]
+
+    def _index(self) -> None:
+        writes, self._unindexed = self._unindexed, {}
+        for write in writes:
+            # one by one, since each command, and each operation of a transaction, builds on those before it
+            for key, value in self._command_entries(write.store, write.command):
+                values = self._values.setdefault(key, {})
+                values[value] = values.get(value, 0) + 1
+                write.entries.append((key, value))
 
     def _command_entries(self, store: Store, command: object) -> Iterator[Entry]:
         if isinstance(command, RegisterRequest):
@@ -159,7 +187,7 @@ def node_of(request: RegisterRequest) -> Node:
 
 
 def _lowercase_key(*parts: str) -> tuple[str, ...]:
-    return tuple([part.lower() for part in parts])
+    return tuple(map(str.lower, parts))
 
 
 def _comparable_fields(node: Node) -> tuple[object, ...]:

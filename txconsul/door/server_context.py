@@ -19,6 +19,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import ReadResponse, T
+from txconsul.driver import Waiter
 from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.mesh.certificate_requests import IssuedCert
@@ -55,6 +56,9 @@ class Consensus(Protocol):
 
     def propose(self, data: bytes, record: object) -> Deferred[Any]:
         """Commit a command and apply it; see L{txconsul.consensus.Consensus.propose}."""
+
+    def submit(self, data: bytes, record: object, waiter: Waiter) -> None:
+        """Like L{propose}, but C{waiter} gets the outcome."""
 
     def verify(self) -> Deferred[None] | None:
         """Make sure that this server is still the leader; None if that is certain now."""

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from types import GeneratorType
 
-from twisted.internet.defer import Deferred, gatherResults
+import msgspec
+from twisted.internet.defer import Deferred, fail, gatherResults, succeed
 from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, T, Write
+from txconsul.door.method_registry import NoCommit, Write
+from txconsul.door.pending_writes import RECORDED, PendingWrite
 from txconsul.door.retries import Hold, Retry, RouteAgain
 from txconsul.door.server_context import ServerContext
 from txconsul.driver import TimeSlicer
@@ -19,8 +21,6 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import Context, Relayed
 from txconsul.state.commands import encode_command
-
-_WriteCall = tuple[Write, Record, Context, Retry | None]
 
 
 class Writes:
@@ -39,89 +39,124 @@ class Writes:
         route: RouteAgain,
         hold: Hold,
     ) -> None:
-        self._server = server
-        self._timers = timers
+        self.server = server
+        self.timers = timers
         self._forwarded_slices = forwarded_slices
-        self._route = route
-        self._hold = hold
-        self._seconds = server.clock.seconds
+        self.route = route
+        self.hold = hold
+        self.seconds = server.clock.seconds
 
     def write(self, endpoint: Write, request: Record, context: Context, retry: Retry | None) -> object:
         """Authorize and commit a write. Returns its reply, or a Deferred of it."""
-        server = self._server
-        started = self._seconds()
-        authorizer = self._server.authorize(context, endpoint)
-        call = endpoint, request, context, retry
+        server = self.server
+        started = self.seconds()
+        authorizer = server.authorize(context, endpoint)
         prepared = endpoint.function(server.store, request, authorizer, server.leader)
+        write = _Write(self, endpoint, request, context, retry, authorizer, started)
         if type(prepared) is GeneratorType:
-            prepared = self._slicer_for(context).result(prepared)
+            prepared = self.slicer_for(context).result(prepared)
             if type(prepared) is Deferred:
-                return prepared.addCallback(self._commit, authorizer, started, call)
-        return self._commit(prepared, authorizer, started, call)
+                return prepared.addCallback(write.commit)
+        return write.commit(prepared)
 
-    def _commit(self, prepared: Record | NoCommit, authorizer: Authorizer, started: float, call: _WriteCall) -> object:
+    def slicer_for(self, context: Context) -> TimeSlicer:
+        """What runs the long work of a call."""
+        return self._forwarded_slices if type(context) is Relayed else self.server.slices
+
+
+class _Write(msgspec.Struct, eq=False):
+    """
+    One attempt to write: the L{Waiter<txconsul.driver.Waiter>} of its command. The caller's Deferred has no callbacks
+    of the door. A command that was proposed stays pending, and C{after} is called, even if the caller cancels.
+
+    @ivar done: the caller's Deferred, until it has fired.
+    @ivar rest: makes the reply, if that is more than the result of the command.
+    """
+
+    writes: Writes
+    endpoint: Write
+    request: Record
+    context: Context
+    retry: Retry | None
+    authorizer: Authorizer
+    started: float
+    command: Record | None = None
+    pending: PendingWrite | None = None
+    done: Deferred[object] | None = None
+    rest: Deferred[object] | None = None
+
+    def commit(self, prepared: Record | NoCommit) -> object:
+        """Propose what the endpoint has prepared. Returns the reply, or a Deferred of it."""
         if type(prepared) is NoCommit:
             return prepared.value
-        server, endpoint = self._server, call[0]
+        server, endpoint = self.writes.server, self.endpoint
         if endpoint.before is not None and (commands := endpoint.before(server.store, prepared)):
-            return self._propose_first(commands, call)
-        done = server.consensus.propose(encode_command(endpoint.command, prepared), prepared)
-        if server.token_resolver is not None:
-            done = self._record_pending(prepared, done)
-        if endpoint.after is not None:
-            after = endpoint.after
-            done.addCallback(lambda result: after(prepared, result, server.leader))
-        if endpoint.visible is not None:
-            filter_reply = endpoint.visible
-            done.addCallback(lambda value: self._slicer_for(call[2]).result(filter_reply(value, authorizer)))
-        done.addCallbacks(
-            self._record_duration,
-            self._on_write_failed,
-            callbackArgs=(self._timers.get(endpoint.name), started),
-            errbackArgs=call,
-        )
+            return self._propose_first(commands)
+        data = encode_command(endpoint.command, prepared)
+        if type(prepared) in RECORDED and server.token_resolver is not None:
+            self.pending = server.leader.pending.add(server.store, prepared)
+        self.command = prepared
+        done: Deferred[object] = Deferred(self._cancel)
+        self.done = done
+        server.consensus.submit(data, prepared, self)
         return done
 
-    def _propose_first(self, commands: list[tuple[Command, Record]], call: _WriteCall) -> Deferred[object]:
+    def callback(self, result: object) -> None:
+        """The command was applied."""
+        writes, endpoint = self.writes, self.endpoint
+        if self.pending is not None:
+            writes.server.leader.pending.remove(self.pending)
+        if endpoint.timer:
+            writes.timers[endpoint.name].add((writes.seconds() - self.started) * 1000)
+        if endpoint.after is None and endpoint.visible is None:
+            self._reply(result)
+        else:
+            self._reply_after(succeed(result).addCallback(self._make_reply))
+
+    def errback(self, error: Exception) -> None:
+        """The command was refused, or its outcome is unknown."""
+        if self.pending is not None:
+            self.writes.server.leader.pending.remove(self.pending)
+        if self.done is not None:
+            self._reply_after(fail(error))
+
+    def _make_reply(self, result: object) -> object:
+        endpoint = self.endpoint
+        if endpoint.after is not None:
+            result = endpoint.after(self.command, result, self.writes.server.leader)
+        if endpoint.visible is not None and self.done is not None:
+            return self.writes.slicer_for(self.context).result(endpoint.visible(result, self.authorizer))
+        return result
+
+    def _reply_after(self, rest: Deferred[object]) -> None:
+        self.rest = rest
+        rest.addErrback(self._on_failure).addBoth(self._reply)
+
+    def _reply(self, outcome: object) -> None:
+        done, self.done = self.done, None
+        if done is not None:
+            done.callback(outcome)
+
+    def _cancel(self, _: Deferred[object]) -> None:
+        self.done = None
+        if self.rest is not None:
+            self.rest.cancel()
+
+    def _propose_first(self, commands: list[tuple[Command, Record]]) -> Deferred[object]:
         """Commit a part of a write, and then route it again. It continues if the caller cancels the request."""
-        propose = self._server.consensus.propose
+        propose = self.writes.server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
-        committed = gatherResults(proposals, consumeErrors=True)
-        repeated = committed.addCallbacks(
-            lambda _: self._route(*call), lambda failure: self._on_write_failed(failure.value.subFailure, *call)
+        repeated = gatherResults(proposals, consumeErrors=True).addCallbacks(
+            lambda _: self.writes.route(self.endpoint, self.request, self.context, self.retry),
+            lambda failure: self._on_failure(failure.value.subFailure),
         )
         done: Deferred[object] = Deferred()
         repeated.chainDeferred(done)
         return done
 
-    def _record_pending(self, command: object, proposal: Deferred[object]) -> Deferred[object]:
-        """Keep a command among the pending writes until it has a result, also if the caller cancels the request."""
-        pending = self._server.leader.pending
-        entries = [] if proposal.called else pending.add(self._server.store, command)
-        if not entries:
-            return proposal
-
-        def remove_pending(result: object) -> object:
-            pending.remove(entries)
-            return result
-
-        done: Deferred[object] = Deferred()
-        proposal.addBoth(remove_pending).chainDeferred(done)
-        return done
-
-    def _slicer_for(self, context: Context) -> TimeSlicer:
-        return self._forwarded_slices if type(context) is Relayed else self._server.slices
-
-    def _record_duration(self, result: T, timer: Sample | None, started: float) -> T:
-        if timer is not None:
-            timer.add((self._seconds() - started) * 1000)
-        return result
-
-    def _on_write_failed(
-        self, failure: Failure, endpoint: Write, request: Record, context: Context, retry: Retry | None
-    ) -> object:
+    def _on_failure(self, failure: Failure) -> object:
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
-            return self._hold(endpoint, request, context, retry, None)
-        if endpoint.refusal and isinstance(failure.value, RequestRefused):
-            raise InvalidRequest(f"{endpoint.refusal}: {failure.value}")
+            return self.writes.hold(self.endpoint, self.request, self.context, self.retry, None)
+        if self.endpoint.refusal and isinstance(failure.value, RequestRefused):
+            raise InvalidRequest(f"{self.endpoint.refusal}: {failure.value}")
         return failure

@@ -119,8 +119,8 @@ class Datacenter:
         self._calling: Caller | None = None
         self._waiting: Caller | None = None
         self._callers: dict[int, tuple[object, Caller]] = {}
-        self._propose, self._apply = self.server.consensus.propose, self.server.machine.apply
-        self.server.consensus.propose, self.server.machine.apply = self._proposing, self._applying
+        self._submit, self._apply = self.server.consensus.submit, self.server.machine.apply
+        self.server.consensus.submit, self.server.machine.apply = self._submitting, self._applying
         agent.context.acl.methods = Believing()
         agent.context.leader.positions = self
         self.put("acl/auth-method", {"Name": "login", "Type": "word"})
@@ -146,12 +146,12 @@ class Datacenter:
             service = NodeService(id="a", service="web", peer_name=PEER)
             check = HealthCheck(node=node, check_id="c", peer_name=PEER)
             request = RegisterRequest(node=node, address="10.9.1.1", peer_name=PEER, service=service, check=check)
-            self.cluster.result(self._propose(encode_command(Command.REGISTER, request), request))
+            self.cluster.result(self.server.consensus.propose(encode_command(Command.REGISTER, request), request))
 
     def take(self, coordinate: Coordinate) -> None:
         """Write a coordinate at once, instead of in a batch with those of other callers."""
         batch = CoordinateBatch(updates=(coordinate,))
-        self._proposing(encode_command(Command.COORDINATE_BATCH_UPDATE, batch, ignorable=True), batch)
+        self.server.consensus.propose(encode_command(Command.COORDINATE_BATCH_UPDATE, batch, ignorable=True), batch)
 
     def state(self) -> State:
         """The replicated rows."""
@@ -173,10 +173,10 @@ class Datacenter:
             state["agent-services", id] = replace(service, tagged_addresses=None, proxy=proxy)
         return state | {("agent-checks", id): check for id, check in self.local.checks().items()}
 
-    def _proposing(self, data: bytes, record: object = None) -> Any:
+    def _submitting(self, data: bytes, record: object, waiter: Any) -> None:
         if self._calling is not None:
             self._callers[id(record)] = record, self._calling
-        return self._propose(data, record)
+        self._submit(data, record, waiter)
 
     def _caller_of(self, command: int, record: object) -> Caller | None:
         """The request that proposed a command. Server methods may do that later, but only one runs at a time."""
@@ -287,7 +287,7 @@ class RandomWriteTests(SynchronousTestCase):
         faults: list[tuple[type, str, Any]] = [
             (WritePermissions, "_node_names", lambda self, name: [name]),
             (PendingWrites, "names_with_id", lambda *_: []),
-            (PendingWrites, "add", lambda *_: []),
+            (PendingWrites, "_index", lambda *_: None),
             *[
                 (WritePermissions, f"require_{what}", lambda *_: None)
                 for what in ("stored_service", "stored_check", "stored_query", "config_entry")

@@ -81,7 +81,7 @@ class MeasuredMachine(StateMachine):
     def apply_decoded(self, index: int, type_: int, record: Any) -> object:
         seconds = self._seconds
         started = seconds()
-        result = super().apply_decoded(index, type_, record)
+        result = StateMachine.apply_decoded(self, index, type_, record)  # super() would add a tenth
         timer = self._timers.get(type_)
         if timer.__class__ is dict:
             timer = timer.get(record.op) or self._new_timer(type_, record.op, timer)

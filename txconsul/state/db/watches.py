@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from itertools import islice
+from operator import itemgetter
 from typing import Protocol
 
 Key = tuple[str, Hashable]
@@ -20,6 +21,7 @@ _IMPORTED = "imported"
 _KV = "kv"
 _PREFIX = "kv-prefix"
 _TREE = "kv-tree"
+_kind_of = itemgetter(0)
 
 
 class DeletedKeys(Protocol):
@@ -217,6 +219,8 @@ class Watches:
         by_key, by_prefix = self._by_key, self._by_prefix
         for key in by_key.keys() & touched:
             _gather(due, by_key[key])
+        if not by_prefix and _TREE not in map(_kind_of, touched):
+            return due
         for kind, name in touched:
             if kind == _TREE:
                 self._gather_tree(due, name)  # type: ignore[arg-type]

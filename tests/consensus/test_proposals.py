@@ -1,0 +1,71 @@
+"""Commands that arrive during a sync wait for its end, and are then appended together."""
+
+from __future__ import annotations
+
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.consensus.host import Host
+from txconsul.consensus.proposals import BATCH_BYTES
+from txconsul.errors import LeadershipLost, NoLeader
+from txconsul.simulation.network import Network
+from txconsul.testing.clock import SimulatedClock
+
+
+class QueuedProposalTests(SynchronousTestCase):
+    """The leader of three servers has one command on its way to a slow disk."""
+
+    def setUp(self) -> None:
+        self.clock = SimulatedClock()
+        network = Network(self.clock, Random(1), lambda line: None)
+        self.hosts = [Host(self.clock, network, name) for name in "abc"]
+        for host in self.hosts:
+            host.start("a", "b", "c")
+        self.clock.advance(2.0)
+        [self.leader] = [host for host in self.hosts if host.consensus.is_leader]
+        self.consensus = self.leader.consensus
+        self.leader.log.appends.clear()
+
+    def start_sync(self, seconds: float) -> None:
+        """Propose the first command."""
+        self.leader.disk.sync_seconds = lambda: seconds
+        self.first = self.consensus.propose(b"first", "first")
+        self.clock.advance(0.001)
+
+    def test_oneAppend(self) -> None:
+        """Commands of several turns are one append, although the followers reply in between."""
+        self.start_sync(0.03)
+        later = []
+        for word in ("x", "y", "z"):
+            later.append(self.consensus.propose(word.encode(), word))
+            self.clock.advance(0.008)
+        self.assertEqual(self.consensus.unapplied(), ["first", "x", "y", "z"])
+        self.clock.advance(0.2)
+        self.assertEqual([self.successResultOf(done) for done in later], [2, 3, 4])
+        self.assertEqual(self.leader.log.appends, [1, 3])
+
+    def test_manyBytes(self) -> None:
+        """A full batch does not wait."""
+        self.start_sync(0.03)
+        self.consensus.propose(b"x" * BATCH_BYTES)
+        self.clock.advance(0.001)
+        self.assertEqual(self.leader.log.appends, [1, 1])
+
+    def test_barrier(self) -> None:
+        """A barrier comes after the waiting commands."""
+        self.start_sync(0.03)
+        order: list[str] = []
+        self.consensus.propose(b"x").addCallback(lambda _: order.append("command"))
+        self.consensus.barrier().addCallback(lambda _: order.append("barrier"))
+        self.clock.advance(0.2)
+        self.assertEqual(order, ["command", "barrier"])
+
+    def test_leadershipLost(self) -> None:
+        """If the disk hangs, a waiting command is certainly not applied, so that its caller may repeat it."""
+        self.start_sync(60.0)
+        waiting = self.consensus.propose(b"x")
+        self.clock.advance(2.0)
+        self.failureResultOf(self.first, LeadershipLost)
+        self.failureResultOf(waiting, NoLeader)
+        self.assertEqual([host.machine.words for host in self.hosts if host is not self.leader], [[b"first"]] * 2)

@@ -1,0 +1,53 @@
+"""Writes whose caller cancels."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.serving import Served
+from txconsul.errors import NoLeader
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.kv.sessions import Session, SessionRequest
+
+PUT = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"1"))
+
+
+class CancelTests(SynchronousTestCase):
+    """See L{txconsul.door.writes}."""
+
+    def setUp(self) -> None:
+        self.served = Served()
+
+    def delay_proposal(self) -> Deferred[object]:
+        """The next proposal gets the result of the returned Deferred."""
+        outcome: Deferred[object] = Deferred()
+        self.patcher = self.patch(self.served.consensus, "propose", lambda data, record: outcome)
+        return outcome
+
+    def test_sessionStillExpires(self) -> None:
+        """A session that is created after its client has left gets its TTL timer."""
+        self.served.call("Catalog.Register", RegisterRequest(node="n", address="10.0.0.1"))
+        renewed: list[Session] = []
+        self.patch(self.served.door.context.leader.timers, "renew", renewed.append)
+        outcome = self.delay_proposal()
+        done = self.served.call("Session.Apply", SessionRequest(op="create", session=Session(node="n", ttl="30s")))
+        done.cancel()
+        self.failureResultOf(done, CancelledError)
+        outcome.callback("id")
+        self.assertEqual([session.id for session in renewed], ["id"])
+
+    def test_notRepeated(self) -> None:
+        """A write that was not proposed is not repeated, whether the caller cancels before that is known or after."""
+        for cancels_first in (True, False):
+            outcome = self.delay_proposal()
+            done = self.served.call("KVS.Apply", PUT)
+            if cancels_first:
+                done.cancel()
+            outcome.errback(NoLeader())
+            done.cancel()
+            self.failureResultOf(done, CancelledError)
+            self.patcher.restore()
+            self.served.lead()
+            self.assertEqual(self.served.consensus.proposed, [])

@@ -1,0 +1,91 @@
+"""
+The commands that a leader has accepted, but not appended to its log yet.
+
+They are appended together: at the end of the turn or, while the disk is syncing, when that sync ends. They could not be
+written earlier. So each sync has one append, one message to each follower, and one commit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from txconsul.consensus.applier import Applier
+from txconsul.consensus.raft_metrics import RaftMetrics
+from txconsul.driver import Waiter
+from txconsul.errors import DiskFull, NoLeader
+from txconsul.raft.core import RaftCore
+from txconsul.records.raft.log import EntryType
+
+#: So many bytes of commands do not wait for a sync, because appending many more would make a long turn.
+BATCH_BYTES = 128 * 1024
+
+
+class Proposals:
+    """Collects commands, and appends them in their order."""
+
+    def __init__(
+        self,
+        core: RaftCore,
+        applier: Applier,
+        measures: RaftMetrics,
+        seconds: Callable[[], float],
+        wall: Callable[[], bytes],
+        schedule_drain: Callable[[], object],
+    ) -> None:
+        """@param schedule_drain: has L{append_if_due} called at the end of the turn."""
+        self._core = core
+        self._applier = applier
+        self._measures = measures
+        self._seconds = seconds
+        self._wall = wall
+        self._schedule_drain = schedule_drain
+        self._queued: list[tuple[bytes, object, Waiter]] = []
+        self._bytes = 0
+        self._first_queued_at = 0.0
+
+    def add(self, data: bytes, record: object, waiter: Waiter) -> None:
+        """Queue a command; see L{Consensus.submit<txconsul.consensus.Consensus.submit>}."""
+        is_first = not self._queued
+        self._queued.append((data, record, waiter))
+        self._bytes += len(data)
+        if is_first:
+            self._first_queued_at = self._seconds()
+        if (is_first or self._bytes >= BATCH_BYTES) and self._is_due():
+            self._schedule_drain()
+
+    def records(self) -> list[object]:
+        """The records of the queued commands."""
+        return [record for _, record, _ in self._queued]
+
+    def append_if_due(self) -> None:
+        """Append the commands, unless they wait for a sync. Each drain starts with this; each sync ends in a drain."""
+        if self._queued and self._is_due():
+            self.append()
+
+    def _is_due(self) -> bool:
+        log = self._core.log
+        return log.durable == log.last or self._bytes >= BATCH_BYTES
+
+    def append(self) -> None:
+        """Append the commands now. The core must be drained afterwards."""
+        if not self._queued:
+            return
+        if self._core.no_space:
+            self.refuse(DiskFull)
+            return
+        commands, records, waiters = zip(*self._queued, strict=True)
+        try:
+            first = self._core.propose_all(commands, self._seconds(), appended_at=self._wall())
+        except NoLeader as error:
+            reason = error.args
+            self.refuse(lambda: NoLeader(*reason))
+            return
+        self._queued, self._bytes = [], 0
+        self._measures.record_dispatch(first, len(commands), self._first_queued_at)
+        self._applier.add_proposals(first, EntryType.COMMAND, commands, records, waiters)
+
+    def refuse(self, error: Callable[[], Exception]) -> None:
+        """Fail the queued commands. None of them will be applied."""
+        queued, self._queued, self._bytes = self._queued, [], 0
+        for _, _, waiter in queued:
+            waiter.errback(error())
