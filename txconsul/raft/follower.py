@@ -45,6 +45,7 @@ class Follower(ServerState):
             if self._catch_up_to is None:
                 self._catch_up_to = max(message.leader_commit_index, message.committed)
             self._commit_to(min(message.leader_commit_index, message.prev_log_entry + len(message.entries)), now)
+            self._commit_read_index(now)
         else:
             self._reply_to_append(message, sender, success=False)
 
@@ -134,6 +135,38 @@ class Follower(ServerState):
             if entry.index > log.last or (entry.index > log.base and log.term(entry.index) != entry.term):
                 return entries[position:]
         return ()
+
+    # ---- reads at a follower (Raft dissertation 6.4) ----
+
+    def note_read_index(self, index: int, term: int, now: float) -> None:
+        """
+        A leader has named a committed entry as its read index. Commit it as soon as it is in this log: a quiet leader
+        sends its commit index only after C{Timing.commit}.
+        """
+        self._now = now
+        self._read_index = index, term
+        self._commit_read_index(now)
+
+    def _commit_read_index(self, now: float) -> None:
+        """Logs with the same entry are the same up to there (Raft 5.3)."""
+        index, term = self._read_index
+        if index > self.log.commit and self._follows_in(term) and self.log.agrees(index, term):
+            self._commit_to(index, now)
+
+    def _follows_in(self, term: int) -> bool:
+        return self.role is Role.FOLLOWER and self.term == term != self._unrelated_to and not self._is_replaced
+
+    def has_committed(self, index: int, term: int) -> bool:
+        """
+        Whether this server has committed a leader's read index, and only what that leader has committed too. A snapshot
+        after the index may be a user's, which counts only when a later entry is committed.
+        """
+        log = self.log
+        return (
+            (log.commit == index or log.commit > max(index, log.base))
+            and self._follows_in(term)
+            and log.term(log.commit) == term
+        )
 
     # ---- snapshots ----
 

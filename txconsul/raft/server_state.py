@@ -120,6 +120,7 @@ class ServerState:
         self._restoring: tuple[int, int] | None = None
         self._unrelated_to = 0
         self._known_commit = snapshot_index
+        self._read_index = 0, 0  # the newest entry that a leader named as committed, and its term
         self._catch_up_to: int | None = None  # the leader's commit index when it was first known
         self._electing_until = float("-inf")
         self._abstain_until = now + timing.lease if term else float("-inf")
