@@ -51,7 +51,8 @@ class Asking:
     def raw(self, method: str, target: str, body: bytes = b"", **headers: str) -> Any:
         """Return the response, or a Deferred."""
         lines = {name.replace("_", "-").encode(): value.encode() for name, value in headers.items()}
-        return self.api(Request(method.encode(), target.encode(), lines, "127.0.0.1:4000", body=body))
+        head = repr((method, target, lines)).encode()
+        return self.api(Request(method.encode(), target.encode(), lines, "127.0.0.1:4000", body=body, head=head))
 
     def ask(self, method: str, target: str, body: bytes = b"", **headers: str) -> Response:
         """The answer, which must be there by now."""
@@ -115,15 +116,6 @@ class RoutingTests(SynchronousTestCase):
                     if isinstance(answer, Response):
                         self.assertIn(answer.status // 100, (2, 3, 4, 5), (route, method))
 
-    def test_targetsAreKept(self) -> None:
-        """A target that was seen is not taken apart again, and long ones are not kept."""
-        asking = Asking()
-        for _ in range(3):
-            asking.ask("GET", "/v1/kv/a")
-            asking.ask("GET", "/v1/kv/" + "a" * 1000)
-        info = asking.api._resolve_cached.cache_info()
-        self.assertEqual((info.misses, info.hits), (1, 2))
-
 
 class SharedCheckTests(SynchronousTestCase):
     """Rules for all paths."""
@@ -166,8 +158,8 @@ class SharedCheckTests(SynchronousTestCase):
 
         def ask(method: bytes, client: str = "127.0.0.1:1", body: bytes = b"", **headers: str) -> Response:
             lines = {name.encode(): value.encode() for name, value in headers.items()}
-            seen = b"" if body else repr((method, lines)).encode()
-            found: Any = asking.api(Request(method, b"/v1/kv/a", lines, client, body=body, seen=seen))
+            head = b"" if body else repr((method, lines)).encode()
+            found: Any = asking.api(Request(method, b"/v1/kv/a", lines, client, body=body, head=head))
             return found if isinstance(found, Response) else self.successResultOf(found)
 
         self.assertEqual(ask(b"GET").status, 404)

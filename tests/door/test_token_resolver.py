@@ -10,9 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.door.test_dispatcher import get, put
 from tests.endpoints.serving import Served
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
-from txconsul.door.new_tokens import NewTokens
 from txconsul.door.request_routing import Destination
-from txconsul.door.token_resolver import ACLNotFound, RootDenied, StateTokenResolver
+from txconsul.door.token_resolver import ACLNotFound, NewTokens, RootDenied, StateTokenResolver
 from txconsul.errors import NoLeader, PermissionDenied, TxconsulError, Unreachable
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.builtin_policies import ANONYMOUS

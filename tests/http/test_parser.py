@@ -242,39 +242,41 @@ class ReadingTests(SynchronousTestCase):
         ]:
             self.assertIs(events([b"GET / HTTP/1.0\r\n" + lines + b"\r\n"])[0][5], stays, lines)
 
-    def test_rememberedBlocks(self) -> None:
+    def test_cachedBlocks(self) -> None:
         """The same header lines mean the same again, and the memory for them is bounded."""
+        self.patch(parser, "CACHED_BLOCKS_BYTES_MAX", 20_000)
         shared = rules()
+        events([get(b"X: " + b"a" * parser.CACHED_BLOCK_BYTES_MAX)], shared)
+        self.assertEqual(len(shared.blocks), 0)
         for _ in range(2):
-            for i in range(parser.REMEMBERED_BLOCKS_MAX + 10):
+            for i in range(200):
                 (request, _) = events([get(b"X: %d" % i)], shared)
                 self.assertEqual(request[2][b"x"], b"%d" % i)
-        self.assertEqual(len(shared._blocks), parser.REMEMBERED_BLOCKS_MAX)
-        events([get(b"X: " + b"a" * parser.REMEMBERED_BLOCK_BYTES_MAX)], shared)
-        self.assertFalse(any(len(block) > parser.REMEMBERED_BLOCK_BYTES_MAX for block in shared._blocks))
+        self.assertIn(len(shared.blocks), range(20, 40))
 
-    def test_rememberedHeads(self) -> None:
-        """A repeated request without a body is parsed once, also if another client sends it."""
+    def test_blockForEachToken(self) -> None:
+        """The header lines of thousands of tokens are all cached."""
         shared = rules()
-        first, again = (RequestReader(client, shared).receive(get()) for client in ("a:1", "b:2"))
-        assert first is not None and again is not None
-        self.assertEqual(fields_of(again), fields_of(first))
-        self.assertEqual((first.client, again.client, again.seen), ("a:1", "b:2", get()))
-        for data in (put(b"Content-Length: 1", b"x"), get() + get(b"X: 1"), get(b"X: " + b"a" * 1024)):
-            reader = RequestReader("c:1", shared)
-            request = reader.receive(data)
-            while request is not None:
-                self.assertEqual(request.seen, b"")
-                request = None if reader.empty else reader.next()
-        self.assertEqual(list(shared.heads), [get()])
+        for i in range(5000):
+            events([get(b"X-Consul-Token: %036d\r\nUser-Agent: Go-http-client/1.1" % i)], shared)
+        self.assertEqual(len(shared.blocks), 5000)
 
-    def test_rememberedHeadsAreBounded(self) -> None:
-        """The cache of request heads has a fixed size."""
-        self.patch(parser, "REMEMBERED_HEADS_MAX", 3)
-        shared = rules()
-        for number in range(5):
-            events([get(b"X: %d" % number)], shared)
-        self.assertEqual(list(shared.heads), [get(b"X: %d" % number) for number in (2, 3, 4)])
+    def test_sameLinesInAnotherVersion(self) -> None:
+        """Lines that were accepted in HTTP/1.0 are still refused in HTTP/1.1."""
+        reader = RequestReader("a:1", rules())
+        self.assertIsNotNone(reader.receive(b"GET / HTTP/1.0\r\nX: 1\r\n\r\n"))
+        self.assertRaises(RequestUnreadable, reader.receive, b"GET / HTTP/1.1\r\nX: 1\r\n\r\n")
+
+    def test_head(self) -> None:
+        """Each request has its own head, without its body and without other requests."""
+        heads = [put(b"Content-Length: 1", b"x")[:-5], get()[:-4], get(b"X: 1")[:-4]]
+        reader = RequestReader("c:1", rules())
+        requests = [
+            reader.receive(put(b"Content-Length: 1", b"x") + get() + get(b"X: 1")),
+            reader.next(),
+            reader.next(),
+        ]
+        self.assertEqual([request and request.head for request in requests], heads)
 
 
 class LimitTests(SynchronousTestCase):

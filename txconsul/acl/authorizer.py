@@ -10,6 +10,7 @@ Source: Consul's documentation of ACL rules; C{/v1/internal/acl/authorize}.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
 
 from txconsul.acl.policy_merge import merge_policies
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, LIST, NAMED, READ, WRITE, Policy, Rule
@@ -39,28 +40,30 @@ _INSTEAD = {"mesh": "operator", "peering": "operator"}
 class _Names:
     """The rules for one type of resource."""
 
+    __slots__ = ("_exact", "_lengths", "_prefixes")
+
     def __init__(self, exact: Iterable[Rule], prefixes: Iterable[Rule], verb_of: Callable[[Rule], str]) -> None:
         self._exact = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in exact}
         self._prefixes = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in prefixes}
-        self._lengths = sorted({len(name) for name in self._prefixes}, reverse=True)
+        self._lengths = tuple(sorted({len(name) for name in self._prefixes}, reverse=True))
 
-    def may_name(self, verb: str, name: str) -> bool | None:
-        """Return whether the rules allow this for a name; None if no rule applies."""
-        permission = self._exact.get(name)
-        if permission is None:
-            return self._prefix_decision(verb, name)
-        return verb in permission
+    def may_name(self, verb: str, name: str, exact: bool = True) -> bool | None:
+        """
+        Return whether the rules allow this for a name; None if no rule applies.
 
-    def _prefix_decision(self, verb: str, name: str) -> bool | None:
+        @param exact: whether a rule for this very name counts, or only those for prefixes.
+        """
+        if exact and name in self._exact:
+            return verb in self._exact[name]
         for length in self._lengths:
-            permission = self._prefixes.get(name[:length]) if length <= len(name) else None
+            permission = self._prefixes.get(name[:length])
             if permission is not None:
                 return verb in permission
         return None
 
     def under(self, verb: str, prefix: str) -> bool | None:
         """Return whether the rules allow this for every name with a prefix."""
-        rule = self._prefix_decision(verb, prefix)
+        rule = self.may_name(verb, prefix, exact=False)
         if rule is False or not all(verb in permission for name, permission in self._all() if name.startswith(prefix)):
             return False
         return rule
@@ -80,25 +83,34 @@ class _Names:
         yield from self._prefixes.items()
 
 
+#: Most tokens have no rules for most types, and there may be a token for each service.
+_NO_NAMES = _Names((), (), attrgetter("policy"))
+
+
+def _names(policy: Policy, resource: str, verb_of: Callable[[Rule], str] = attrgetter("policy")) -> _Names:
+    exact, prefixes = policy.rules.get(resource, ()), policy.rules.get(f"{resource}_prefix", ())
+    return _Names(exact, prefixes, verb_of) if exact or prefixes else _NO_NAMES
+
+
 class Authorizer:
     """
     The permissions that some policies grant together.
 
     @ivar default: whether a request is allowed if no rule applies.
+    @ivar readable_types: the types of named resources of which the token may read every one.
+    @ivar writes_service: whether it may write at least one service.
     """
 
     def __init__(self, policies: Iterable[Policy], *, default: bool) -> None:
         policy = merge_policies(policies)
-        rules = policy.rules
         self.default = default
         self._cluster = {about: _GRANTS[verb.lower()] for about, verb in policy.cluster.items()}
-        self._named = {
-            name: _Names(rules.get(name, ()), rules.get(f"{name}_prefix", ()), lambda rule: rule.policy)
-            for name in NAMED
-        }
-        self._named["intention"] = _Names(rules.get("service", ()), rules.get("service_prefix", ()), _intention_access)
+        self._named = {resource: _names(policy, resource) for resource in NAMED}
+        self._named["intention"] = _names(policy, "service", _intention_access)
+        self.readable_types = frozenset([resource for resource in NAMED if self.may_every(READ, resource)])
+        self.writes_service = self.may_some(WRITE, "service")
 
-    def may(self, verb: str, resource: str, name: str = "") -> bool:
+    def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
         """
         Return whether the token has a permission (C{verb}) for one resource, by its type and name.
 
@@ -107,6 +119,8 @@ class Authorizer:
         @param name: the name of the resource; ignored for cluster-wide ones.
         @raise BadRequest: the resource type does not exist, or does not support the verb.
         """
+        if isinstance(name, bytes):
+            name = name.decode("utf-8", "surrogateescape")
         names = self._named.get(resource)
         if names is not None and verb in _VERBS and name != ANY_NAME:  # the common case
             allowed = names.may_name(verb, name)

@@ -20,8 +20,9 @@ from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API, CACHED_TARGET_BYTES_MAX, CACHED_TARGETS_MAX
+from txconsul.api.request_dispatch import API
 from txconsul.api.request_log import HIDDEN, redact_target, without_tokens
+from txconsul.api.request_resolver import CACHED_TARGET_BYTES_MAX
 from txconsul.api.request_target import BadQuery, Target, parse_query
 from txconsul.api.route_definition import V, datacenter
 from txconsul.codec import json
@@ -37,6 +38,8 @@ from txconsul.language.duration import SECOND
 TEXT_BYTES_MAX = 1024
 #: The most tokens whose description is cached.
 CACHED_TOKENS_MAX = 1024
+#: Targets whose JSON is cached.
+CACHED_TARGETS_MAX = 4096
 #: zlib's code for gzip's header and trailer.
 _GZIP_WINDOW = 31
 #: Consul's secrets are UUIDs.

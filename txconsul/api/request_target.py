@@ -19,6 +19,8 @@ from txconsul.language.go.strconv import parse_bool, parse_decimal_uint
 from txconsul.records.query import DEFAULT, QueryOptions
 
 _HEX = frozenset(b"0123456789abcdefABCDEF")
+# Searching bytes for a number is several times faster than for bytes.
+_PERCENT, _SEMICOLON = b"%;"
 
 
 class Misdirected(TxconsulError):
@@ -74,14 +76,17 @@ class Redirected(Misdirected):
 _UNESCAPED = "$&+,/:;=@!'()*[]%"
 
 
-class Target(NamedTuple):
+class Target(msgspec.Struct, frozen=True, gc=False):
     """
     @ivar path: decoded bytes, which need not be UTF-8.
     @ivar query: the values of each parameter, in order; C{?a&b=1} has the parameters C{a} and C{b}.
+        Requests share this dictionary: do not change it.
+    @ivar options: the result of L{read_options}, if it is known.
     """
 
     path: bytes
     query: dict[str, list[str]]
+    options: QueryOptions | None = None
 
     def has(self, name: str) -> bool:
         """Whether the parameter is present, with or without a value."""
@@ -91,6 +96,11 @@ class Target(NamedTuple):
         """The first value; empty if there is none."""
         values = self.query.get(name)
         return values[0] if values else ""
+
+
+_PLAIN_SEGMENT = rb"[!-$&-\-0->@-~][!-$&-.0->@-~]*"  # printable ASCII without %, / and ?, and no dot at the start
+#: A pattern for the end of a path that L{parse_target} neither changes nor refuses.
+PLAIN_NAME = rb"%b(?:/%b)*/?" % (_PLAIN_SEGMENT, _PLAIN_SEGMENT)
 
 
 def parse_target(raw: bytes, keep_unprintable: bool = False, keep_segments: bool = False) -> Target:
@@ -107,7 +117,7 @@ def parse_target(raw: bytes, keep_unprintable: bool = False, keep_segments: bool
     raw_path, _, raw_query = raw.partition(b"?")
     if raw_path[:1] != b"/":
         raw_path = _absolute_form(raw_path)
-    path = _unquote(raw_path, BadPath) if b"%" in raw_path else raw_path
+    path = _unquote(raw_path, BadPath) if _PERCENT in raw_path else raw_path
     if not keep_unprintable and not path.decode("utf-8", "replace").isprintable():
         raise Unprintable()
     clean = raw_path if keep_segments else _clean(raw_path)
@@ -181,7 +191,7 @@ def parse_query(raw: bytes) -> dict[str, list[str]]:
     for part in raw.split(b"&"):
         if not part:
             continue
-        if b";" in part:
+        if _SEMICOLON in part:
             raise BadQuery()
         name, _, value = part.partition(b"=")
         parameters.setdefault(_decode_query_part(name), []).append(_decode_query_part(value))
@@ -190,7 +200,7 @@ def parse_query(raw: bytes) -> dict[str, list[str]]:
 
 def _decode_query_part(raw: bytes) -> str:
     raw = raw.replace(b"+", b" ")
-    if b"%" in raw:
+    if _PERCENT in raw:
         raw = _unquote(raw, BadQuery)
     return raw.decode("utf-8", "surrogateescape")
 

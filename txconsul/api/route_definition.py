@@ -2,13 +2,13 @@
 What a route is, and how it prepares and serves a request.
 
 A route is a path with an L{Action} for each HTTP method. What follows from the target alone, such as the request
-record, is made once for each target and cached: records are immutable, and clients repeat themselves.
+record, is cached: records are immutable, and clients repeat themselves.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -62,7 +62,8 @@ IGNORED = Tenancy()
 #: The cached body of a request that has had no response yet; it matches no result.
 _NO_BODY: tuple[object, bytes] = (object(), b"")
 
-Serve = Callable[["API", "Call", "Request"], "Response | Deferred[Response]"]
+#: Returns the response, or a result for L{Action.render}, or a Deferred of either.
+Serve = Callable[["API", "Call", "Request"], object]
 #: Makes a request record from the target alone.
 Prepare = Callable[["API", Target, bytes], V]
 #: Makes a request record from the target and the body.
@@ -71,18 +72,26 @@ Build = Callable[["API", "Call", "Request"], V]
 Render = Callable[["API", "Call", V], "Response"]
 
 
+def _refuse_result(api: API, call: Call, result: object) -> NoReturn:
+    raise TypeError(f"not a response: {type(result).__name__}")
+
+
 class Action(NamedTuple):
     """
     What one HTTP method of a path does.
 
     @ivar prepare: C{(api, target, path_suffix) -> anything}, cached for the target.
     @ivar meta_on_error: whether errors have the headers of an index, too, as some of Consul's do.
+    @ivar render: makes the response if C{serve} returns the result of a method.
+    @ivar variants: actions that replace this one if the query has their parameter. The first counts.
     """
 
     serve: Serve
     prepare: Prepare[object] | None = None
     tenancy: Tenancy = BOTH
     meta_on_error: bool = False
+    render: Render[Any] = _refuse_result
+    variants: tuple[tuple[str, Action], ...] = ()
 
 
 class Route(NamedTuple):
@@ -122,12 +131,15 @@ class Call(msgspec.Struct):
 
 def datacenter(api: API, target: Target) -> str:
     """The datacenter of a request; C{?datacenter} has priority over C{?dc}."""
-    return target.get("datacenter") or target.get("dc") or api.settings.datacenter
+    query = target.query
+    if "dc" in query or "datacenter" in query:
+        return target.get("datacenter") or target.get("dc") or api.settings.datacenter
+    return api.settings.datacenter
 
 
 def options_of(api: API, target: Target) -> QueryOptions:
     """The query options of a read."""
-    return read_options(target, api.settings.read_defaults)
+    return target.options or read_options(target, api.settings.read_defaults)
 
 
 def of_datacenter(api: API, target: Target, path_suffix: bytes) -> DCSpecificRequest:
@@ -236,7 +248,8 @@ def check_cache_control(call: Call) -> None:
 
 def prepared_record(api: API, call: Call, request: Request) -> Any:
     """Return the request record that L{Action.prepare} made from the target, for routes that ignore the body."""
-    check_cache_control(call)
+    if call.control:
+        cache_control(call.control)
     return call.prepared
 
 
@@ -280,14 +293,14 @@ def reads(
     @param cached: whether C{?cached} uses the agent's cache.
     """
 
-    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    def serve(api: API, call: Call, request: Request) -> object:
         record = call.prepared
         if call.control and uses_cache_control:
             record = msgspec.structs.replace(record, options=with_cache_control(record.options, call.control))
         door = api.cache if cached and record.options.use_cache else api.door
-        return respond(api, call, method, record, render, door)
+        return door.call(method.name, record, call.context)
 
-    return Action(serve, prepare, tenancy, meta_on_error)
+    return Action(serve, prepare, tenancy, meta_on_error, render)
 
 
 def calls(
@@ -300,7 +313,7 @@ def calls(
 ) -> Action:
     """The action that calls one method with a record made from the target and the body."""
 
-    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-        return respond(api, call, method, build(api, call, request), render)
+    def serve(api: API, call: Call, request: Request) -> object:
+        return api.door.call(method.name, build(api, call, request), call.context)
 
-    return Action(serve, prepare, tenancy, meta_on_error)
+    return Action(serve, prepare, tenancy, meta_on_error, render)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Protocol, TypeVar
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred
 
 from txconsul.acl.authorizer import Authorizer as Decision
@@ -25,23 +26,34 @@ _WRITE_PREFIX = "write-prefix"
 R = TypeVar("R")
 
 
-class Authorizer:
+class Authorizer(Struct, eq=False, gc=False):
     """
     Permits everything. L{TokenAuthorizer} has the permissions of one token.
 
     @ivar accessor: the accessor ID of the token; empty for none. C{description}: what it is for.
     @ivar secret: the token itself, for requests to other servers.
     @ivar reads_all: whether everything may be read, so that responses can be shared.
+    @ivar reads_catalog: whether all nodes and services may be read.
     @ivar default: whether something is allowed that no rule matches.
     @ivar decision: the same object for all tokens with the same permissions; None if everything is allowed.
+    @ivar key_lists: whether listing keys needs a permission of its own (C{acl.enable_key_list_policy}).
     @ivar filtered: whether rows were left out of the response.
     @ivar reports_filtered: whether the response says so; the anonymous token never learns that.
     """
 
-    accessor = secret = description = ""
-    default = reads_all = True
+    accessor: str = ""
     decision: Decision | None = None
-    filtered = reports_filtered = False
+    secret: str = ""
+    description: str = ""
+    key_lists: bool = False
+    default: bool = True
+    reads_all: bool = True
+    reads_catalog: bool = True
+    filtered: bool = False
+    reports_filtered: bool = False
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.accessor}>"  # without the secret
 
     @property
     def hidden(self) -> bool:
@@ -54,6 +66,10 @@ class Authorizer:
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
         """@raise PermissionDenied: the token lacks this permission."""
+
+    def reads_every(self, resource: str) -> bool:
+        """Whether the token may read every resource of a type that has names."""
+        return self.decision is None or resource in self.decision.readable_types
 
     def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
         """
@@ -80,39 +96,21 @@ ALLOW_ALL = Authorizer()
 
 
 class TokenAuthorizer(Authorizer):
-    """
-    The permissions of one token.
+    """The permissions of one token. It is a Struct because responses need copies; see L{for_response}."""
 
-    @ivar key_lists: whether listing keys needs a permission of its own (C{acl.enable_key_list_policy}).
-    """
+    decision: Decision = Decision((), default=False)
 
-    def __init__(
-        self,
-        accessor: str,
-        decision: Decision,
-        reads_all: bool | None = None,
-        *,
-        secret: str = "",
-        description: str = "",
-        key_lists: bool = False,
-    ) -> None:
-        self.accessor = accessor
-        self.secret = secret
-        self.description = description
-        self.reports_filtered = secret not in ("", ANONYMOUS_SECRET)
-        self.key_lists = key_lists
-        self.default = decision.default
-        self.decision: Decision = decision
-        if reads_all is None:
-            reads_all = all(decision.may_every("read", resource) for resource in NAMED)
-        self.reads_all = reads_all
-        self._for_imported: TokenAuthorizer | None = None
+    def __post_init__(self) -> None:
+        self.reports_filtered = self.secret not in ("", ANONYMOUS_SECRET)
+        self.default = self.decision.default
+        self.reads_all = len(self.decision.readable_types) == len(NAMED)
+        self.reads_catalog = self.reads_every("node") and self.reads_every("service")
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
-        return self.decision.may(verb, resource, _to_string(name))
+        return self.decision.may(verb, resource, name)
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
-        if not self.may(verb, resource, name):
+        if not self.decision.may(verb, resource, name):
             raise self.refusal(verb, resource, name)
 
     def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
@@ -126,22 +124,17 @@ class TokenAuthorizer(Authorizer):
     def for_response(self) -> Authorizer:
         if self.reads_all:
             return self
-        return TokenAuthorizer(self.accessor, self.decision, False, secret=self.secret, key_lists=self.key_lists)
+        copy: Authorizer = self.__copy__()  # type: ignore[attr-defined]  # of Struct, and much faster than copy.copy
+        copy.filtered = False
+        return copy
 
     def for_imported(self) -> Authorizer:
         """
         See L{Authorizer}. A token that may write any service here sees all imported ones, since that service may use
         them. Others need the permission to read all nodes and services.
         """
-        if self._for_imported is None:
-            writes_service = self.decision.may_some("write", "service")
-            resources = [
-                resource
-                for resource in ("node", "service")
-                if writes_service or self.decision.may_every("read", resource)
-            ]
-            self._for_imported = TokenAuthorizer(self.accessor, _read_only_decision(*resources), secret=self.secret)
-        return self._for_imported
+        resources = [kind for kind in ("node", "service") if self.decision.writes_service or self.reads_every(kind)]
+        return TokenAuthorizer(self.accessor, _read_only_decision(*resources), secret=self.secret)
 
     def require_key_list(self, prefix: bytes) -> None:
         if self.key_lists:

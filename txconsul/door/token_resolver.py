@@ -7,20 +7,25 @@ decision (L{AuthorizerCache}).
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
-from typing import NamedTuple
 
+from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
+from txconsul.door.request_routing import Destination
+from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
+from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
+from txconsul.records.query import Context
 from txconsul.records.secrets import same_secret
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
@@ -29,8 +34,9 @@ from txconsul.state.store import Store
 
 #: Secrets that had a meaning in old versions.
 ROOT_SECRETS = frozenset({"allow", "deny", "manage"})
-#: The most tokens whose permissions are cached; the oldest is dropped.
-TOKENS_MAX = 16384
+#: The most tokens whose permissions are cached; the oldest is dropped. There may be a token for each service.
+TOKENS_MAX = 65536
+_TOKENS = (table("acl-tokens"),)
 _NOT_BOOTSTRAPPED = (
     "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
 )
@@ -49,7 +55,7 @@ class RootDenied(InvalidRequest):
     text = "Cannot resolve root ACL"
 
 
-class _CachedToken(NamedTuple):
+class _CachedToken(Struct, frozen=True, gc=False):
     """
     @ivar until: when it expires, in ns since 1970.
     @ivar policy_version: how often policies and roles had changed when it was resolved.
@@ -71,7 +77,7 @@ class StateTokenResolver:
     @param key_lists: see L{TokenAuthorizer}.
     @param wall_ns: the time of day, in ns since 1970.
     @param caught_up: whether the state may be read; see L{txconsul.door.request_routing.AgentStatus}.
-    @param arrival: waits for a token that only the leader has; see L{txconsul.door.new_tokens.NewTokens}.
+    @param arrival: waits for a token that only the leader has; see L{NewTokens}.
     @param seconds: monotonic, for the metrics.
     """
 
@@ -104,7 +110,7 @@ class StateTokenResolver:
         self._arrival = arrival
         self._seconds = seconds
         self._resolve_timer = (metrics or Metrics()).sample("acl.ResolveToken")
-        self._cache: dict[str, _CachedToken] = {}
+        self._cache: OrderedDict[str, _CachedToken] = OrderedDict()
         self._decisions = AuthorizerCache()
         self._policy_version = 0
         self._followed_table: object = None
@@ -162,7 +168,7 @@ class StateTokenResolver:
             self._policy_version,
         )
         if len(self._cache) >= TOKENS_MAX:
-            del self._cache[next(iter(self._cache))]
+            self._cache.popitem(last=False)
         self._cache[presented] = cached
         return cached
 
@@ -190,3 +196,54 @@ class StateTokenResolver:
         """Invalidate all cached tokens, since a changed policy or role may belong to any of them."""
         self._policy_version += 1
         self._watch_acl_tables()
+
+
+class NewTokens:
+    """
+    Waits for tokens that the leader has, but that are not in this server's state yet.
+
+    A follower learns up to a tenth of a second later than the leader that an entry is committed. Clients use a new
+    token at once, and at any agent.
+    """
+
+    def __init__(self, server: ServerContext) -> None:
+        self._server = server
+        self._waiting: dict[str, list[Deferred[None]]] = {}
+
+    def arrival(self, secret: str) -> Deferred[None] | None:
+        """
+        Wait for a token that the leader may have. Concurrent requests with the same secret share one call.
+
+        @return: fires when the token is in this server's state, and fails if the leader does not have it or cannot be
+            reached. None if this is the leader, or none is known.
+        """
+        status = self._server.status
+        if status.is_leader or not status.leader_known:
+            return None
+        waiter: Deferred[None] = Deferred()
+        if secret in self._waiting:
+            self._waiting[secret].append(waiter)
+        else:
+            self._waiting[secret] = [waiter]
+            arrival = Deferred.fromCoroutine(self._wait_for_token(secret))
+            arrival.addTimeout(self._server.hold_timeout, self._server.clock).addBoth(self._notify_waiters, secret)
+        return waiter
+
+    async def _wait_for_token(self, secret: str) -> None:
+        server = self._server
+        assert server.forwarder is not None  # there is another server
+        request = ACLTokenGetRequest(datacenter=server.status.datacenter, token_id=secret, token_id_type=BY_SECRET)
+        await server.forwarder.send(Destination.LEADER, "ACL.TokenRead", request, Context(token=secret, source="acl"))
+        while secret not in server.store.tables.acl.tokens.rows:
+            await self._next_token_change()
+
+    def _next_token_change(self) -> Deferred[None]:
+        """Fires when any token changes."""
+        watches = self._server.store.watches
+        changed: Deferred[None] = Deferred(lambda _: watches.cancel(wait))
+        wait = watches.wait(_TOKENS, lambda: changed.callback(None))
+        return changed
+
+    def _notify_waiters(self, result: object, secret: str) -> None:
+        for waiter in self._waiting.pop(secret):
+            waiter.callback(result)  # type: ignore[arg-type]

@@ -363,27 +363,26 @@ class HTTPConnection:
         self._queue.append(slot)
         if isinstance(response, Deferred):
             slot.deferred = response
-            response.addCallbacks(self._on_response, self._on_failure, callbackArgs=(slot,), errbackArgs=(slot,))
+            response.addBoth(self._on_response, slot)
         else:
             self._on_response(response, slot)
         if not request.keep_alive:
             self._closing = True
 
     def _on_response(self, response: object, slot: _Slot) -> None:
+        """Take the response to a request, or the failure of its Deferred."""
         slot.deferred = None
-        if not isinstance(response, Response):
-            response = self.factory.failed(slot.request, Failure(TypeError(f"not a response: {response!r}")))
-        if slot not in self._queue:
-            close(response.body)
+        queue = self._queue
+        if slot not in queue:  # it was cancelled
+            if isinstance(response, Response):
+                close(response.body)
             return
+        if not isinstance(response, Response):
+            failure = response if isinstance(response, Failure) else Failure(TypeError(f"not a response: {response!r}"))
+            response = self.factory.failed(slot.request, failure)
         slot.response = response
-        if not self._serving and slot is self._queue[0]:
+        if slot is queue[0] and not self._serving:
             self._advance()
-
-    def _on_failure(self, failure: Failure, slot: _Slot) -> None:
-        slot.deferred = None
-        if slot in self._queue:
-            self._on_response(self.factory.failed(slot.request, failure), slot)
 
     def _add_ready_responses(self, out: list[bytes]) -> None:
         """Add the responses that are ready and next in order."""

@@ -7,7 +7,7 @@ Rule 2: input that two programs could read differently is refused: bare line fee
 together with C{Transfer-Encoding}.
 
 This module parses the request line, since Consul handles unknown methods itself; httptools (llhttp) parses the header
-lines. Clients repeat the same header lines, and often the same request, so the results are cached by their bytes.
+lines. Clients repeat the same header lines, so the results are cached by their bytes.
 
 Sources: RFC 9112 (syntax, framing), RFC 9110 (Expect, Host); Go's net/http for statuses and messages, which Consul's
 clients see.
@@ -24,6 +24,7 @@ import httptools
 from msgspec import Struct
 
 from txconsul.http.body_reader import CHUNKED, BodyReader
+from txconsul.http.bounded_cache import BoundedCache
 from txconsul.http.request import BodyRefused, BodySink, BodyTooLarge, Request, RequestUnreadable
 
 #: Consul's C{http_config.max_header_bytes} if it is unset, 0 or negative: Go's DefaultMaxHeaderBytes.
@@ -36,38 +37,44 @@ HEADERS_MAX = 1000
 #: Memory for all unfinished requests of a listener. Above it, a request that holds more than an equal share is refused
 #: when it grows. So a thousand slow clients with large bodies cannot fill the memory, and small requests still succeed.
 HELD_BYTES_MAX = 32 << 20
-#: Cached header blocks, and the longest of them: about one MiB together at most.
-REMEMBERED_BLOCKS_MAX = 256
-REMEMBERED_BLOCK_BYTES_MAX = 2048
-#: Cached requests without a body, and the longest of them: about 4 MiB together at most.
-REMEMBERED_HEADS_MAX = 4096
-REMEMBERED_HEAD_BYTES_MAX = 1024
+#: Memory for cached header blocks, and the longest of them. Each token has a block of its own: this is enough for about
+#: 20,000 short ones.
+CACHED_BLOCKS_BYTES_MAX = 16 << 20
+CACHED_BLOCK_BYTES_MAX = 2048
+#: The memory of a cached block and of each of its lines, beside their text.
+_BLOCK_BYTES, _LINE_BYTES = 400, 100
 
 _CLOSE, _KEEP_ALIVE, _EXPECT_CONTINUE, _EXPECT_OTHER, _HOST, _HOSTS = 1, 2, 4, 8, 16, 32
+_SPECIAL_HEADERS = frozenset({b"host", b"content-length", b"transfer-encoding", b"connection", b"expect"})
 
 #: Reasons for a refusal that are used in several places.
 _BAD_HEADERS = "malformed header line"
 _LONE_LINE_FEED = "a line ends without a carriage return"
 _BAD_TARGET = "the target is neither a path nor an address"
 
-_match_request_line = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([^\x00-\x20\x7f]+) HTTP/1\.([01])\r\n").match
-_match_other_version = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+ [^\x00-\x20\x7f]+ HTTP/\d+\.\d+\r\n").match
+#: The groups are the method, the target, and the block: the minor version with the header lines after it.
+_match_head = re.compile(rb"(?s)([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([^\x00-\x20\x7f]+) HTTP/1\.([01](?:\r\n.*|\Z))").match
+_match_other_version = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+ [^\x00-\x20\x7f]+ HTTP/\d+\.\d+(?:\r\n|\Z)").match
 _search_bare_line_feed = re.compile(rb"(?<!\r)\n").search
 
 
 class _Block(Struct, gc=False):
     """
-    A block of header lines. It receives httptools' callbacks.
+    The version and the header lines of a request. It receives httptools' callbacks.
 
     @ivar length: of the body; L{CHUNKED} if it is chunked.
     @ivar flags: the bits above.
     @ivar lines: their number.
+    @ivar has_body: whether a body or an expectation is announced.
     """
 
     headers: dict[bytes, bytes] = {}
     length: int = 0
     flags: int = 0
     lines: int = 0
+    version: int = 11
+    keep_alive: bool = True
+    has_body: bool = False
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """
@@ -80,6 +87,9 @@ class _Block(Struct, gc=False):
             raise RequestUnreadable(431)
         name = name.lower()
         value = value.strip(b" \t")
+        self.headers.setdefault(name, value)
+        if name not in _SPECIAL_HEADERS:
+            return
         if name == b"host":
             self.flags |= _HOSTS if self.flags & _HOST else _HOST
         elif name == b"content-length":
@@ -97,26 +107,34 @@ class _Block(Struct, gc=False):
                     self.flags |= _KEEP_ALIVE
         elif name == b"expect" and value:
             self.flags |= _EXPECT_CONTINUE if value.lower() == b"100-continue" else _EXPECT_OTHER
-        self.headers.setdefault(name, value)
 
 
 def _parse_block(block: bytes) -> _Block:
     """
-    Parse the header lines and the empty line after them.
+    Parse the rest of a head, from the last digit of its version.
 
-    @raise RequestUnreadable: they are malformed, too many, or give the body a framing that is not supported.
+    @raise RequestUnreadable: the lines are malformed, too many, name no single host, or give the body a framing that is
+        not supported.
     """
-    if _search_bare_line_feed(block) is not None:
+    if block.count(b"\n") != block.count(b"\r\n"):
         raise RequestUnreadable(400, _LONE_LINE_FEED)  # checked first, as for a head that arrives in parts
     parsed = _Block()
     try:
-        httptools.HttpRequestParser(parsed).feed_data(b"GET / HTTP/1.1\r\n" + block)
+        httptools.HttpRequestParser(parsed).feed_data(b"GET / HTTP/1.1%b\r\n\r\n" % block[1:])
     except httptools.HttpParserUpgrade:
         pass  # an offer to upgrade the protocol, which the server may ignore (RFC 9110, 7.8)
     except httptools.HttpParserError as error:
         # httptools raises its own error; that of the callback is its context.
         refusal = error.__context__
         raise refusal if isinstance(refusal, RequestUnreadable) else RequestUnreadable(400, _BAD_HEADERS) from None
+    flags = parsed.flags
+    if block.startswith(b"0"):
+        parsed.version, parsed.keep_alive = 10, flags & (_KEEP_ALIVE | _CLOSE) == _KEEP_ALIVE
+    elif flags & (_HOST | _HOSTS) != _HOST:
+        raise RequestUnreadable(400, "too many Host headers" if flags & _HOST else "missing required Host header")
+    elif flags & _CLOSE:
+        parsed.keep_alive = False
+    parsed.has_body = bool(parsed.length or flags & (_EXPECT_CONTINUE | _EXPECT_OTHER))
     return parsed
 
 
@@ -128,46 +146,29 @@ class Rules:
     @param take_body: called with the complete head of a request with a body. Returns the limit in bytes, and the sink
         for the body or None to keep it in memory. If it raises an error, the body is refused.
 
-    @ivar heads: received requests without a body, by their bytes. Copy them, and do not change them.
+    @ivar blocks: parsed header blocks, by their bytes.
     @ivar held: bytes that unfinished requests hold in memory.
     @ivar held_max: the limit for C{held}. It is never smaller than the largest body that the application accepts.
     @ivar unfinished: the number of unfinished requests.
     """
 
-    __slots__ = ("_blocks", "head_bytes_max", "heads", "held", "held_max", "take_body", "unfinished")
+    __slots__ = ("blocks", "head_bytes_max", "held", "held_max", "take_body", "unfinished")
 
     def __init__(self, header_bytes_max: int, take_body: Callable[[Request], tuple[int, BodySink | None]]) -> None:
         limit = header_bytes_max if header_bytes_max > 0 else HEADER_BYTES_MAX_DEFAULT
         self.head_bytes_max = limit + HEADER_BYTES_SLACK
         self.take_body = take_body
-        self._blocks: dict[bytes, _Block] = {}
-        self.heads: dict[bytes, Request] = {}
+        self.blocks: BoundedCache[bytes, _Block] = BoundedCache(CACHED_BLOCKS_BYTES_MAX)
         self.held = 0
         self.held_max = HELD_BYTES_MAX
         self.unfinished = 0
 
-    def block(self, lines: bytes) -> _Block:
-        """
-        Parse header lines, or return the cached result.
-
-        @raise RequestUnreadable: see L{_parse_block}.
-        """
-        cached = self._blocks.get(lines)
-        if cached is None:
-            cached = _parse_block(lines)
-            if len(lines) <= REMEMBERED_BLOCK_BYTES_MAX:
-                if len(self._blocks) >= REMEMBERED_BLOCKS_MAX:
-                    del self._blocks[next(iter(self._blocks))]
-                self._blocks[lines] = cached
-        return cached
-
-    def cache_request(self, head: bytes, request: Request) -> None:
-        """Cache a request without a body."""
-        if len(head) <= REMEMBERED_HEAD_BYTES_MAX:
-            if len(self.heads) >= REMEMBERED_HEADS_MAX:
-                del self.heads[next(iter(self.heads))]
-            request.seen = head
-            self.heads[head] = request
+    def parse_block(self, lines: bytes) -> _Block:
+        """Parse and cache a header block; see L{_parse_block}."""
+        block = _parse_block(lines)
+        if len(lines) <= CACHED_BLOCK_BYTES_MAX:
+            self.blocks.offer(lines, block, _BLOCK_BYTES + block.lines * _LINE_BYTES + 2 * len(lines))
+        return block
 
 
 class RequestReader:
@@ -231,19 +232,11 @@ class RequestReader:
         @raise BodyRefused: the body is too large, or its sink failed.
         """
         if self.empty:
-            cached = self._rules.heads.get(data)
-            if cached is not None:
-                return Request(
-                    cached.method,
-                    cached.target,
-                    cached.headers,
-                    self.client,
-                    cached.version,
-                    cached.keep_alive,
-                    b"",
-                    None,
-                    cached.seen,
-                )
+            head, end, rest = data.partition(b"\r\n\r\n")
+            if end and data[0] != 13:
+                if rest:
+                    self.hold(rest)
+                return self._parse_head(head)
         self.hold(data)
         return self.next()
 
@@ -269,42 +262,29 @@ class RequestReader:
         end = data.find(b"\r\n\r\n", self._scanned or at)
         if end < 0 or data[at] == 13:
             return self._buffer_partial_head()
-        end += 4
-        if end - at > self._rules.head_bytes_max:
-            raise RequestUnreadable(431)
         if data.__class__ is not bytes:
             # The head came in parts.
             data = self._data = bytes(data)
             self._scanned = 0
             self._line_seen = False
             self._release()
-        match = _match_request_line(data, at)
+        self._skip(end + 4)
+        return self._parse_head(data[at:end])
+
+    def _parse_head(self, head: bytes) -> Request | None:
+        """Parse a head without the empty line at its end. The held bytes start with its body."""
+        rules = self._rules
+        if len(head) + 4 > rules.head_bytes_max:
+            raise RequestUnreadable(431)
+        match = _match_head(head)
         if match is None:
-            raise self._request_line_error(data, at)
-        method, target, minor = match.groups()
-        block = self._rules.block(data[match.end() : end])
-        if end == len(data):
-            self._data = b""
-            self.empty = True
-        self._at = end
-        flags = block.flags
-        if minor == b"1":
-            request = Request(method, target, block.headers, self.client, 11, not flags & _CLOSE)
-            if flags & (_HOST | _HOSTS) != _HOST:
-                raise RequestUnreadable(
-                    400, "too many Host headers" if flags & _HOST else "missing required Host header"
-                )
-        else:
-            request = Request(
-                method, target, block.headers, self.client, 10, flags & (_KEEP_ALIVE | _CLOSE) == _KEEP_ALIVE
-            )
+            raise self._request_line_error(head)
+        method, target, lines = match.groups()
+        block = rules.blocks.get(lines) or rules.parse_block(lines)
+        request = Request(method, target, block.headers, self.client, block.version, block.keep_alive, b"", None, head)
         if target[0] != 47 or method == b"CONNECT":
             self._normalize_target(request)
-        if block.length or flags & (_EXPECT_CONTINUE | _EXPECT_OTHER):
-            return self._start_body(request, block)
-        if at == 0 and self.empty:
-            self._rules.cache_request(data, request)
-        return request
+        return self._start_body(request, block) if block.has_body else request
 
     def make_last(self) -> None:
         """Close the connection after the request whose body is being read."""
@@ -361,8 +341,8 @@ class RequestReader:
         start = max(self._scanned - 1, 0)
         if not self._line_seen and data.find(b"\n", start) >= 0:
             line = bytes(data)
-            if _match_request_line(line) is None:
-                raise self._request_line_error(line, 0)
+            if _match_head(line) is None:
+                raise self._request_line_error(line)
             self._line_seen = True
         if _search_bare_line_feed(data, start) is not None:
             raise RequestUnreadable(400, _LONE_LINE_FEED)
@@ -373,8 +353,8 @@ class RequestReader:
         return None
 
     @staticmethod
-    def _request_line_error(data: bytes | bytearray, at: int) -> RequestUnreadable:
-        if _match_other_version(data, at) is not None:
+    def _request_line_error(head: bytes) -> RequestUnreadable:
+        if _match_other_version(head) is not None:
             return RequestUnreadable(505, "unsupported protocol version")
         return RequestUnreadable(400, "malformed request line")
 
@@ -411,8 +391,8 @@ class RequestReader:
             limit, request.sink = self._rules.take_body(request)
             if length > limit:
                 raise BodyTooLarge(length, limit)
-            if request.sink is None:
-                self._rules.held_max = max(self._rules.held_max, limit)
+            if limit > self._rules.held_max and request.sink is None:
+                self._rules.held_max = limit
         except Exception as error:  # any error: the application responds to it
             self._request = request
             self.abandon()

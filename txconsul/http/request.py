@@ -38,8 +38,8 @@ class Request(Struct, gc=False):
     @ivar keep_alive: whether the client allows further requests on the connection.
     @ivar body: the whole body, or C{b""} if C{sink} has it.
     @ivar sink: the L{BodySink} that has stored the complete body.
-    @ivar seen: the bytes of the head, if the same request without a body came before; else empty. Clients repeat their
-        requests, so results that depend on the head alone can be cached by these bytes.
+    @ivar head: the request line and the header lines as received; empty if the request was not parsed. Clients repeat
+        their requests, so results that depend on the head alone can be cached by these bytes.
     """
 
     method: bytes
@@ -50,7 +50,7 @@ class Request(Struct, gc=False):
     keep_alive: bool = True
     body: bytes = b""
     sink: Any = None
-    seen: bytes = b""
+    head: bytes = b""
 
     def header(self, name: bytes) -> bytes | None:
         """The value of a header, by its lower-case name."""

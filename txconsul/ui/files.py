@@ -19,7 +19,8 @@ from pathlib import Path
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
 
-from txconsul.api.request_dispatch import API, NotAPath
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_resolver import NotAPath
 from txconsul.api.request_target import Redirected
 from txconsul.api.responses import UI_DISABLED
 from txconsul.api.route_definition import IGNORED, Action, Call, Route, decode_path

@@ -34,11 +34,10 @@ from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import Ask
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import disable_feature
-from txconsul.door.new_tokens import NewTokens
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.retries import RequestForwarder
 from txconsul.door.server_context import ServerContext
-from txconsul.door.token_resolver import StateTokenResolver
+from txconsul.door.token_resolver import NewTokens, StateTokenResolver
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.kv.keys import prepare_put, render_write_result, with_value
+from txconsul.api.kv.keys import KeyWrite, prepare_put, render_write_result
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.responses import json_value, meta_head
@@ -42,7 +42,8 @@ _PATH = b"/v1/txconsul/kv/"
 _PAGE_KEYS = 100
 
 
-def _prepare_expiring_put(api: API, target: Target, rest: bytes) -> ExpiringWriteRequest:
+def _prepare_expiring_put(api: API, target: Target, rest: bytes) -> tuple[KeyWrite, int]:
+    """The write of a key, and how long the key lives, in ns."""
     write = prepare_put(api, target, target.path.removeprefix(_PATH))
     if not target.has("ttl"):
         raise BadRequest("Missing ttl, such as ?ttl=30s. Write keys that do not expire to /v1/kv/")
@@ -52,14 +53,13 @@ def _prepare_expiring_put(api: API, target: Target, rest: bytes) -> ExpiringWrit
         raise BadRequest(f"Invalid ttl: {error}") from None
     if ttl <= 0:
         raise BadRequest("Invalid ttl: it must be more than 0")
-    return ExpiringWriteRequest(datacenter=write.datacenter, ttl=ttl, write=write)
+    return write, ttl
 
 
 def _serve_expiring_put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
-    write_request: ExpiringWriteRequest = call.prepared
-    write = with_value(write_request.write, request.body)
-    record = ExpiringWriteRequest(datacenter=write_request.datacenter, ttl=write_request.ttl, write=write)
+    write, ttl = call.prepared
+    record = ExpiringWriteRequest(datacenter=write.datacenter, ttl=ttl, write=write.with_value(request.body))
     condition = f"{EXPIRY_CONDITION}. Its leader runs Consul"
     return render_result(
         api, call_extension(api, kv.apply_expiring, record, call.context, condition), call, render_write_result

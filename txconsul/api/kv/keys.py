@@ -6,32 +6,27 @@ Source: Consul's documentation of the KV HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from operator import methodcaller
-from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from twisted.internet.defer import Deferred
+from msgspec import Struct
 
 from txconsul.api import responses
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.route_definition import (
     BOTH,
-    Action,
     Call,
-    Render,
     Route,
     calls,
-    check_cache_control,
     datacenter,
     options_of,
     prepared_record,
-    respond,
 )
 from txconsul.codec import json
 from txconsul.codec.json_pieces import map_rows
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.kv import keys as kv
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
@@ -43,72 +38,67 @@ _name = methodcaller("decode", "utf-8", "replace")
 _RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Content-Type-Options: nosniff\r\n"
 
 
-class _Read(NamedTuple):
-    """What a GET reads, and how the response is rendered."""
-
-    method: Method[Any, ReadResponse]
-    record: KeyRequest | KeyListRequest
-    render: Render[ReadResponse]
-    raw: bool
-
-
-def _prepare_read(api: API, target: Target, key: bytes) -> _Read:
-    options = options_of(api, target)
-    dc = datacenter(api, target)
-    if target.has("keys"):
-        separator = target.get("separator") if target.has("separator") else target.get("seperator")
-        list_request = KeyListRequest(
-            datacenter=dc, prefix=key, seperator=separator.encode("utf-8", "surrogateescape"), options=options
-        )
-        return _Read(kv.list_keys, list_request, _render_keys, False)
-    record = KeyRequest(datacenter=dc, key=key, options=options)
-    if target.has("recurse"):
-        return _Read(kv.list_, record, _render_entries, False)
+def _of_key(api: API, target: Target, key: bytes) -> KeyRequest:
+    request = KeyRequest(options=options_of(api, target), datacenter=datacenter(api, target), key=key)
     if not key:
         raise BadRequest("Missing key name")
-    return _Read(kv.get, record, _render_entry, target.has("raw"))
+    return request
 
 
-def _serve_get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    check_cache_control(call)
-    read: _Read = call.prepared
-    return respond(api, call, read.method, read.record, read.render)
+def _of_prefix(api: API, target: Target, prefix: bytes) -> KeyRequest:
+    return KeyRequest(options=options_of(api, target), datacenter=datacenter(api, target), key=prefix)
+
+
+def _of_key_list(api: API, target: Target, prefix: bytes) -> KeyListRequest:
+    separator = target.get("separator") if target.has("separator") else target.get("seperator")
+    return KeyListRequest(
+        options=options_of(api, target),
+        datacenter=datacenter(api, target),
+        prefix=prefix,
+        seperator=separator.encode("utf-8", "surrogateescape"),
+    )
 
 
 def _render_entry(api: API, call: Call, result: ReadResponse[DirEntry | None]) -> Response:
     entry = result.value
+    settings = api.settings
     head = responses.meta_head(result)
     if entry is None:
-        return responses.empty_response(api.settings, 404, head)
-    if call.prepared.raw:
-        return responses.bytes_response(api.settings, entry.value or b"", head + _RAW)
-    if entry.value is not None and len(entry.value) > responses.CACHED_BODY_BYTES_MAX:
-        return responses.json_value(api.settings, (entry,), call.pretty, head)
+        return responses.empty_response(settings, 404, head)
     cached_entry, data = call.cached_body
     if cached_entry is not entry:
-        data = responses.format_json(api.settings, json.encode((entry,)), call.pretty)
+        if entry.value is not None and len(entry.value) > responses.CACHED_BODY_BYTES_MAX:
+            return responses.json_value(settings, (entry,), call.pretty, head)
+        data = responses.format_json(settings, b"[%b]" % json.encode(entry), call.pretty)
         if len(data) <= responses.CACHED_BODY_BYTES_MAX:
             call.cached_body = (entry, data)
-    return responses.bytes_response(api.settings, data, head + responses.JSON)
+    return Response(200, settings.common_head + head + responses.JSON, data)
 
 
-def _render_entries(api: API, call: Call, result: ReadResponse[Sequence[DirEntry]]) -> Response:
+def _render_raw(api: API, call: Call, result: ReadResponse[DirEntry | None]) -> Response:
+    head = responses.meta_head(result)
+    if result.value is None:
+        return responses.empty_response(api.settings, 404, head)
+    return responses.bytes_response(api.settings, result.value.value or b"", head + _RAW)
+
+
+def _render_entries(api: API, call: Call, result: ReadResponse[Iterable[DirEntry]]) -> Response:
     rows = result.value
     if not rows:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
     return responses.cached_json_response(api, call, rows, lambda: rows, responses.meta_head(result))
 
 
-def _render_keys(api: API, call: Call, result: ReadResponse[Sequence[bytes]]) -> Response:
+def _render_keys(api: API, call: Call, result: ReadResponse[Iterable[bytes]]) -> Response:
     keys = result.value
-    if not keys and call.prepared.record.prefix:
+    if not keys and call.prepared.prefix:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
     return responses.cached_json_response(api, call, keys, lambda: map_rows(_name, keys), responses.meta_head(result))
 
 
 def _refuse_conflict(target: Target, *names: str) -> None:
     """@raise BadRequest: two parameters exclude each other."""
-    if sum(target.has(name) for name in names) > 1:
+    if len(target.query.keys() & names) > 1:
         pairs = [(name, parameter) for name, values in sorted(target.query.items()) for parameter in values]
         query = urlencode(pairs, encoding="utf-8", errors="surrogateescape")
         raise BadRequest(f"Conflicting flags: {query}\n")
@@ -121,8 +111,28 @@ def _parse_uint(target: Target, name: str) -> int:
         raise InvalidRequest(str(error)) from None
 
 
-def prepare_put(api: API, target: Target, key: bytes) -> KVSRequest:
-    """The request to write a key, from the path and the query. L{with_value} adds the value."""
+class KeyWrite(Struct, frozen=True, gc=False):
+    """What the path and the query say about the write of a key; see L{KVSRequest} and L{DirEntry}."""
+
+    datacenter: str
+    key: bytes
+    op: str = "set"
+    flags: int = 0
+    session: str = ""
+    modify_index: int = 0
+
+    def with_value(self, value: bytes) -> KVSRequest:
+        """The request, with the HTTP body as its value."""
+        entry = DirEntry(
+            key=self.key, flags=self.flags, session=self.session, modify_index=self.modify_index, value=value or None
+        )
+        return KVSRequest(datacenter=self.datacenter, op=self.op, dir_ent=entry)
+
+
+def prepare_put(api: API, target: Target, key: bytes) -> KeyWrite:
+    """The write of a key, without its value."""
+    if key and not target.query:
+        return KeyWrite(datacenter(api, target), key)
     options_of(api, target)  # a write ignores them, but refuses malformed ones
     BOTH.check_query(target)
     if not key:
@@ -136,27 +146,12 @@ def prepare_put(api: API, target: Target, key: bytes) -> KVSRequest:
         op, session = "lock", target.get("acquire")
     if target.has("release"):
         op, session = "unlock", target.get("release")
-    entry = DirEntry(key=key, flags=flags, session=session, modify_index=index)
-    return KVSRequest(datacenter=datacenter(api, target), op=op, dir_ent=entry)
+    return KeyWrite(datacenter(api, target), key, op, flags, session, index)
 
 
-def _serve_put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    check_cache_control(call)
-    record = with_value(call.prepared, request.body)
-    return respond(api, call, kv.apply, record, render_write_result)
-
-
-def with_value(change: KVSRequest, value: bytes) -> KVSRequest:
-    """Copy a request to write a key, with the HTTP body as its value."""
-    template = change.dir_ent
-    entry = DirEntry(
-        key=template.key,
-        flags=template.flags,
-        session=template.session,
-        modify_index=template.modify_index,
-        value=value or None,
-    )
-    return KVSRequest(datacenter=change.datacenter, op=change.op, dir_ent=entry)
+def _put_request(api: API, call: Call, request: Request) -> KVSRequest:
+    write: KeyWrite = prepared_record(api, call, request)
+    return write.with_value(request.body)
 
 
 def render_write_result(api: API, call: Call, applied: object) -> Response:
@@ -180,12 +175,20 @@ def _prepare_delete(api: API, target: Target, key: bytes) -> KVSRequest:
     return KVSRequest(datacenter=datacenter(api, target), op=op, dir_ent=DirEntry(key=key, modify_index=index))
 
 
+_GET = calls(kv.get, prepared_record, _render_entry, _of_key)._replace(
+    variants=(
+        ("keys", calls(kv.list_keys, prepared_record, _render_keys, _of_key_list)),
+        ("recurse", calls(kv.list_, prepared_record, _render_entries, _of_prefix)),
+        ("raw", calls(kv.get, prepared_record, _render_raw, _of_key)),
+    )
+)
+
 ROUTES = [
     Route(
         b"/v1/kv/",
         {
-            "GET": Action(_serve_get, _prepare_read),
-            "PUT": Action(_serve_put, prepare_put),
+            "GET": _GET,
+            "PUT": calls(kv.apply, _put_request, render_write_result, prepare_put),
             "DELETE": calls(kv.apply, prepared_record, render_write_result, _prepare_delete),
         },
     )

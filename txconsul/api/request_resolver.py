@@ -1,0 +1,234 @@
+"""
+Finds what a request's method and target ask for: the route, its action, and the parsed query.
+
+Most requests differ only in the name at the end of their path, such as a key or a service. They share one cached
+L{Resolution}, so that only the name is new work.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from itertools import pairwise
+from urllib.parse import unquote_to_bytes
+
+from msgspec import Struct
+
+from txconsul.api import responses
+from txconsul.api.blocked_endpoints import is_blocked
+from txconsul.api.catalog_request_metrics import COUNTED, count_requests
+from txconsul.api.request_target import (
+    PLAIN_NAME,
+    Misdirected,
+    Redirected,
+    Target,
+    parse_target,
+    read_options,
+    without_false,
+)
+from txconsul.api.route_definition import Action, Route
+from txconsul.api.settings import HTTPSettings
+from txconsul.errors import BadRequest, Forbidden, MethodNotAllowed
+from txconsul.http.bounded_cache import BoundedCache
+from txconsul.http.response import Response
+from txconsul.metrics.instruments import OTHER, Counter, Sample
+from txconsul.metrics.metrics import Metrics
+from txconsul.records.query import Context
+
+#: Cached resolutions, and the longest of their targets.
+CACHED_RESOLUTIONS_MAX = 1024
+CACHED_TARGET_BYTES_MAX = 512
+
+#: Methods with metrics of their own. Clients can invent others.
+_MEASURED_METHODS = frozenset({"GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS"})
+
+_NOT_API = (
+    "Invalid URL path: if attempting to use the HTTP API, ensure the path starts with '/v1/'\n",
+    "Invalid URL path: not a recognized HTTP API endpoint\n",
+)
+
+
+class NotAPath(Misdirected):
+    """There is no route for this path."""
+
+    status = 404
+    with_headers = True
+
+
+class Resolution(Struct, frozen=True):
+    """
+    What follows from a method, a route and a query.
+
+    @ivar context: has the token of the query; None if there is none.
+    @ivar errors: counts failed requests, for the routes that have such a metric.
+    """
+
+    action: Action
+    pretty: bool
+    context: Context | None
+    timer: Sample
+    errors: Counter | None
+
+
+#: A resolution, with the target and the part of its path after the route's own.
+Resolved = tuple[Resolution, Target, bytes]
+
+
+class RequestResolver:
+    """The routes of an API."""
+
+    def __init__(self, settings: HTTPSettings, routes: Iterable[Route], metrics: Metrics) -> None:
+        self._settings = settings
+        self._metrics = metrics
+        self._exact: dict[bytes, Route] = {}
+        self._prefixes: dict[bytes, Route] = {}
+        for route in routes:
+            (self._prefixes if route.path.endswith(b"/") and route.path != b"/" else self._exact)[route.path] = route
+        self._errors: dict[tuple[bytes, str], Counter] = {
+            (path, method): count_requests(metrics, settings.node_name, name, self._timer(method, path))
+            for path, (method, name) in COUNTED.items()
+        }
+        self._match_name = _name_matcher([*self._exact, *self._prefixes])
+        self._cache: BoundedCache[tuple[bytes, ...], Resolved] = BoundedCache(CACHED_RESOLUTIONS_MAX)
+
+    def resolve(self, verb: bytes, raw: bytes) -> Resolved | Response:
+        """
+        Find the action for a method and a target. For C{OPTIONS}, the result is the response itself.
+
+        @raise TxconsulError: the target is malformed or blocked, or there is no such route or method.
+        """
+        if len(raw) > CACHED_TARGET_BYTES_MAX:
+            return self._resolve(verb, raw)
+        match = self._match_name(raw)
+        if match is None:
+            return self._cache.get((verb, raw)) or self._resolve(verb, raw, (verb, raw))
+        prefix, name, query = match.groups()
+        key = verb, prefix, query
+        cached = self._cache.get(key)
+        if cached is None:
+            return self._resolve(verb, raw, key)
+        resolution, similar, _ = cached
+        target = Target(prefix + name, similar.query, similar.options)
+        if self._settings.blocked:
+            self._refuse_blocked(verb, target)
+        return resolution, target, name
+
+    def path_of(self, target: bytes) -> str:
+        """The path of the route for a request's target, such as C{/v1/kv/}; C{other} if there is none."""
+        path = target.partition(b"?")[0]
+        route, _ = self._route(path, path)
+        return "other" if route is None else route.path.decode()
+
+    def _resolve(self, verb: bytes, raw: bytes, key: tuple[bytes, ...] = ()) -> Resolved | Response:
+        """See L{resolve}. @param key: of the result in the cache; empty if it is not to be cached."""
+        method = verb.decode("latin-1")
+        route, target, suffix = self._find(verb, raw)
+        self._refuse_blocked(verb, target)
+        if method == "OPTIONS" and "*" not in route.methods:
+            return responses.options_response(self._settings, ("OPTIONS", *route.methods))
+        action = route.methods.get(method) or route.methods.get("*")
+        if action is None:
+            raise MethodNotAllowed(method, ("OPTIONS", *route.methods))
+        if route.path.startswith(b"/v1/txconsul/"):
+            target = without_false(target)
+        with suppress(BadRequest):  # only the routes that use the options refuse malformed ones
+            target = Target(target.path, target.query, read_options(target, self._settings.read_defaults))
+        for parameter, variant in action.variants:
+            if parameter in target.query:
+                action = variant
+                break
+        token = target.get("token")
+        resolution = Resolution(
+            action,
+            "pretty" in target.query,
+            Context(token=token) if token else None,
+            self._timer(method, route.path),
+            self._errors.get((route.path, method)),
+        )
+        resolved = resolution, target, suffix
+        if key and method in _MEASURED_METHODS:
+            self._cache.offer(key, resolved)
+        return resolved
+
+    def _find(self, verb: bytes, raw: bytes) -> tuple[Route, Target, bytes]:
+        """Parse a target, and find its route and the rest of its path."""
+        raw_path, _, query = raw.partition(b"?")
+        try:
+            keep_unprintable = self._settings.keep_unprintable or _changes_existing_object(verb, raw_path)
+            target = parse_target(raw, keep_unprintable, self._ends_in_dotted_id(verb, raw_path))
+        except Redirected as unclean:
+            if unclean.path + b"/" in self._prefixes:
+                raise Redirected(unclean.path + b"/", query) from None
+            raise
+        route, suffix = self._route(target.path, raw_path)
+        if (route is None or suffix) and target.path + b"/" in self._prefixes:
+            raise Redirected(target.path + b"/", query)
+        if route is None:
+            raise NotAPath(_NOT_API[b"/v1/" in target.path])
+        return route, target, suffix
+
+    def _refuse_blocked(self, verb: bytes, target: Target) -> None:
+        blocked = self._settings.blocked
+        if blocked and is_blocked(blocked, verb.decode("latin-1"), target):
+            raise Forbidden("Endpoint is blocked by agent configuration")
+
+    def _timer(self, method: str, path: bytes) -> Sample:
+        label = path[1:].decode().replace("/", "_")
+        return self._metrics.sample("api.http", method=method if method in _MEASURED_METHODS else OTHER, path=label)
+
+    def _route(self, path: bytes, raw_path: bytes) -> tuple[Route | None, bytes]:
+        """The route for a path, and the rest of the path after it."""
+        route = self._exact.get(path)
+        if route is not None and _has_literal_slashes(route, raw_path):
+            return route, b""
+        end = path.rfind(b"/") + 1
+        while end > 1:
+            route = self._prefixes.get(path[:end])
+            if route is not None and _has_literal_slashes(route, raw_path):
+                return route, path[end:]
+            end = path.rfind(b"/", 0, end - 1) + 1
+        return None, b""
+
+    def _ends_in_dotted_id(self, verb: bytes, raw_path: bytes) -> bool:
+        """
+        Whether a request changes or removes a service or check of the agent whose ID has dot segments, such as C{..}.
+
+        Many HTTP clients send C{%2E} as a dot, so such an ID cannot always be escaped. A redirect would lead to another
+        ID.
+        """
+        if verb != b"PUT" or b"/." not in raw_path or not raw_path.startswith(b"/v1/agent/"):
+            return False
+        route, id = self._route(raw_path, raw_path)
+        return route is not None and "PUT" in route.methods and b"/." in b"/" + id
+
+
+def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | None]:
+    """
+    Make a function that splits a target into a route's prefix, a plain name and the query. It knows the prefixes
+    without other routes below them: there, no name can lead to another route.
+    """
+    prefixes = [
+        re.escape(path.removeprefix(b"/v1/"))
+        for path, following in pairwise([*sorted(paths), b""])
+        if path.startswith(b"/v1/") and path.endswith(b"/") and not following.startswith(path)
+    ]
+    return re.compile(rb"(/v1/(?:%b))(%b)(\?.*|)" % (b"|".join(prefixes) or b"(?!)", PLAIN_NAME)).fullmatch
+
+
+def _changes_existing_object(verb: bytes, raw_path: bytes) -> bool:
+    """
+    Whether a request changes or removes an object by its name. Objects can get unprintable names from request bodies,
+    and must still be removable.
+    """
+    return verb == b"DELETE" or (verb == b"PUT" and raw_path.startswith(b"/v1/agent/"))
+
+
+def _has_literal_slashes(route: Route, raw_path: bytes) -> bool:
+    """
+    Whether the slashes of the route's path are unescaped in the request. An escaped slash does not separate segments.
+    """
+    if b"%" not in raw_path or raw_path[:1] != b"/":
+        return True
+    segments = route.path.rstrip(b"/").split(b"/")
+    return [unquote_to_bytes(part) for part in raw_path.split(b"/")[: len(segments)]] == segments
