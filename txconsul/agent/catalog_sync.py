@@ -37,6 +37,7 @@ def registration_of(configuration: Configuration, node_id: str) -> RegisterReque
         port=configuration.ports.server,
         grpc_port=configuration.ports.grpc,
         grpc_tls_port=configuration.ports.grpc_tls,
+        read_replica=configuration.read_replica,
         version=CONSUL_VERSION,
         tagged_addresses=dict(configuration.tagged_addresses),
         node_meta=dict(configuration.node_meta),

@@ -53,6 +53,11 @@ class Status:
         return self._driver is not None and not self.core.log.last and not self.core.term
 
     @property
+    def has_vote(self) -> bool:
+        """Whether this server is a voter."""
+        return self._driver is not None and self.core.members.is_voter(self.core.id)
+
+    @property
     def obstacle(self) -> str:
         """Why this server cannot lead or accept entries; empty if it can."""
         if self._driver is not None and self._durability.full:
@@ -114,6 +119,15 @@ class Status:
             and self.core.lease_valid(self._seconds())
             and (self._applier.applied >= self.core.commit_index or self._applier.keeps_state)
         )
+
+    def has_applied(self, index: int, term: int) -> bool:
+        """Whether this follower's state is at least as new as a read index from the leader of a term."""
+        return self._applier.applied >= index and self.core.has_committed(index, term)
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether this leader has a user's snapshot that is not committed yet."""
+        return self._applier.keeps_state
 
     def last_contact(self) -> float | None:
         """

@@ -13,7 +13,20 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Enum
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, NoReturn, Protocol, TypeVar, cast, final, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Generic,
+    Literal,
+    NamedTuple,
+    NoReturn,
+    Protocol,
+    TypeVar,
+    cast,
+    final,
+    overload,
+)
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -281,6 +294,8 @@ class Read(Declaration[Query]):
 
     #: Whether it counts as a write for rate limits.
     writes: ClassVar[bool] = False
+    #: See L{ServerMethod}.
+    reads_state: ClassVar[Literal[True]] = True
 
     watch: Callable[[Query], Iterable[Key]]
     absent: Callable[[Any], bool] | None = None
@@ -328,6 +343,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     """
 
     writes: ClassVar[bool] = True
+    reads_state: ClassVar[Literal[False]] = False
 
     command: Command
     _: KW_ONLY
@@ -355,12 +371,14 @@ class ServerMethod(Declaration[Declared]):
     @ivar watch: C{(server, request) -> keys}: what changes the response. None, itself or what it returns, where that is
         not known.
     @ivar changes: whether it counts as a write for rate limits; None if that follows from the rule.
+    @ivar reads_state: with L{Rule.READ}: it needs only the replicated state, so that a follower may serve it.
     """
 
     rule: Rule = Rule.SERVER
     watch: Callable[[DoorContext, Declared], Iterable[Key] | None] | None = None
     _: KW_ONLY
     changes: bool | None = None
+    reads_state: bool = False
 
     @overload
     def __call__(

@@ -28,6 +28,7 @@ class AgentStatus(NamedTuple):
 
     @ivar caught_up: this server's state was as new as its leader's at least once since the start. Before that, the
         state may be empty, or older than earlier responses of this server, and is not read.
+    @ivar is_replica: this server is a read replica.
     """
 
     datacenter: str
@@ -35,6 +36,7 @@ class AgentStatus(NamedTuple):
     is_leader: bool
     leader_known: bool
     caught_up: bool
+    is_replica: bool = False
 
 
 # Enum members that each request needs: looking them up in their class is slow.

@@ -21,7 +21,14 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.raft.autopilot import NEVER, Health, Known, NodeStatus, ServerHealth, Settings, Stats, assess
 from txconsul.records.operator.autopilot import AutopilotConfig
-from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotServer, AutopilotServerHealth, AutopilotState
+from txconsul.records.operator.raft import (
+    READ_REPLICA,
+    VOTER,
+    AutopilotHealthReply,
+    AutopilotServer,
+    AutopilotServerHealth,
+    AutopilotState,
+)
 from txconsul.serf.messages import Status
 
 if TYPE_CHECKING:
@@ -205,6 +212,10 @@ class Autopilot(Service):
         server = None if self.health is None else self.health.servers.get(id)
         return 0 if server is None else server.stats.last_index
 
+    def is_read_replica(self, id: str) -> bool:
+        """Whether gossip reports a server as a read replica."""
+        return any(server.id == id and server.read_replica for server in self._group.servers())
+
     def _stable_since(self, server: ServerHealth) -> bytes:
         ago = self._clock.seconds() - server.stable_since
         return pack_time(unpack_time(self._wall()) - int(ago * SECOND))
@@ -261,6 +272,8 @@ class Autopilot(Service):
                 stable_since=self._stable_since(server),
                 status=server.role.value,
                 meta=self._meta(server.id),
+                read_replica=server.known.read_replica,
+                node_type=READ_REPLICA if server.known.read_replica else VOTER,
             )
 
         health = self.health
@@ -271,4 +284,5 @@ class Autopilot(Service):
             servers={id: describe(server) for id, server in health.servers.items()},
             leader=health.leader,
             voters=health.voters,
+            read_replicas=tuple([id for id, server in health.servers.items() if server.known.read_replica]),
         )

@@ -1,5 +1,5 @@
 """
-Changes the Raft group: promotes non-voters, removes dead servers and updates addresses.
+Changes the Raft group: promotes non-voters, demotes read replicas, removes dead servers and updates addresses.
 
 L{txconsul.raft.autopilot} decides about the changes, with the health from L{txconsul.leader.autopilot}.
 
@@ -18,7 +18,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from txconsul.leader.autopilot import Autopilot, Group
-from txconsul.raft.autopilot import Change, ChangeKind, promotions, removals
+from txconsul.raft.autopilot import Change, ChangeKind, demotions, promotions, removals
 
 if TYPE_CHECKING:
     from txconsul.consensus import Consensus
@@ -53,11 +53,11 @@ class RaftMembership(Service):
         self._loop.stop()
 
     def _promote_or_remove(self) -> None:
-        """Promote non-voters. If there are none to promote, remove dead servers."""
+        """Promote non-voters, or else demote a read replica, or else remove dead servers."""
         health, settings = self._autopilot.health, self._autopilot.settings
         if health is None or self._changing.locked:
             return
-        changes = promotions(health, settings, self._clock.seconds())
+        changes = promotions(health, settings, self._clock.seconds()) or demotions(health, settings)
         done = self.carry_out(lambda: changes or self.dead_server_removals())
         done.addErrback(lambda reason: self._log.warn("autopilot: {error}", error=reason.getErrorMessage()))
 
@@ -91,6 +91,10 @@ class RaftMembership(Service):
                 await consensus.add_nonvoter(change.id, change.address)
             elif change.kind is ChangeKind.ADD_VOTER:
                 await consensus.add_voter(change.id, change.address)
+            elif change.kind is ChangeKind.DEMOTE:
+                await consensus.demote(change.id)
+            elif change.kind is ChangeKind.TRANSFER:
+                await consensus.transfer_leadership(change.id)
             elif change.kind is ChangeKind.REMOVE:
                 await consensus.remove(change.id)
             else:

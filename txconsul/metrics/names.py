@@ -234,6 +234,9 @@ _TABLE = """
     rpc.accept_conn | counter | | Connections accepted by the server port
     rpc.consistentRead | sample | | Confirming the leadership before a consistent read
     rpc.cross-dc | counter | datacenter | Requests to other datacenters
+    rpc.follower_read.forwarded | counter | | Reads that a follower with C{follower_reads} or a read replica forwarded
+    rpc.follower_read.index | sample | | A request for a read index, at the server that sends it
+    rpc.follower_read.served | counter | | Reads that a follower or a read replica served after a read index
     rpc.queries_blocking | gauge | | Blocking queries that are waiting
     rpc.query | counter | | Read requests that this server handled
     rpc.raft_handoff | counter | | Raft connections accepted by the server port

@@ -5,7 +5,8 @@ These are pure functions. The leader collects what gossip and the servers report
 changes that they return.
 
 Source: Consul's documentation of Autopilot, and the behaviour of its leaders. A new server is a non-voter until it has
-been healthy for a while. A failed server is removed only if a majority of the voters remains.
+been healthy for a while. A failed server is removed only if a majority of the voters remains. A read replica
+stays a non-voter.
 """
 
 from __future__ import annotations
@@ -75,6 +76,7 @@ class Known(NamedTuple):
     address: str
     status: NodeStatus
     version: str = ""
+    read_replica: bool = False
 
 
 class Stats(NamedTuple):
@@ -137,6 +139,8 @@ class ChangeKind(Enum):
 
     ADD_NONVOTER = "add as non-voter"
     ADD_VOTER = "add as voter"
+    DEMOTE = "take the vote from a read replica"
+    TRANSFER = "transfer leadership from a read replica"
     REMOVE = "remove from the group"
     FORCE_LEAVE = "force leave in gossip, which removes it from the group"
 
@@ -240,8 +244,27 @@ def promotions(health: Health, settings: Settings, now: float) -> list[Change]:
     return [
         Change(ChangeKind.ADD_VOTER, server.id, server.address, server.known.name)
         for server in health.servers.values()
-        if server.role is Role.NONVOTER and server.is_stable_for(needed, now)
+        if server.role is Role.NONVOTER and not server.known.read_replica and server.is_stable_for(needed, now)
     ]
+
+
+def demotions(health: Health, settings: Settings) -> list[Change]:
+    """
+    Return the change for one voter that was restarted as a read replica. If it leads, a healthy voter takes over first.
+
+    It keeps its vote while fewer than C{min_quorum} voters, or no healthy majority, would remain.
+    """
+    voters = [health.servers[id] for id in health.voters]
+    replicas = [voter for voter in voters if voter.known.read_replica]
+    successors = [voter for voter in voters if voter.healthy and not voter.known.read_replica]
+    if not successors or len(voters) <= settings.min_quorum:
+        return []
+    for replica in replicas:
+        if sum(voter.healthy for voter in voters if voter is not replica) >= _quorum(len(voters) - 1):
+            leads = replica.role is Role.LEADER
+            kind, server = (ChangeKind.TRANSFER, successors[0]) if leads else (ChangeKind.DEMOTE, replica)
+            return [Change(kind, server.id, server.address, server.known.name)]
+    return []
 
 
 def moves(configuration: Configuration, known: Iterable[Known]) -> list[Change]:

@@ -5,16 +5,20 @@ The servers of each datacenter are in random order. The first gets the requests;
 few minutes the servers are shuffled, so that new ones get their share of the load, and the new first server gets a
 ping. In larger clusters this happens less often, since all agents send these pings.
 
+Writes go to a voter, so that a slow read replica does not delay them. Reads go to the first server that can serve them
+from its own state.
+
 Source: Consul's documentation of its architecture; its numbers for the time between two shuffles.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from random import Random
 from typing import NamedTuple, Protocol
 
 from txconsul.errors import DatacenterUnreachable, NoKnownServers, NoPathToDatacenter
+from txconsul.serf.server_members import FOLLOWER_READS
 
 #: Minimum seconds between two shuffles; a random part of the same size is added.
 REBALANCE_SECONDS = 120.0
@@ -24,6 +28,9 @@ RETRY_SECONDS = 1.0
 #: In large clusters: seconds for each node, divided by the number of servers, so that at most 64 agents a second move
 #: to one server.
 SECONDS_PER_NODE = 1 / 64
+#: Seconds without reads for a server that has failed. They double with each further failure, up to the maximum.
+SKIP_SECONDS = 2.0
+SKIP_SECONDS_MAX = 120.0
 
 
 class Server(Protocol):
@@ -40,6 +47,14 @@ class Server(Protocol):
     @property
     def address(self) -> str:
         """The address of its RPC and Raft port, C{host:port}."""
+
+    @property
+    def read_replica(self) -> bool:
+        """Whether it is a read replica."""
+
+    @property
+    def flags(self) -> Mapping[str, int]:
+        """The features that it announces."""
 
 
 class Ping(NamedTuple):
@@ -86,9 +101,16 @@ class Area:
         self.servers = [server for server in self.servers if server.name != name]
 
     def failed(self, name: str) -> None:
-        """A server did not respond: if it is the first, move it to the end."""
-        if len(self.servers) > 1 and self.servers[0].name == name:
-            self.servers.append(self.servers.pop(0))
+        """A server did not respond: if it is the first, or the first voter, move it to the end."""
+        if len(self.servers) > 1 and name in (self.servers[0].name, self.voter().name):
+            self.servers.sort(key=lambda server: server.name == name)
+
+    def voter(self) -> Server:
+        """Return the first server that is no read replica; the first read replica if there is no other."""
+        for server in self.servers:
+            if not server.read_replica:
+                return server
+        return self.servers[0]
 
     def use_new_order(self) -> None:
         """Use the new order. Servers that were added meanwhile go to its end, and those that left are removed."""
@@ -104,7 +126,13 @@ class Router:
     @ivar own: this agent's name in each pool, if it is a server. It needs no ping.
     """
 
-    def __init__(self, datacenter: str, random: Random, own: Iterable[str] = ()) -> None:
+    def __init__(
+        self, datacenter: str, random: Random, own: Iterable[str] = (), seconds: Callable[[], float] = lambda: 0.0
+    ) -> None:
+        """@param seconds: the clock of the arguments C{now}."""
+        self._seconds = seconds
+        #: The servers of this datacenter that have failed: until when they get no reads, and for how long.
+        self._skipped: dict[str, tuple[float, float]] = {}
         self._datacenter = datacenter
         self._random = random
         self.own = frozenset(own)
@@ -122,6 +150,7 @@ class Router:
         known = next((present for present in self._local.servers if present.name == server.name), None)
         if known is not None and self._by_address.get(known.address) is known:
             del self._by_address[known.address]
+        self._skipped.pop(server.name, None)
         if is_present:
             self._schedule_first_rebalance(self._local, now)
             self._local.add(server, self._random)
@@ -149,21 +178,45 @@ class Router:
     def failed(self, server: Server) -> None:
         """A server did not respond, or gossip reports it as failed."""
         self._local.failed(server.name)
+        if server.address in self._by_address:
+            self._skip(server.name)
         area = self._wide.get(server.datacenter)
         if area is not None:
             area.failed(server.name)
+
+    def _skip(self, name: str) -> None:
+        now = self._seconds()
+        until, seconds = self._skipped.get(name, (now, 0.0))
+        if now >= until:  # the failures of concurrent calls count once
+            is_repeated = seconds > 0 and now < until + SKIP_SECONDS_MAX
+            seconds = min(2 * seconds, SKIP_SECONDS_MAX) if is_repeated else SKIP_SECONDS
+            self._skipped[name] = now + seconds, seconds
 
     # ---- selecting a server ----
 
     def local(self) -> Server:
         """
-        Return a server of this datacenter.
+        Return a server of this datacenter, a voter if there is one.
 
         @raise NoKnownServers: there is none.
         """
         if not self._local.servers:
             raise NoKnownServers()
-        return self._local.servers[0]
+        return self._local.voter()
+
+    def reader(self, stale: bool) -> Server:
+        """
+        Return a server of this datacenter that serves a read of the state itself; L{local} if there is none.
+
+        @param stale: the read may be stale, so that every server can serve it.
+        """
+        skipped = self._skipped
+        for server in self._local.servers:
+            if (stale or FOLLOWER_READS in server.flags) and (
+                server.name not in skipped or skipped[server.name][0] <= self._seconds()
+            ):
+                return server
+        return self.local()
 
     def at(self, address: str) -> Server | None:
         """Return the server of this datacenter with a Raft address; None if gossip has none."""
@@ -181,7 +234,7 @@ class Router:
             raise NoPathToDatacenter()
         if not area.reachable:
             raise DatacenterUnreachable()
-        return area.servers[0]
+        return area.voter()
 
     def locals(self) -> list[Server]:
         """All servers of this datacenter, in order of preference."""

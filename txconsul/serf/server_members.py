@@ -7,7 +7,7 @@ Source: docs/internals/wire/gossip.md, section 7.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from ipaddress import ip_address
 
@@ -19,6 +19,12 @@ from txconsul.serf.messages import Status
 _NUMBER = re.compile(r"[+-]?[0-9]+")
 _VERSION = re.compile(r"([0-9]+)\.([0-9]+)\.([0-9]+)")
 _RELEASE = re.compile(r":txconsul-([0-9]+)\.([0-9]+)\.([0-9]+)")
+#: A feature that every server of a build of txconsul has follows its release: C{1.21.4:txconsul-0.2.0+rr}.
+_BUILD_FEATURE = re.compile(r"\+([a-z]+)")
+#: The feature of servers that never promote a read replica, and that return a read index when they lead.
+READ_REPLICAS = "rr"
+#: The feature of servers that serve linearizable reads themselves when they do not lead.
+FOLLOWER_READS = "fr"
 #: Longer strings cannot be 64-bit numbers.
 _DIGITS_MAX = 20
 _WORD = 1 << 63
@@ -36,7 +42,7 @@ class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
     @ivar expect: its bootstrap_expect, or 0.
     @ivar build: the first version number in its build, three numbers.
     @ivar release: the release of txconsul, three numbers; zeros for Consul's own servers and for txconsul 0.1.0.
-    @ivar flags: the features it announces, by name (C{ft_fs} is C{fs}).
+    @ivar flags: the features it announces, by name: its tags (C{ft_fs} is C{fs}), and those in its build.
     """
 
     name: str
@@ -104,11 +110,25 @@ def server_of(member: Member) -> ServerParts | None:
             status=member.status,
             read_replica="nonvoter" in tags or "read_replica" in tags,
             use_tls="use_tls" in tags,
-            flags={name[3:]: _number(value) for name, value in tags.items() if name.startswith("ft_")},
+            flags=_features_of(tags),
             release=release_of(tags.get("build", "")),
         )
     except ValueError:
         return None
+
+
+def without_replica_support(servers: Iterable[ServerParts]) -> list[str]:
+    """The sorted names of the servers that would promote a read replica. A failed one may come back."""
+    return sorted(
+        server.short_name
+        for server in servers
+        if server.status is not Status.LEFT and READ_REPLICAS not in server.flags
+    )
+
+
+def _features_of(tags: Mapping[str, str]) -> dict[str, int]:
+    features = dict.fromkeys(_BUILD_FEATURE.findall(tags.get("build", "").partition(":txconsul-")[2]), 1)
+    return features | {name[3:]: _number(value) for name, value in tags.items() if name.startswith("ft_")}
 
 
 def _number(text: str) -> int:

@@ -77,29 +77,32 @@ class MemoryCluster:
             for _ in range(clients):
                 self.add(server=False, datacenter=datacenter)
 
-    def add(self, *, server: bool = True, datacenter: str = "") -> MemoryAgent:
+    def add(self, *, server: bool = True, datacenter: str = "", read_replica: bool = False) -> MemoryAgent:
         """
         Add an agent, without starting it.
 
         @param datacenter: by default the first one.
+        @param read_replica: a server without a vote: C{replica1} and so on.
         @return: the agent; after C{server3}, it is C{server4}.
         """
         datacenter = datacenter or self._datacenters[0]
         number = self._datacenters.index(datacenter)
         prefix = f"{datacenter}-" if number else ""
-        kind = prefix + ("server" if server else "client")
+        kind = prefix + ("replica" if read_replica else "server" if server else "client")
         count = 1 + sum(name.startswith(kind) for name in self.agents)
         name = f"{kind}{count}"
         keys: dict[str, object] = {"datacenter": datacenter, "server": server}
         keys["retry_join"] = [prefix + other for other in self._first_servers if prefix + other != name]
-        if server and count <= len(self._first_servers):
+        if read_replica:
+            keys["read_replica"] = True
+        elif server and count <= len(self._first_servers):
             keys["bootstrap_expect"] = len(self._first_servers)  # an additional server does not bootstrap a new group
         if server and len(self._datacenters) > 1:
             keys["retry_join_wan"] = self._first_servers
         elif server:
             keys["ports"] = {"serf_wan": -1}  # a WAN pool would have no other member
         node_id = str(UUID(bytes=self._random.randbytes(16), version=4))
-        address = f"10.{number}.{0 if server else 1}.{count}"
+        address = f"10.{number}.{2 if read_replica else 0 if server else 1}.{count}"
         agent = self.agents[name] = MemoryAgent(self, name, address, node_id, {**keys, **self._configuration})
         return agent
 

@@ -112,7 +112,7 @@ class EffectTests(ConfigurationTestCase):
         neutral = {key: one.neutral for key, one in SETTINGS.items() if one.neutral is not None}
         self.assertGreater(len(neutral), 9)
         self.assertEqual(keys_without_effect(dict.fromkeys(neutral, "a.hcl"), neutral), [])
-        for key, value in {"read_replica": True, "disable_update_check": False, "experiments": ["a"]}.items():
+        for key, value in {"disable_update_check": False, "experiments": ["a"]}.items():
             self.assertEqual(keys_without_effect({key: "a.hcl"}, {key: value}), [key])
         nothing = {"experiments": [], "license_path": ""}
         self.assertEqual(keys_without_effect(dict.fromkeys(nothing, "a.hcl"), nothing), [])

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul import __version__
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.pools.tags import LANRules, WANRules, client_tags, server_tags
+from txconsul.agent.pools.tags import FEATURES, LANRules, WANRules, client_tags, server_tags
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import server_of
@@ -62,7 +62,7 @@ class OwnTagsTests(ConfigurationTestCase):
                 "vsn": "2",
                 "vsn_min": "2",
                 "vsn_max": "3",
-                "build": f"1.21.4:txconsul-{__version__}",
+                "build": f"1.21.4:txconsul-{__version__}+" + "+".join(FEATURES),
                 "port": "8300",
                 "raft_vsn": "3",
                 "acls": "0",

@@ -33,11 +33,11 @@ class JudgeTests(SynchronousTestCase):
         self.assertEqual(check_servers(3, "dc1", found), Verdict())
 
     def test_begins(self) -> None:
-        """The group contains all servers, also more than expected. Read replicas do not count, but are members."""
+        """The group contains all servers, also more than expected. Read replicas are left out."""
         found = [server("a"), server("b"), server("r", read_replica="1")]
         self.assertEqual(check_servers(3, "dc1", found), Verdict())
         found.append(server("c"))
-        self.assertEqual(check_servers(3, "dc1", found), Verdict(tuple(found)))
+        self.assertEqual(check_servers(3, "dc1", found), Verdict((found[0], found[1], found[3])))
 
     def test_disagreement(self) -> None:
         """Different values of C{bootstrap_expect}, and servers in bootstrap mode, are errors of the configuration."""

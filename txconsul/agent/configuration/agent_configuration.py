@@ -97,6 +97,12 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     bootstrap_expect: int = setting(
         "Number of servers to wait for before the first election.", "BootstrapExpect", 0, flag="bootstrap-expect"
     )
+    read_replica: bool = setting(
+        "Run this server as a read replica: it serves reads, and has no vote.",
+        "ReadReplica",
+        False,
+        flag="read-replica",
+    )
 
     bind_address: str = setting(
         "The address for traffic within the cluster.",

@@ -34,7 +34,6 @@ _PROGRAM = "the configuration of make_agent"
 
 #: Keys of Consul Enterprise, which have no effect, and the names in their warnings.
 _ENTERPRISE = (
-    ("read_replica", "read_replica (or the deprecated non_voting_server)"),
     ("partition", "partition"),
     ("autopilot.redundancy_zone_tag", ""),
     ("autopilot.upgrade_version_tag", ""),

@@ -254,6 +254,14 @@ def _validate_bootstrap(configuration: Configuration, values: Values) -> None:
         "bootstrap_expect",
         "bootstrap",
     )
+    replica = configuration.read_replica
+    values.refuse_if(replica and not server, "'read_replica = true' requires 'server = true'", "read_replica", "server")
+    values.refuse_if(
+        replica and (bootstrap or configuration.dev_mode),
+        "'read_replica = true' is not allowed with 'bootstrap = true', 'bootstrap_expect = 1' or dev mode:"
+        " a read replica has no vote, and cannot start a cluster",
+        "read_replica",
+    )
 
 
 def _validate_ranges(configuration: Configuration, values: Values) -> None:
@@ -406,7 +414,10 @@ def _add_warnings(configuration: Configuration, values: Values) -> None:
         f" fault tolerance. {see}",
     )
     values.warn_if(server and bootstrap and expect == 0, "bootstrap = true: do not enable unless necessary")
-    values.warn_if(server and not bootstrap and expect > 1, f"bootstrap_expect > 0: expecting {expect} servers")
+    if configuration.read_replica:
+        values.warn_if(expect, "bootstrap_expect has no effect on a read replica")
+    else:
+        values.warn_if(server and not bootstrap and expect > 1, f"bootstrap_expect > 0: expecting {expect} servers")
     values.warn_if(
         server and configuration.use_streaming_backend and not configuration.enable_streaming,
         "use_streaming_backend = true requires rpc.enable_streaming on servers to work properly",

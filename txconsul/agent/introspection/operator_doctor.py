@@ -20,6 +20,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.tags import is_waiting_replica
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.door_context import DoorContext
 from txconsul.door.server_context import Consensus
@@ -42,7 +43,7 @@ from txconsul.records.raft.log import Suffrage
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.serf.messages import Status
-from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.serf.server_members import ServerParts, server_of, without_replica_support
 from txconsul.swim.messages import State
 
 T = TypeVar("T")
@@ -141,6 +142,7 @@ class Examiner:
             refused=dict(islice(self._refused.items(), _REFUSED_MAX)),
             lan_transport=configuration.transports.choice("lan").name,
             unencrypted_wan=self._unencrypted_wan(),
+            read_replica=configuration.read_replica,
         )
 
     def _mesh_root_lifetime(self) -> list[CertificateLife]:
@@ -224,6 +226,10 @@ class Examiner:
             reports=(own, *[response for response in responses if isinstance(response, AgentReport)]),
             silent=tuple([response for response in responses if isinstance(response, SilentServer)]),
             clocks=clocks,
+            waiting_replicas=tuple(
+                sorted(member.name for member in self._pools.lan.core.members if is_waiting_replica(member))
+            ),
+            older_servers=tuple(without_replica_support(self._servers())),
         )
 
     def _request_report(
@@ -252,7 +258,8 @@ class Examiner:
         """Build a partial report of one of Consul's own servers, which have no C{Operator.AgentReport}."""
         forwarder, request = self._routing.forwarder, DCSpecificRequest(datacenter=server.datacenter)
         leader = await forwarder.ask(server, "Status.Leader", request)
-        voters = await self._routing.peers(server)
+        replicas = {other.address for other in self._servers() if other.read_replica}
+        voters = [address for address in await self._routing.peers(server) if address not in replicas]
         certificates = []
         if leader == server.address:
             with suppress(RemoteError):  # the service mesh is not enabled

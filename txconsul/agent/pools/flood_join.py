@@ -35,7 +35,7 @@ class FloodJoin(PeriodicService):
         """Handle a gossip event: a new member of one pool may be missing in the other."""
         if not (self.running and pool is self._lan):
             return
-        if isinstance(event, MemberEvent) and event.kind is EventKind.JOIN:
+        if isinstance(event, MemberEvent) and event.kind in (EventKind.JOIN, EventKind.UPDATE):
             server = server_of(event.member)
             if server is not None:
                 self._join(server)
@@ -55,6 +55,7 @@ class FloodJoin(PeriodicService):
             or name in self._joining
             or self._wan.core.members.get(name) is not None
             or self._wan.core.is_leaving
+            or self._lan.core.tags.get("role") == "node"  # a read replica that has not joined the servers yet
         ):
             return
         self._joining.add(name)

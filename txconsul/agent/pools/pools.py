@@ -28,7 +28,15 @@ from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
 from txconsul.agent.pools.join_addresses import join_all
 from txconsul.agent.pools.members import server_coordinates, stats_of
-from txconsul.agent.pools.tags import LANRules, WANRules, client_tags, server_tags, tls_tags, wan_name_of
+from txconsul.agent.pools.tags import (
+    LANRules,
+    WANRules,
+    client_tags,
+    server_tags,
+    tls_tags,
+    waiting_replica_tags,
+    wan_name_of,
+)
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
@@ -83,6 +91,7 @@ class Pools(MultiService):
         worker: Worker | None = None,
         nameserver: Callable[[], Nameserver | None] = lambda: None,
         joined: Callable[[], object] = lambda: None,
+        is_new_replica: bool = False,
     ) -> None:
         """
         @param node_id: the node's UUID.
@@ -93,6 +102,7 @@ class Pools(MultiService):
         @param worker: runs blocking work. It is not closed here.
         @param nameserver: for queries over TCP; see L{join_all}.
         @param joined: called after each join to agents of the datacenter.
+        @param is_new_replica: the other agents take this server for a client agent until L{announce_server}.
         """
         super().__init__()
         self._configuration = configuration
@@ -108,7 +118,9 @@ class Pools(MultiService):
         self._waiting: list[Deferred[None]] = []
         self._opened = False
         self._opening: Deferred[object] = succeed(None)
+        self._node_id = node_id
         self.wan_rules = WANRules(configuration.datacenter)
+        lan_tags = waiting_replica_tags if is_new_replica else server_tags if configuration.server else client_tags
         self.lan = self._pool(
             lan_network or network,
             configuration.node_name,
@@ -116,7 +128,7 @@ class Pools(MultiService):
             configuration.serf_lan_bind,
             configuration.serf_lan_advertise,
             _settings(configuration.gossip_lan, LAN, configuration.reconnect_timeout),
-            tags=server_tags(configuration, node_id) if configuration.server else client_tags(configuration, node_id),
+            tags=lan_tags(configuration, node_id),
             refuse=LANRules(configuration.datacenter, node_id, configuration.node_name).refuse,
             allowed=configuration.serf_lan_allowed_cidrs,
         )
@@ -337,8 +349,12 @@ class Pools(MultiService):
         requests = [pool.force_leave(member, prune=prune) for pool, member in matches]
         return Deferred.fromCoroutine(_wait_for_all(requests))
 
+    def announce_server(self, configuration: Configuration) -> None:
+        """Give a new read replica the tags of a server, so that the leader adds it to the Raft group."""
+        self.lan.change_tags(server_tags(configuration, self._node_id))
+
     def change_tls(self, configuration: Configuration) -> None:
-        """Update the tag for this server's TLS. The other tags do not change before a restart."""
+        """Update the tag for this server's TLS."""
         for pool in (self.lan, self.wan):
             if pool is None or pool.node is None:
                 continue

@@ -13,12 +13,15 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
-from txconsul.serf.server_members import build_of, server_of
+from txconsul.serf.server_members import FOLLOWER_READS, READ_REPLICAS, build_of, server_of
 
 #: The oldest and the newest supported version of the protocol between agents (C{protocol}).
 PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
 #: Consul's version, a colon, and the release of txconsul. Consul's agents have their commit there, which is not used.
 BUILD = f"{CONSUL_VERSION}:txconsul-{__version__}"
+#: What every server of this build supports. The names are appended to its build, so that a server with the default
+#: configuration has exactly Consul's tags. Other agents find them in C{ServerParts.flags}.
+FEATURES: tuple[str, ...] = (READ_REPLICAS,)
 #: Says that a server has C{auto_encrypt.allow_tls}. Only transports with mutual TLS need it.
 AUTO_ENCRYPT_TAG = "auto_encrypt"
 #: From this version on, node ids must be unique.
@@ -56,6 +59,7 @@ def server_tags(configuration: Configuration, node_id: str, *, wan: bool = False
     """
     tags = _common_tags(configuration, node_id, "consul")
     tags |= {
+        "build": "+".join((BUILD, *FEATURES)),
         "port": str(configuration.ports.server),
         "raft_vsn": str(configuration.raft.protocol),
         "acls": str(int(configuration.acl.enabled)),
@@ -72,9 +76,23 @@ def server_tags(configuration: Configuration, node_id: str, *, wan: bool = False
         tags[AUTO_ENCRYPT_TAG] = "1"
     if configuration.bootstrap:
         tags["bootstrap"] = "1"
-    if configuration.bootstrap_expect:
+    if configuration.read_replica:
+        tags |= {"read_replica": "1", "nonvoter": "1"}  # Consul's servers also send the older name
+    elif configuration.bootstrap_expect:
         tags["expect"] = str(configuration.bootstrap_expect)
+    if configuration.read_replica or configuration.performance.follower_reads:
+        tags[f"ft_{FOLLOWER_READS}"] = "1"
     return tags
+
+
+def waiting_replica_tags(configuration: Configuration, node_id: str) -> dict[str, str]:
+    """Return the tags of a read replica that may not join the servers yet. They take it for a client agent."""
+    return _common_tags(configuration, node_id, "node") | {"read_replica": "waiting"}
+
+
+def is_waiting_replica(member: Member) -> bool:
+    """Return whether a member is alive and has L{waiting_replica_tags}."""
+    return member.tags.get("read_replica") == "waiting" and member.status is Status.ALIVE
 
 
 def tls_tags(configuration: Configuration) -> dict[str, str]:

@@ -21,7 +21,7 @@ from twisted.logger import Logger
 from txconsul.agent.timers import cancel, in_background
 from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
-from txconsul.records.raft.log import Configuration, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Server
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts
 
@@ -41,9 +41,11 @@ class Verdict(NamedTuple):
 
 
 def check_servers(expect: int, datacenter: str, servers: Iterable[ServerParts]) -> Verdict:
-    """Whether the servers in the pool can form a group."""
+    """Whether the servers in the pool can form a group. Read replicas are added later, by its leader."""
     local_servers = [
-        server for server in servers if server.datacenter == datacenter and server.status is not Status.LEFT
+        server
+        for server in servers
+        if server.datacenter == datacenter and server.status is not Status.LEFT and not server.read_replica
     ]
     for server in local_servers:
         if server.expect and server.expect != expect:
@@ -53,7 +55,7 @@ def check_servers(expect: int, datacenter: str, servers: Iterable[ServerParts]) 
             return Verdict(
                 tuple(local_servers), f"{server.short_name} is in bootstrap mode: it starts a group of its own"
             )
-    if sum(not server.read_replica for server in local_servers) < expect:
+    if len(local_servers) < expect:
         return Verdict()
     return Verdict(tuple(local_servers))
 
@@ -119,16 +121,7 @@ class BootstrapExpect(Service):
         self._log.info("All expected servers are here, bootstrapping the cluster: {addresses}", addresses=addresses)
         self._is_done = True
         self._consensus.bootstrap(
-            Configuration(
-                servers=tuple(
-                    Server(
-                        suffrage=Suffrage.NONVOTER if server.read_replica else Suffrage.VOTER,
-                        id=server.id,
-                        address=server.address,
-                    )
-                    for server in servers
-                )
-            )
+            Configuration(servers=tuple(Server(id=server.id, address=server.address) for server in servers))
         )
 
     async def _peers_of(self, server: ServerParts) -> list[str]:

@@ -88,6 +88,7 @@ class ServersOfPool:
                 part.address,
                 _NODE_STATUS.get(part.status, NodeStatus.UNKNOWN),
                 ".".join(map(str, part.build)),
+                part.read_replica,
             )
             for part in self.parts()
         ]

@@ -40,6 +40,8 @@ class ServerSettings(Record, frozen=True):
     @ivar address: the address of its Raft, C{host:port}.
     @ivar bootstrap: form a group alone, if it has none.
     @ivar registration: the catalog entry of its node.
+    @ivar read_replica: it is meant to have no vote.
+    @ivar follower_reads: serve linearizable reads also while not leading.
     @ivar session_ttl_min: ns.
     @ivar any_key: keys with dot segments may be written (C{disable_kv_key_validation}).
     @ivar default_query_time: seconds that a blocking query waits by default; C{max_query_time}: at most.
@@ -66,6 +68,8 @@ class ServerSettings(Record, frozen=True):
     address: str
     bootstrap: bool
     registration: RegisterRequest
+    read_replica: bool = False
+    follower_reads: bool = False
     timing: Timing = Timing()
     policy: SnapshotPolicy = SnapshotPolicy()
     session_ttl_min: int = 10 * _NANOSECONDS
@@ -98,6 +102,8 @@ def server_settings(configuration: Configuration, node_id: str, registration: Re
         address=str(configuration.rpc_advertise),
         bootstrap=configuration.bootstrap or configuration.bootstrap_expect == 1 or configuration.dev_mode,
         registration=registration,
+        read_replica=configuration.read_replica,
+        follower_reads=configuration.read_replica or configuration.performance.follower_reads,
         timing=replace(
             Timing.for_multiplier(configuration.performance.raft_multiplier),
             pre_votes=not configuration.raft.prevote_disabled,

@@ -52,6 +52,7 @@ def _request_token(store: Store, secret: str) -> ACLToken:
     Rule.READ,
     redirect=redirect_to_tokens,
     reply=Rows("Policies", ACLPolicy, True),
+    reads_state=True,
 )
 def resolve_policies(
     server: ServerContext, request: ACLPolicyBatchGetRequest, authorizer: Authorizer
@@ -76,6 +77,7 @@ def resolve_policies(
     Rule.READ,
     redirect=redirect_to_tokens,
     reply=Rows("Roles", ACLRole, True),
+    reads_state=True,
 )
 def resolve_roles(
     server: ServerContext, request: ACLRoleBatchGetRequest, authorizer: Authorizer
@@ -93,7 +95,7 @@ def _select_by_id(by_id: dict[str, R | None], ids: tuple[str, ...] | None) -> li
     return [policy for policy in [by_id[id] for id in ids or ()] if policy is not None]
 
 
-@server("ACL.Authorize", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls)
+@server("ACL.Authorize", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls, reads_state=True)
 def authorize(
     server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
 ) -> list[ACLAuthorizationResponse]:

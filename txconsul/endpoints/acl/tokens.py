@@ -133,7 +133,14 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
     return token if authorizer.may("write", "acl") else replace(token, secret_id=HIDDEN)
 
 
-@server("ACL.TokenRead", ACLTokenGetRequest, Rule.READ, redirect=redirect_to_tokens, reply=ACLTokenResponse)
+@server(
+    "ACL.TokenRead",
+    ACLTokenGetRequest,
+    Rule.READ,
+    redirect=redirect_to_tokens,
+    reply=ACLTokenResponse,
+    reads_state=True,
+)
 def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> ReadResponse[ACLTokenResponse]:
     """One token: by its accessor ID for those who may read tokens, by its secret for anyone who has that."""
     if request.token_id_type == BY_ACCESSOR:

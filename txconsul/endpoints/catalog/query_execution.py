@@ -61,6 +61,7 @@ _EMPTY_RESULT = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
     PreparedQueryExecuteRequest,
     Rule.READ,
     timer="prepared-query.explain",
+    reads_state=True,
     reply=PreparedQueryExplainResponse,
 )
 def explain(
@@ -78,6 +79,7 @@ def explain(
     Rule.READ,
     lambda server, request: _watch_keys(server, request),
     timer="prepared-query.execute",
+    reads_state=True,
     cached_as=CachedType("prepared-query", refreshes=False, blocks=False),
     reply=PreparedQueryExecuteResponse,
 )
@@ -115,6 +117,7 @@ def _fail_over(
     PreparedQueryExecuteRemoteRequest,
     Rule.READ,
     timer="prepared-query.execute_remote",
+    reads_state=True,
     reply=PreparedQueryExecuteResponse,
 )
 def execute_remote(

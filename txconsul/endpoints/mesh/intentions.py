@@ -312,7 +312,7 @@ def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) 
     return store.config_entries.index, [about(entry.name) for entry in entries]
 
 
-@server("Intention.Check", IntentionQueryRequest, Rule.READ, reply=IntentionQueryCheckResponse)
+@server("Intention.Check", IntentionQueryRequest, Rule.READ, reply=IntentionQueryCheckResponse, reads_state=True)
 def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Authorizer) -> IntentionQueryCheckResponse:
     """
     Whether one service may connect to another. An intention with L7 permissions counts as a denial, since there is no

@@ -39,6 +39,7 @@ def diagnose(examination: Examination) -> list[Finding]:
         finding.problem not in ("lost-quorum", "no-servers") for finding in findings
     ):  # these name the silent servers
         findings += _check_silent_servers(examination)
+    findings += _check_read_replicas(examination)
     findings += _check_clocks(examination)
     for rule in (
         _check_disk_space,
@@ -143,6 +144,28 @@ def _unreachable_servers(examination: Examination) -> set[str]:
     """Servers that do not report, and whose ports are all closed to the examining agent."""
     closed = Counter(port.node for port in examination.reports[0].closed)
     return {silent.node for silent in examination.silent if closed[silent.node] == PORTS_TRIED}
+
+
+def _check_read_replicas(examination: Examination) -> Iterator[Finding]:
+    """Report read replicas that older servers hinder, and those that still have a vote."""
+    replicas = [report for report in examination.reports if report.read_replica and report.address]
+    if examination.older_servers and (replicas or examination.waiting_replicas):
+        older = _join_names(list(examination.older_servers))
+        cause = f"These servers do not support read replicas: {older}."
+        if examination.waiting_replicas:
+            cause += f" So {_join_names(list(examination.waiting_replicas))} cannot join."
+        if replicas:
+            names = _join_names([report.node for report in replicas])
+            cause += f" While one of them leads, {names} will forward reads to it."
+        yield Finding(problem="replica-unsupported", cause=cause, action=f"Upgrade or remove {older}.")
+    for report in replicas:
+        if report.address in report.voters:
+            yield Finding(
+                problem="voting-replica",
+                cause=f"{report.node} is configured as a read replica, but still has a vote.",
+                action="The leader takes it within about 10 s, if a healthy majority and min_quorum voters remain. "
+                "Otherwise start another voting server.",
+            )
 
 
 def _check_clocks(examination: Examination) -> Iterator[Finding]:

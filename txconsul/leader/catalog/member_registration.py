@@ -87,6 +87,7 @@ def own_registration(
     node_meta: dict[str, str],
     grpc_tls_port: int = 0,
     locality: Locality | None = None,
+    read_replica: bool = False,
 ) -> RegisterRequest:
     """The registration of this server, from its own configuration."""
     return RegisterRequest(
@@ -97,7 +98,9 @@ def own_registration(
         tagged_addresses=tagged_addresses,
         locality=locality,
         node_meta={"consul-network-segment": "", "consul-version": version, **node_meta},
-        service=server_service(port=port, version=version, grpc_port=grpc_port, grpc_tls_port=grpc_tls_port),
+        service=server_service(
+            port=port, version=version, grpc_port=grpc_port, grpc_tls_port=grpc_tls_port, read_replica=read_replica
+        ),
         check=_serf_check(node, PASSING),
     )
 

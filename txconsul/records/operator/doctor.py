@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Annotated
 
-from txconsul.records.base import Duration, Record
+from txconsul.records.base import OMIT_JSON, Duration, Record
 
 #: The purpose of the certificate that only the leader reports.
 MESH_ROOT = "root certificate of the service mesh"
@@ -65,6 +66,7 @@ class AgentReport(Record, frozen=True):
         certificate are known.
     @ivar lan_transport: the name of the transport of LAN gossip; empty if it is not known.
     @ivar unencrypted_wan: what this server sends to other datacenters without encryption: L{WAN_CALLS}, L{WAN_GOSSIP}.
+    @ivar read_replica: it is configured as a read replica.
     """
 
     node: str = ""
@@ -84,6 +86,7 @@ class AgentReport(Record, frozen=True):
     partial: bool = False
     lan_transport: str = ""
     unencrypted_wan: tuple[str, ...] = ()
+    read_replica: Annotated[bool, OMIT_JSON] = False
 
 
 class SilentServer(Record, frozen=True):
@@ -106,11 +109,15 @@ class Examination(Record, frozen=True):
     @ivar reports: that of the agent that was asked comes first.
     @ivar clocks: nanoseconds by which an agent's clock is ahead of the first one's, by node. Time that the network may
         have taken is subtracted.
+    @ivar waiting_replicas: the names of the read replicas that have not joined the servers yet.
+    @ivar older_servers: the names of the servers that do not support read replicas.
     """
 
     reports: tuple[AgentReport, ...] = ()
     silent: tuple[SilentServer, ...] = ()
     clocks: Mapping[str, int] = {}
+    waiting_replicas: Annotated[tuple[str, ...], OMIT_JSON] = ()
+    older_servers: Annotated[tuple[str, ...], OMIT_JSON] = ()
 
 
 class Finding(Record, frozen=True):

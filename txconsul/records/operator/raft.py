@@ -6,9 +6,14 @@ Source: the Operator methods in docs/internals/wire/rpc.md; Consul's documentati
 
 from __future__ import annotations
 
-from txconsul.records.base import DurationText, Record, Time, Uint
+from typing import Annotated
+
+from txconsul.records.base import OMIT_JSON, DurationText, Record, Time, Uint
 from txconsul.records.query import WriteRequest
 from txconsul.records.raft.log import NO_TIME
+
+#: The intended roles of servers, see L{AutopilotServer}.
+VOTER, READ_REPLICA = "voter", "read-replica"
 
 
 class RaftRemovePeerRequest(WriteRequest, frozen=True):
@@ -91,7 +96,7 @@ class AutopilotServer(Record, frozen=True):
 
     @ivar node_status: its status in gossip: C{alive}, C{failed}, C{left} or C{unknown}.
     @ivar status: its role: C{leader}, C{voter}, C{non-voter} or C{staging}.
-    @ivar node_type: its intended role; always C{voter}.
+    @ivar node_type: its intended role; C{voter} or C{read-replica}.
     """
 
     id: str = ""
@@ -107,7 +112,7 @@ class AutopilotServer(Record, frozen=True):
     read_replica: bool = False
     status: str = ""
     meta: dict[str, str] | None = None
-    node_type: str = "voter"
+    node_type: str = VOTER
 
 
 class AutopilotState(Record, frozen=True):
@@ -123,3 +128,4 @@ class AutopilotState(Record, frozen=True):
     servers: dict[str, AutopilotServer] = {}
     leader: str = ""
     voters: tuple[str, ...] = ()
+    read_replicas: Annotated[tuple[str, ...], OMIT_JSON] = ()

@@ -24,6 +24,24 @@ class RaftConfigurationResponse(Record, frozen=True):
     index: int = 0
 
 
+class ReadIndexRequest(Record, frozen=True):
+    """
+    A follower's request for a read index. Only txconsul has this.
+
+    @ivar consistent: confirm the leadership by a round of heartbeats, even if the lease is valid.
+    """
+
+    datacenter: str = ""
+    consistent: bool = False
+
+
+class ReadIndex(Record, frozen=True):
+    """A committed entry of the leader's term. No write after it was acknowledged before the request."""
+
+    index: Uint = 0
+    term: Uint = 0
+
+
 class RaftStats(Record, frozen=True):
     """
     The progress of a server.

@@ -56,6 +56,9 @@ class Performance(Section, frozen=True, kw_only=True):
     raft_multiplier: int = setting("Multiplier for Raft's timeouts, 1 to 10; higher for slow machines.", "", 5, dev=1)
     leave_drain_time: float = setting("How long a leaving server still handles requests.", "LeaveDrainTime", "5s")
     rpc_hold_timeout: float = setting("How long a request waits for a leader to be elected.", "RPCHoldTimeout", "7s")
+    follower_reads: bool = setting(
+        "Let a follower serve default and consistent reads itself, with a read index from the leader.", default=False
+    )
     grpc_keepalive_interval: SecondOrMore = setting(
         "Idle time after which Envoys and cluster peers get a keepalive ping.", "GRPCKeepaliveInterval", "30s"
     )

@@ -130,7 +130,6 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
     *_settings(STRINGS, "experiments", debug="Experiments"),
     *_settings(STRINGS, "primary_gateways", debug="PrimaryGateways", flag="primary-gateway"),
     *_settings(DURATION, "primary_gateways_interval", debug="PrimaryGatewaysInterval", default="30s"),
-    *_settings(BOOL, "read_replica", debug="ReadReplica", neutral=False, flag="read-replica"),
     *_settings(STRING, "segment", debug="SegmentName", flag="segment"),
     *_settings(BlockList(_SEGMENT), "segments", debug="Segments"),
     # ---- not for users ----

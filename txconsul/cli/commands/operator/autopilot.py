@@ -143,6 +143,10 @@ def _state_lines(state: Mapping[str, Any]) -> Iterator[str]:
     yield "Voters:"
     for id in state.get("Voters") or ():
         yield f"   {id}"
+    if replicas := state.get("ReadReplicas"):
+        yield "Read Replicas:"
+        for id in replicas:
+            yield f"   {id}"
     yield "Servers:"
     for id, server in sorted((state.get("Servers") or {}).items()):
         yield f"   {id}"

@@ -55,7 +55,9 @@ def run(call: Call) -> int:
 
 
 def _node_names(reports: list[dict[str, object]]) -> str:
-    return ", ".join(str(report.get("Node")) for report in reports)
+    return ", ".join(
+        f"{report.get('Node')}{' (read replica)' if report.get('ReadReplica') else ''}" for report in reports
+    )
 
 
 def _paragraph(prefix: str, text: str) -> str:
