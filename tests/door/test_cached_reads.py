@@ -12,16 +12,20 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served, evaluated
+from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.rules import read_rules
 from txconsul.door import cached_responses
-from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.door.cached_reads import View, Views
 from txconsul.door.method_registry import Read
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.methods import METHODS
+from txconsul.errors import PermissionDenied
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
-from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.requests import ChecksInStateRequest, DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
+from txconsul.records.filter import BadExpression
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context, QueryOptions, QuerySource
 from txconsul.state.machine import StateMachine
@@ -124,6 +128,8 @@ class ViewsTests(SynchronousTestCase):
                 *[(f"{part}.ServiceNodes", replace(health(), source=NEAR)) for part in ("Health", "Catalog")],
                 ("Catalog.ListNodes", DCSpecificRequest(datacenter="dc1", source=NEAR)),
                 ("UI.Topology", health()),
+                ("Health.ServiceChecks", health()),
+                *[("Health.ChecksInState", ChecksInStateRequest(state=state)) for state in ("any", "critical")],
             ]
         ]
         for step in range(1000):
@@ -163,6 +169,86 @@ class ViewsTests(SynchronousTestCase):
         self.assertEqual(self.call("Health.ServiceNodes", health()).value, [])
 
 
+def token(*rules: str) -> TokenAuthorizer:
+    """A token with rules of its own."""
+    return TokenAuthorizer("a", Decision((read_rules(" ".join(rules)),), default=False), secret="s")
+
+
+def rule(resource: str, name: str, policy: str = "read") -> str:
+    """One rule of a policy."""
+    return f'{resource} "{name}" {{ policy = "{policy}" }}'
+
+
+class SharingTests(SynchronousTestCase):
+    """Tokens with different rules."""
+
+    def setUp(self) -> None:
+        self.served = Served()
+        self.views = self.served.context.views
+
+    def read(self, method: str, request: Any, authorizer: Authorizer) -> Any:
+        """Read through the views, and wait for the result."""
+        endpoint = METHODS[method]
+        assert isinstance(endpoint, Read)
+        result = self.views.read(endpoint, request, authorizer)
+        while isinstance(result, Deferred) and not (result.called and not result.paused):
+            self.served.clock.advance(0.001)
+        return self.successResultOf(result) if isinstance(result, Deferred) else result
+
+    def test_wholeResult(self) -> None:
+        """All tokens that may read a whole result share its view, whatever else their rules say."""
+        for number in range(40):
+            self.served.call("Catalog.Register", register(f"prod-{number}", "web", "passing"))
+        tokens = [
+            token(rule("node_prefix", ""), rule("service_prefix", "")),
+            token(rule("node_prefix", ""), rule("service", "web", "write")),
+            token(rule("node_prefix", "prod-"), rule("service_prefix", "w"), rule("service", "db", "deny")),
+        ]
+        views = {id(self.read("Health.ServiceNodes", health(), authorizer)[2]) for authorizer in tokens}
+        self.assertEqual((len(views), len(self.views)), (1, 1))
+
+    def test_sameAsUncached(self) -> None:
+        """Each token gets the rows and the flag of a read with its own permissions, at once or in slices."""
+        rng = Random(7)
+        nodes, services = [f"n{number}" for number in range(45)], ("web", "Web", "db")
+        rules = [
+            *[rule("node_prefix", "")] * 4,
+            *[rule("service_prefix", "")] * 2,
+            *[rule("node", name, "deny") for name in ("n1", "n44")],
+            *[rule("node_prefix", name) for name in ("n", "n1")],
+            *[rule("service", name, policy) for name in (*services, "proxy") for policy in ("read", "deny")],
+        ]
+        tokens = [token(*rng.sample(rules, rng.randrange(1, 6))) for _ in range(25)]
+        everything = DCSpecificRequest(datacenter="dc1")
+        reads = [
+            *[("Health.ServiceNodes", replace(health(name), must_be_passing=True)) for name in ("web", "db")],
+            ("Catalog.ServiceNodes", health()),
+            ("Catalog.ServiceNodes", replace(health(), connect=True)),
+            ("Catalog.ListServices", everything),
+            ("Catalog.ListNodes", everything),
+            ("Health.ChecksInState", ChecksInStateRequest(datacenter="dc1", state="any")),
+        ]
+        proxy = ConnectProxyConfig(destination_service_name="web")
+        self.served.call("Catalog.Register", register("n0", "proxy", kind="connect-proxy", proxy=proxy))
+        for step in range(8):
+            self.views._slices = TimeSlicer(self.served.clock, step % 2)
+            for node in rng.sample(nodes, 15):
+                self.served.call("Catalog.Register", register(node, rng.choice(services), rng.choice(STATES)))
+            for authorizer in rng.sample(tokens, len(tokens)):
+                for method, request in reads:
+                    endpoint, own = METHODS[method], authorizer.for_response()
+                    assert isinstance(endpoint, Read)
+                    _, expected = evaluated(endpoint, self.served.store, request, own)
+                    _, value, _, hidden = self.read(method, request, authorizer)
+                    self.assertEqual((value, hidden), (expected, own.hidden), method)
+
+    def test_errorNeedsPermission(self) -> None:
+        """A token without the permission does not get the error that others get."""
+        request = replace(health(filter="not valid ("), connect=True)
+        self.assertRaises(PermissionDenied, self.read, "Health.ServiceNodes", request, token(rule("service", "db")))
+        self.assertRaises(BadExpression, self.read, "Health.ServiceNodes", request, token(rule("service", "web")))
+
+
 class BoundsTests(SynchronousTestCase):
     """The size of the cache is limited."""
 
@@ -177,26 +263,50 @@ class BoundsTests(SynchronousTestCase):
         assert view is not None
         return view
 
+    def empty_view_bytes(self, name: str) -> int:
+        """The size of a view without rows and renderings."""
+        return self.read(Views(self.served.store, self.served.context.slices), name).size
+
+    def test_longRequest(self) -> None:
+        """The request counts, since clients choose its length."""
+        self.assertGreater(self.empty_view_bytes("a" * 100_000), 100_000)
+        self.assertGreater(self.empty_view_bytes("\udcff" * 100_000), 100_000)
+
+    def test_manyDropped(self) -> None:
+        """A write that changes thousands of views drops all at once, and they are freed in steps."""
+        views, store = self.served.context.views, self.served.store
+        assert isinstance(self.endpoint, Read)
+        other = self.read(views, "other")
+        for number in range(2500):
+            views.read(self.endpoint, replace(health(), service_tags=(str(number),)), ALLOW_ALL)
+        store.tables.note(("service", "web"))
+        store.applied()
+        other.rendering("json", lambda value: b"x")
+        self.assertEqual((len(views), views.size), (0, 0))
+        (freeing,) = store.take_leftovers()
+        self.assertGreater(len([*freeing]), 2)
+
     def test_number(self) -> None:
         """The oldest view is dropped, with everything that belongs to it."""
-        views = Views(self.served.store, self.served.context.slices, views_max=3)
+        views = Views(self.served.store, self.served.context.slices, bytes_max=3 * self.empty_view_bytes("s0"))
         kept = [self.read(views, f"s{n}") for n in range(5)]
-        self.assertEqual((len(views), len(self.served.store.derived)), (3, 3))
+        self.assertEqual((len(views), len(views._watches)), (3, 3))
         self.assertIs(self.read(views, "s4"), kept[4])
         self.assertIsNot(self.read(views, "s0"), kept[0])
 
     def test_bytes(self) -> None:
         """The size includes renderings. Those of dropped views do not count."""
-        views = Views(self.served.store, self.served.context.slices, bytes_max=100)
+        empty = self.empty_view_bytes("a")
+        views = Views(self.served.store, self.served.context.slices, bytes_max=2 * empty + 100)
         first, second = self.read(views, "a"), self.read(views, "b")
         self.assertEqual(first.rendering(1, lambda value: b"x" * 60), b"x" * 60)
-        self.assertEqual(views.size, 60)
+        self.assertEqual(views.size, 2 * empty + 60)
         second.rendering(1, lambda value: b"x" * 60)
-        self.assertEqual((len(views), views.size), (1, 60))
+        self.assertEqual((len(views), views.size), (1, empty + 60))
         first.rendering(2, lambda value: b"x" * 60)
-        self.assertEqual((len(views), views.size), (1, 60))
-        second.rendering(2, lambda value: b"x" * 60)
-        self.assertEqual((len(views), views.size, len(self.served.store.derived)), (0, 0, 0))
+        self.assertEqual((len(views), views.size), (1, empty + 60))
+        second.rendering(2, lambda value: b"x" * (empty + 60))
+        self.assertEqual((len(views), views.size, len(views._watches)), (0, 0, 0))
 
     def test_pieces(self) -> None:
         """A long rendering is made once, as far as it is read, and counts as far as it is made."""
@@ -209,7 +319,7 @@ class BoundsTests(SynchronousTestCase):
 
         first, second = (iter(view.rendering("long", render)) for _ in range(2))
         self.assertEqual([next(first), next(first), next(second)], [b"0", b"1", b"0"])
-        self.assertEqual((made, self.served.context.views.size), ([0, 1], 2))
+        self.assertEqual((made, self.served.context.views.size), ([0, 1], self.empty_view_bytes("a") + 2))
         self.assertEqual((b"".join(second), b"".join(first)), (b"1234", b"234"))
         self.assertEqual(made, [0, 1, 2, 3, 4])
 
@@ -246,7 +356,9 @@ class BoundsTests(SynchronousTestCase):
 
     def register_again(self) -> None:
         """Have all views dropped."""
-        self.served.store.derived.wake_all()
+        for steps in self.served.context.views.invalidate(None):
+            for _ in steps:
+                pass
 
 
 class SlicesTests(SynchronousTestCase):

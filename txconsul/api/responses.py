@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Callable, Iterator
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache, partial
 from html import escape
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -51,6 +51,9 @@ _META = (
     b"X-Consul-Index: %d\r\nX-Consul-Knownleader: %b\r\nX-Consul-Lastcontact: %d\r\n"
     b"X-Consul-Query-Backend: blocking-query\r\n"
 )
+_CONSISTENCY_HEADS = {
+    mode: b"X-Consul-Effective-Consistency: %b\r\n" % mode.encode() for mode in ("stale", "consistent", "leader")
+}
 #: For a response without the rows that ACLs hide.
 HIDDEN = b"X-Consul-Results-Filtered-By-Acls: true\r\n"
 #: The metadata of a call that failed: Go writes the zero values, and an index of 0 as 1.
@@ -96,7 +99,7 @@ def cache_head(cached: CacheStatus) -> bytes:
 
 def consistency_head(options: QueryOptions, result: ReadResponse[object]) -> bytes:
     """The header line with the consistency mode of a read."""
-    return b"X-Consul-Effective-Consistency: %b\r\n" % consistency_mode(options, result).encode()
+    return _CONSISTENCY_HEADS[consistency_mode(options, result)]
 
 
 def consistency_mode(options: QueryOptions, result: ReadResponse[object]) -> str:
@@ -147,15 +150,25 @@ def view_response(
         value = result.value
         return cached_json_response(api, call, (to_json, value), lambda: to_json(value), head)
     head = settings.common_head + head + JSON
-    data = view.rendering((to_json, pretty), lambda value: json_body(settings, to_json(value), pretty))
-    if isinstance(data, bytes):
-        return Response(200, head, data)
-    if call.accepts_gzip:
-        data = view.rendering(
-            (to_json, pretty, GZIP), lambda value: _compress(json_body(settings, to_json(value), pretty))
-        )
+    form = (to_json, pretty)
+    data = view.derived.get(form) or view.rendering(form, partial(_converted_json, settings, to_json, pretty))
+    if call.accepts_gzip and (type(data) is not bytes or len(data) >= GZIP_BYTES_MIN):
+        data = view.rendering((to_json, pretty, GZIP), partial(_compressed_json, data))
         head += GZIP
-    return Response(200, head, iter(data))
+    return Response(200, head, data if type(data) is bytes else iter(data))
+
+
+def _converted_json(
+    settings: HTTPSettings, to_json: Callable[[V], object], pretty: bool, value: V
+) -> bytes | Iterator[bytes]:
+    return json_body(settings, to_json(value), pretty)
+
+
+def _compressed_json(data: bytes | Iterable[bytes], value: object) -> bytes | Iterator[bytes]:
+    """The JSON of a view with gzip."""
+    if not isinstance(data, bytes):
+        return _compress(data)
+    return b"".join(_compress((data,))) if len(data) <= CACHED_GZIP_BYTES_MAX else _compress(slices(data))
 
 
 def cached_json_response(api: API, call: Call, source: object, make: Callable[[], object], head: bytes) -> Response:

@@ -46,6 +46,10 @@ class BadJSON(BadRequest):
 # ---- encoding ----
 
 
+class PlainMap(dict[str, Any]):
+    """A map of short strings and lists of them. It is encoded without looking at each value first."""
+
+
 def encode(value: object) -> bytes:
     """Encode a record, lists and maps of records, or plain values. Other iterables are lists."""
     plain = _encode_untyped(value)
@@ -164,7 +168,7 @@ def _encode_map(values: dict[object, object]) -> dict[object, object]:
     }
 
 
-_writers = _Writers()
+_writers = _Writers({PlainMap: _identity})
 
 
 def _encode_untyped(value: object) -> object:

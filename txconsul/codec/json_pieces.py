@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from txconsul.codec.json import encode, indent, to_fields
+from txconsul.codec.json import PlainMap, encode, indent, to_fields
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, fields_of
 
@@ -97,13 +97,14 @@ def _encode_parts(value: object, weight: int, pretty: bool, depth: int) -> Itera
         return
     if isinstance(value, Record):
         value = to_fields(type(value))(value)
+    is_plain = type(value) is PlainMap
     if isinstance(value, dict):
         value = Members(value.items())
     opening, closing = (b"{", b"}") if isinstance(value, Members) else (b"[", b"]")
     line = b"\n" + _INDENT * depth if pretty else b""
     within = line + _INDENT if pretty else b""
     before = opening + within
-    for group, is_long in groups(value):
+    for group, is_long in _plain_groups(value) if is_plain else groups(value):
         if not is_long:
             data = encode(group)
             if pretty:
@@ -141,6 +142,13 @@ def groups(value: Any) -> Iterator[tuple[Any, bool]]:
             group, size = [], 0
     if group:
         yield container(group), False
+
+
+def _plain_groups(members: Iterable[Any]) -> Iterator[tuple[Any, bool]]:
+    """L{groups} for the items of a L{PlainMap}."""
+    rest = iter(members)
+    while group := PlainMap(islice(rest, _LIST_MAX)):
+        yield group, False
 
 
 def weigh(value: object) -> int:
@@ -203,6 +211,7 @@ _weighers = _Weighers(
         list: _weigh_list,
         tuple: _weigh_list,
         dict: _weigh_map,
+        PlainMap: lambda value: _ITEM_BYTES * len(value),
         msgspec.Raw: lambda value: len(memoryview(value)),
     }
 )

@@ -1,38 +1,56 @@
 """
 Views: values of reads, cached until something that they were made from changes.
 
-All clients and blocking queries with the same request share one value and its renderings. A view is
-dropped in the turn of the write that changes it, before any blocking query is woken. So a view never returns a value
-that an uncached read would not return.
+All clients and blocking queries with the same request share one value and its renderings, if their tokens may read all
+of it. A view is dropped in the turn of the write that changes it, before any blocking query is woken. So a view never
+returns a value that an uncached read would not return.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Generator, Hashable, Iterator, Sized
+from functools import partial
+from itertools import islice
+from os.path import commonprefix
 from types import GeneratorType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import ref
 
 import msgspec
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from txconsul.codec import typed_msgpack
+from txconsul.door.authorizer import Authorizer
 from txconsul.door.cached_responses import Rendering
 from txconsul.driver import TimeSlicer
+from txconsul.errors import TxconsulError
+from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
-from txconsul.state.db.watches import Wait
+from txconsul.state.db.watches import Key, Wait, Watches
 
 if TYPE_CHECKING:
-    from txconsul.door.authorizer import Authorizer
+    from txconsul.acl.authorizer import Authorizer as Decision
     from txconsul.door.method_registry import Read
     from txconsul.state.store import Store
 
-#: The most views; the oldest is dropped.
-VIEWS_MAX = 4096
+R = TypeVar("R")
+
 #: The most bytes of all views, about; the oldest are dropped. A response with 10,000 instances has about 10 MB as JSON.
-BYTES_MAX = 64 << 20
-#: Bytes for each row, beside the records of the state.
+BYTES_MAX = 128 << 20
+#: Bytes for a view with its key and its watch, and for each row, beside the records of the state.
+VIEW_BYTES = 1500
 _ROW_BYTES = 300
+#: Steps of 50 views that one write may drop. If it changes more, all views are dropped, and freed later.
+_DROP_STEPS_MAX = 40
+#: If a read checks more names than this, a token needs the permission for their common prefix to share the view.
+_NAMES_MAX = 32
+
+_ANY = Shape(Kind.ANY, object, False)
+
+#: What a read needs: verbs and types of resources, each with some names or with a prefix.
+_Needs = tuple[tuple[str, str, tuple[str, ...] | str], ...]
 
 
 class View:
@@ -41,22 +59,46 @@ class View:
 
     @ivar value: rows. Nobody may change them.
     @ivar index: the index of the state that they are from.
+    @ivar derived: renderings and other things that were made from the value, by their form; see L{keep}.
     @ivar filtered: whether rows were left out for the tokens that share this view.
-    @ivar size: about how many bytes it takes, with its renderings.
+    @ivar needs: the permissions that a token needs to share it.
+    @ivar size: about how many bytes it takes, with what is derived.
     @ivar waiters: the requests that wait for the value; None when it is there.
+    @ivar on_growth: called with the size of each derived thing.
     """
 
-    __slots__ = ("__weakref__", "_on_growth", "_renderings", "filtered", "index", "size", "value", "wait", "waiters")
+    __slots__ = (
+        "__weakref__",
+        "derived",
+        "filtered",
+        "index",
+        "needs",
+        "on_growth",
+        "size",
+        "value",
+        "wait",
+        "waiters",
+    )
 
     def __init__(self, value: Sized, on_growth: Callable[[View, int], object]) -> None:
         self.value = value
         self.index = 0
+        self.derived: dict[Hashable, Any] = {}
         self.filtered = False
+        self.needs: _Needs = ()
         self.size = len(value) * _ROW_BYTES
         self.waiters: list[Deferred[View]] | None = None
         self.wait: Wait | None = None
-        self._on_growth = on_growth
-        self._renderings: dict[Hashable, bytes | Rendering] = {}
+        self.on_growth = on_growth
+
+    def keep(self, form: Hashable, derived: object, size: int) -> None:
+        """
+        Cache something that was made from the value, as long as the view. It must not refer to the view.
+
+        @param size: its bytes, which count for the limit of the cache.
+        """
+        self.derived[form] = derived
+        self.on_growth(self, size)
 
     def rendering(self, form: Hashable, render: Callable[[Any], bytes | Iterator[bytes]]) -> bytes | Rendering:
         """
@@ -65,22 +107,78 @@ class View:
         @param form: identifies this rendering.
         @param render: C{value -> bytes}, or an iterator of pieces, which may be called again.
         """
-        data = self._renderings.get(form)
-        if data is None:
-            rendered, value, on_growth, weak_view = render(self.value), self.value, self._on_growth, ref(self)
-            if isinstance(rendered, bytes):
-                data = self._renderings[form] = rendered
-                on_growth(self, len(rendered))
-            else:
-
-                def add_size(size: int) -> None:
-                    view = weak_view()
-                    if view is not None:
-                        on_growth(view, size)
-
-                data = Rendering(rendered, lambda: render(value), add_size)  # type: ignore[arg-type, return-value]
-                self._renderings[form] = data
+        data: bytes | Rendering | None = self.derived.get(form)
+        if data is not None:
+            return data
+        rendered = render(self.value)
+        if isinstance(rendered, bytes):
+            self.keep(form, rendered, len(rendered))
+            return rendered
+        render_again = partial(render, self.value)
+        data = self.derived[form] = Rendering(rendered, render_again, partial(_add_size, ref(self)))  # type: ignore[arg-type]
         return data
+
+
+def _add_size(weak_view: ref[View], size: int) -> None:
+    view = weak_view()
+    if view is not None:
+        view.on_growth(view, size)
+
+
+class _RecordingAuthorizer(Authorizer):
+    """Permits everything, and records what was checked. Each token with these permissions gets the same result."""
+
+    reads_all: bool = False
+    reads_catalog: bool = False
+    _names: defaultdict[tuple[str, str], set[str]] = msgspec.field(default_factory=partial(defaultdict, set))
+    _whole_types: set[str] = msgspec.field(default_factory=set)
+
+    def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
+        self._names[verb, resource].add(name if isinstance(name, str) else name.decode("utf-8", "surrogateescape"))
+        return True
+
+    def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
+        self.may(verb, resource, name)
+
+    def require_key_list(self, prefix: bytes) -> None:
+        self.may("list", "key", prefix)
+
+    def reads_every(self, resource: str) -> bool:
+        self._whole_types.add(resource)
+        return True
+
+    def for_imported(self) -> Authorizer:
+        self._whole_types |= {"node", "service"}
+        return self
+
+    def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
+        return [row for row in rows if visible(self, row)]
+
+    def needs(self) -> _Needs:
+        """The permissions that were checked."""
+        return (
+            *[("read", resource, "") for resource in self._whole_types],
+            *[
+                (verb, resource, (*names,) if len(names) <= _NAMES_MAX else commonprefix([*names]))  # noqa: RUF071
+                for (verb, resource), names in self._names.items()
+            ],
+        )
+
+
+def _grants(decision: Decision, needs: _Needs) -> bool:
+    """Whether some rules have all of these permissions."""
+    readable = decision.readable_types
+    for verb, resource, names in needs:
+        if verb == "read" and resource in readable:
+            continue
+        if isinstance(names, str):
+            if not decision.may_every(verb, resource, names):
+                return False
+        else:
+            for name in names:
+                if not decision.may(verb, resource, name):
+                    return False
+    return True
 
 
 #: C{(index, value, view, hidden)}: the view is None if the value is not cached; C{hidden} says that rows were left out.
@@ -92,19 +190,22 @@ class Views:
     """
     The views of one store.
 
+    For each request, there is one view of the whole result, which all tokens share that may read it. Other tokens have
+    one view for each set of permissions.
+
     @ivar size: about how many bytes they take.
     @param slices: runs long reads.
     """
 
-    def __init__(
-        self, store: Store, slices: TimeSlicer, views_max: int = VIEWS_MAX, bytes_max: int = BYTES_MAX
-    ) -> None:
+    def __init__(self, store: Store, slices: TimeSlicer, bytes_max: int = BYTES_MAX) -> None:
         self._store = store
         self._slices = slices
-        self._views: dict[Hashable, View] = {}
-        self._views_max = views_max
+        self._views: OrderedDict[Hashable, View] = OrderedDict()
+        self._watches = Watches()
         self._bytes_max = bytes_max
+        self._count_growth = partial(self._on_growth, self._watches)
         self.size = 0
+        store.caches.append(self)
 
     def __len__(self) -> int:
         return len(self._views)
@@ -113,8 +214,7 @@ class Views:
         self, endpoint: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None = None
     ) -> ReadResult | Deferred[ReadResult]:
         """
-        Run a read, or take its value from a view. There is one view for all tokens that may read everything, and one
-        for each other set of permissions.
+        Run a read, or take its value from a view.
 
         @param run_steps: runs a long read; by default, in time slices.
         @return: the result; a Deferred for a long read.
@@ -122,61 +222,100 @@ class Views:
         store = self._store
         if endpoint.of_peer and request.peer_name:
             store, authorizer = endpoint.source(store, request), authorizer.for_imported()
-        index = endpoint.view_index(store, request) if endpoint.view_index is not None else 0
-        if index < 0:
-            index = 0 if authorizer.reads_all else -index
-        if not index:
-            if not authorizer.reads_all:
-                authorizer = authorizer.for_response()
-            outcome = endpoint.function(store, request, authorizer)
-            if type(outcome) is GeneratorType:
-                outcome = (run_steps or self._slices.result)(outcome)
-                if type(outcome) is Deferred:
-                    return outcome.addCallback(lambda result: (*result, None, authorizer.hidden))
-            index, value = outcome
-            return index, value, None, authorizer.filtered and authorizer.reports_filtered
-        # A weak reference, so that the view does not keep the rules of a deleted token in memory.
-        permissions = None if authorizer.reads_all else ref(authorizer.decision)
-        view_key = (endpoint.name, _without_options(request), permissions)
+        if endpoint.view_index is not None and (index := endpoint.view_index(store, request)):
+            if index > 0:
+                return self._read_shared(endpoint, without_options(request), authorizer, index, run_steps)
+            if not authorizer.reads_catalog:
+                return self._read_filtered(endpoint, without_options(request), authorizer, run_steps)
+        if not authorizer.reads_all:
+            authorizer = authorizer.for_response()
+        outcome = endpoint.function(store, request, authorizer)
+        if type(outcome) is GeneratorType:
+            outcome = (run_steps or self._slices.result)(outcome)
+            if type(outcome) is Deferred:
+                return outcome.addCallback(lambda result: (*result, None, authorizer.hidden))
+        return outcome[0], outcome[1], None, authorizer.filtered and authorizer.reports_filtered
+
+    def _read_shared(
+        self, endpoint: Read, request: ReadRequest, authorizer: Authorizer, index: int, run_steps: _RunSteps | None
+    ) -> ReadResult | Deferred[ReadResult]:
+        """
+        Take the view of the whole result, unless the token may not read all of it. If that read fails, it is repeated
+        with the token's permissions, since the token may not be allowed to see the error.
+        """
+        decision = authorizer.decision
+        view_key = (endpoint.name, request, None if decision is None else authorizer.default)
         view = self._views.get(view_key)
         if view is None:
-            view = self._create_view(
-                view_key, endpoint, store, request, authorizer.for_response(), run_steps or self._slices.result
-            )
+            if decision is not None and (endpoint.name, request, ref(decision)) in self._views:
+                return self._read_filtered(endpoint, request, authorizer, run_steps)
+            reader = authorizer if decision is None else _RecordingAuthorizer(default=authorizer.default)
+            try:
+                view = self._create_view(view_key, endpoint, request, reader, run_steps)
+            except TxconsulError:
+                if decision is None:
+                    raise
+                return self._read_filtered(endpoint, request, authorizer, run_steps)
             index = view.index
-        if view.waiters is not None:
-            waiting: Deferred[View] = Deferred()
-            view.waiters.append(waiting)
-            return waiting.addCallback(
-                lambda complete: (
-                    complete.index,
-                    complete.value,
-                    complete,
-                    complete.filtered and authorizer.reports_filtered,
-                )
-            )
-        return index, view.value, view, view.filtered and authorizer.reports_filtered
+        if view.waiters is None:
+            if decision is None or _grants(decision, view.needs):
+                return index, view.value, view, False
+            return self._read_filtered(endpoint, request, authorizer, run_steps)
+
+        def on_read(view: View | None) -> ReadResult | Deferred[ReadResult]:
+            if view is not None and (decision is None or _grants(decision, view.needs)):
+                return view.index, view.value, view, False
+            return self._read_filtered(endpoint, request, authorizer, self._slices.queue)  # many may continue now
+
+        def on_failure(failure: Failure) -> None:
+            if decision is None or not failure.check(TxconsulError):
+                failure.raiseException()
+
+        waiting: Deferred[View] = Deferred()
+        view.waiters.append(waiting)
+        return waiting.addErrback(on_failure).addCallback(on_read)
+
+    def _read_filtered(
+        self, endpoint: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None
+    ) -> ReadResult | Deferred[ReadResult]:
+        """Take the view for the tokens that have exactly these permissions."""
+        assert authorizer.decision is not None and endpoint.view_index is not None
+        # A weak reference, so that the view does not keep the rules of a deleted token in memory.
+        view_key = (endpoint.name, request, ref(authorizer.decision))
+        view = self._views.get(view_key)
+        if view is None:
+            view = self._create_view(view_key, endpoint, request, authorizer.for_response(), run_steps)
+            index = view.index
+        else:
+            index = abs(endpoint.view_index(endpoint.source(self._store, request), request))
+        reports = authorizer.reports_filtered
+        if view.waiters is None:
+            return index, view.value, view, view.filtered and reports
+        waiting: Deferred[View] = Deferred()
+        view.waiters.append(waiting)
+        return waiting.addCallback(lambda view: (view.index, view.value, view, view.filtered and reports))
 
     def _create_view(
         self,
         view_key: Hashable,
         endpoint: Read,
-        store: Store,
         request: ReadRequest,
         authorizer: Authorizer,
-        run_steps: _RunSteps,
+        run_steps: _RunSteps | None,
     ) -> View:
         """Run a read and cache its value. A write drops the view even during the read, so it is never outdated."""
-        view = self._views[view_key] = View((), self._on_growth)
-        view.waiters = []
-        keys = list(endpoint.watch_keys(self._store, request))
+        keys = endpoint.watch_keys(self._store, request)
         if endpoint.order_keys is not None:
-            keys.extend(endpoint.order_keys(request))
-        view.wait = store.derived.wait(keys, lambda: self._drop(view_key))
+            keys = (*keys, *endpoint.order_keys(request))
+        view = self._views[view_key] = View((), self._count_growth)
+        view.waiters = []
+        view.wait = self._watches.wait(keys, partial(self._drop, view_key))
+        view.size = VIEW_BYTES + len(request_bytes(request))
+        self.size += view.size
         try:
-            result = endpoint.function(store, request, authorizer)
+            result = endpoint.function(endpoint.source(self._store, request), request, authorizer)
             if type(result) is GeneratorType:
-                result = run_steps(result)
+                result = (run_steps or self._slices.result)(result)
         except Exception:
             if self._views.get(view_key) is view:
                 self._drop(view_key)
@@ -192,8 +331,10 @@ class Views:
     def _finish_view(self, result: tuple[int, Sized], view: View, authorizer: Authorizer) -> None:
         view.index, view.value = result
         view.filtered = authorizer.filtered
+        if type(authorizer) is _RecordingAuthorizer:
+            view.needs = authorizer.needs()
         waiting, view.waiters = view.waiters, None
-        self._on_growth(view, len(view.value) * _ROW_BYTES)
+        view.on_growth(view, len(view.value) * _ROW_BYTES)
         for waiter in waiting or ():
             waiter.callback(view)
 
@@ -204,27 +345,51 @@ class Views:
         for waiter in waiting or ():
             waiter.errback(failure)
 
-    def _on_growth(self, view: View, size: int) -> None:
-        if view.wait is not None:
+    def _on_growth(self, watches: Watches, view: View, size: int) -> None:
+        """@param watches: those of the view; others than the present ones if all views were dropped since."""
+        if view.wait is not None and watches is self._watches:
             view.size += size
             self.size += size
-            self._evict_oldest()
-
-    def _evict_oldest(self) -> None:
-        while self._views and (len(self._views) > self._views_max or self.size > self._bytes_max):
-            self._drop(next(iter(self._views)))
+            while self.size > self._bytes_max:
+                self._drop(next(iter(self._views)))
 
     def _drop(self, view_key: Hashable) -> None:
         view = self._views.pop(view_key)
         self.size -= view.size
         if view.wait is not None:
-            self._store.derived.cancel(view.wait)
+            self._watches.cancel(view.wait)
             view.wait = None
 
+    def invalidate(self, touched: set[Key] | None) -> list[Iterator[None]]:
+        """See L{txconsul.state.store.Cache}."""
+        if touched is not None:
+            rest = self._watches.wake_in_steps(touched)
+            if rest is None or len([*islice(rest, _DROP_STEPS_MAX)]) < _DROP_STEPS_MAX:
+                return []
+        freeing = _free_in_steps(self._views, self._watches)
+        self._views, self._watches, self.size = OrderedDict(), Watches(), 0
+        self._count_growth = partial(self._on_growth, self._watches)
+        return [freeing]
 
-def _without_options(request: ReadRequest) -> ReadRequest:
+
+def _free_in_steps(views: OrderedDict[Hashable, View], watches: Watches) -> Iterator[None]:
+    while views:
+        _, view = views.popitem()
+        if view.wait is not None:
+            watches.cancel(view.wait)
+            view.wait = None
+        if len(views) % 100 == 0:
+            yield
+
+
+def without_options(request: ReadRequest) -> ReadRequest:
     """The request without its query options, except the filter: these do not change the value."""
     options = request.options
-    if options == DEFAULT:
+    if options is DEFAULT:
         return request
     return msgspec.structs.replace(request, options=QueryOptions(filter=options.filter) if options.filter else DEFAULT)
+
+
+def request_bytes(request: ReadRequest) -> bytes:
+    """A request as bytes. Clients can make its names and its filter long, so its size counts in a cache."""
+    return typed_msgpack.encode(_ANY, request)

@@ -5,6 +5,7 @@ Long responses that many clients read. Each piece is made once, for the first cl
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import ClassVar
 
 #: The most bytes of all renderings in the process. More pieces are made again for each client.
@@ -49,13 +50,21 @@ class Rendering:
                     yield piece if number >= position else b""  # making a piece takes time, even if it was sent already
                 return
             else:
-                new = next(self._rest, None)
+                try:
+                    new = next(self._rest, None)
+                except Exception:  # the next client must not take the pieces so far for the whole response
+                    self._rest = islice(self._render_again(), position, None)
+                    raise
                 if new is None:
                     self._rest = None
                     return
                 self._cache_piece(new)
                 yield new
             position += 1
+
+    def whole(self) -> bytes | None:
+        """All bytes, if they are cached."""
+        return b"".join(self._pieces) if self._rest is None else None
 
     def _cache_piece(self, piece: bytes) -> None:
         self._pieces.append(piece)

@@ -119,7 +119,7 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
     row_filter = long_reads.filter_of(request, NodeInfo)
     yield from store.listings.nodes.build_in_steps()
     index, rows = store.catalog.everything_index(), store.listings.nodes.rows()
-    if not authorizer.reads_all:
+    if not (authorizer.reads_every("node") and authorizer.reads_every("service")):
         records = [row.record for row in rows if row.record is not None]
         readable = yield from long_reads.filter_readable(authorizer, records, acl_filters.node)
         rows = []
@@ -136,7 +136,7 @@ def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> 
     """One node with its services and checks; None if there is none."""
     info = yield from store.listings.node(request.node)
     index = store.catalog.everything_index()
-    if info is not None and not authorizer.reads_all:
+    if info is not None and not authorizer.reads_catalog:
         info = (
             (yield from _visible_part(authorizer, info))
             if authorizer.filter_readable([info], acl_filters.node)
@@ -149,7 +149,7 @@ def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> 
 def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
     """Rows of all services, each a summary; a filter selects their instances."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
-    if row_filter is None and authorizer.reads_all:
+    if row_filter is None and authorizer.reads_catalog:
         yield from store.listings.services.build_in_steps()
         return store.catalog.everything_index(), store.listings.services.rows()
     instances = yield from store.listings.instances()

@@ -8,6 +8,7 @@ Rule 2: no time, I/O or randomness here: equal commands give equal states on all
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Protocol
 
 from txconsul.records.txn import TxnOp, TxnResponse
 from txconsul.state.acl.auth_methods import ACLLogins
@@ -34,6 +35,20 @@ from txconsul.state.txn import transact
 FREED_AFTER_SECONDS = 30.0
 
 
+class Cache(Protocol):
+    """Data that was made from the state, in so many parts that they cannot all be dropped in one turn."""
+
+    def __len__(self) -> int:
+        """The number of parts."""
+
+    def invalidate(self, touched: set[Key] | None) -> list[Iterator[None]]:
+        """
+        Stop using what depends on these watch keys; everything for None.
+
+        @return: cleanup work, each in steps.
+        """
+
+
 class Store:
     """
     One server's copy of the state. Its parts are replaced when another store is adopted, so look them up for each use.
@@ -57,11 +72,13 @@ class Store:
     @ivar watches: the watches; they survive a restore.
     @ivar derived: data derived from the state. It is updated before the watches are called, so that these never see
         outdated data.
+    @ivar caches: they are invalidated before the watches are called, too.
     """
 
     def __init__(self) -> None:
         self.watches = Watches()
         self.derived = Watches()
+        self.caches: list[Cache] = []
         self._leftovers: list[Iterator[None]] = []
         self._use_tables(Tables())
 
@@ -125,7 +142,8 @@ class Store:
     def applied(self) -> None:
         """A batch of commands has ended: call the watches of what it touched."""
         journal = self.tables.journal
-        if self.watches or self.derived or self.listings or any(part.listings for part in self._peers.values()):
+        is_followed = self.watches or self.derived or any(self.caches) or self.listings
+        if is_followed or any(part.listings for part in self._peers.values()):
             touched: set[Key] = {*self.tables.noted}
             for table, key, before, after in journal:
                 if table.touches is not None:
@@ -135,6 +153,8 @@ class Store:
                 self._leftovers += self.listings.invalidate(touched)
                 for name, part in self._peers.items():
                     self._leftovers += part.listings.invalidate(keys_of_peer(name, touched))
+                for cache in self.caches:
+                    self._leftovers += cache.invalidate(touched)
                 self.derived.wake(touched)
                 waking = self.watches.wake_in_steps(touched)
                 if waking is not None:
@@ -171,5 +191,6 @@ class Store:
         """
         old = [*vars(self).values()]
         self._use_tables(other.tables)
+        freeing = [(steps, 0.0) for cache in self.caches if cache for steps in cache.invalidate(None)]
         self.derived.wake_all()
-        return [(self.watches.wake_all_in_steps(), 0.0), (clear_in_steps(old), FREED_AFTER_SECONDS)]
+        return [(self.watches.wake_all_in_steps(), 0.0), *freeing, (clear_in_steps(old), FREED_AFTER_SECONDS)]

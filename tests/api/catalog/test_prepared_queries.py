@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.caching import CachedServer
 from tests.api.test_request_dispatch import Asking, settings
+from txconsul.api.catalog.prepared_queries import _instance_json
 from txconsul.api.catalog.service_instance_cache import RenderedInstances
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
@@ -196,12 +198,11 @@ class RenderedTests(SynchronousTestCase):
 
     def test_kept(self) -> None:
         """An instance is rendered once, and an equal one again. The oldest entries are dropped."""
-        rendered = RenderedInstances(2)
+        rendered = RenderedInstances(4000)
         first, second = [CheckServiceNode(node=Node(node="n"), service=NodeService()) for _ in range(2)]
-        once, again = rendered([first, first])
+        once, again, other = [rendered.render(_instance_json, instance) for instance in (first, first, second)]
         self.assertIs(once, again)
-        (other,) = rendered([second])
         self.assertEqual(once, other)
         self.assertIsNot(once, other)
-        rendered([CheckServiceNode()])
+        rendered.render(_instance_json, replace(first))
         self.assertEqual(len(rendered), 2)

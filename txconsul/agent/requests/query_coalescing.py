@@ -120,7 +120,7 @@ class QueryCoalescer:
     def _deliver(self, output: Deliver) -> None:
         """Give a response to its waiting clients, in time slices, since there may be thousands."""
         response = output.response
-        if len(output.waiters) > 1 and isinstance(response.value, list | tuple | dict):
+        if len(output.waiters) > 1 and response.view is None and isinstance(response.value, list | tuple | dict):
             response = replace(
                 response, view=View(response.value, lambda view, size: None)
             )  # its renderings are shared

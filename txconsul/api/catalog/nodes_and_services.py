@@ -7,6 +7,7 @@ Source: Consul's documentation of the catalog and health HTTP APIs.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -14,6 +15,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
+from txconsul.api.catalog.service_instance_cache import ToJSON, render_instance
 from txconsul.api.field_aliases import deregistration, registration
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_options
@@ -39,6 +41,7 @@ from txconsul.api.route_definition import (
     required_name,
 )
 from txconsul.api.wan_addresses import translating_converter, uses_wan_addresses, with_wan_address
+from txconsul.codec.json import PlainMap
 from txconsul.codec.json_pieces import Members, map_rows
 from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.catalog import reads as catalog
@@ -65,6 +68,8 @@ Change = TypeVar("Change", RegisterRequest, DeregisterRequest, AssignServiceManu
 
 #: The parameters that set the consistency mode.
 _FRESHNESS = frozenset({"stale", "consistent", "leader", "cached", "max_stale"})
+#: A response with at most this many instances is encoded again after a change.
+_FEW_INSTANCES = 10
 #: Consul serves blocking queries for service health from a streamed view, and reports that in a header.
 _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: streaming"
 
@@ -76,6 +81,10 @@ def _consistency_head(call: Call, result: ReadResponse[object]) -> bytes:
 
 def _render(api: API, call: Call, result: ReadResponse[object]) -> Response:
     return responses.view_response(api, call, result, _unchanged, _consistency_head(call, result))
+
+
+def _render_services(api: API, call: Call, result: ReadResponse[dict[str, list[str]]]) -> Response:
+    return responses.view_response(api, call, result, PlainMap, _consistency_head(call, result))
 
 
 def _render_nodes(api: API, call: Call, result: ReadResponse[Iterable[Node]]) -> Response:
@@ -110,7 +119,7 @@ def _checks_json(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
 
 
 def _check_json(check: HealthCheck) -> HealthCheck:
-    return _fill_empty(check, service_tags=())
+    return msgspec.structs.replace(check, service_tags=()) if check.service_tags is None else check
 
 
 def _render_instances(api: API, call: Call, result: ReadResponse[Iterable[ServiceNode]]) -> Response:
@@ -146,19 +155,27 @@ def _uses_streaming(api: API, call: Call) -> bool:
     )
 
 
-def _health_json(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
+def _health_json(instances: Iterable[CheckServiceNode]) -> Iterable[object]:
     """Prepare instances with their nodes and checks for JSON, with empty lists instead of null."""
-    return map_rows(_instance_json, instances)
+    return _map_instances(_instance_json, instances)
+
+
+def _map_instances(to_json: ToJSON, instances: Iterable[CheckServiceNode]) -> Iterable[object]:
+    """Prepare each instance. The JSON of those in a long list is cached, since most stay the same after a change."""
+    is_long = isinstance(instances, list) and len(instances) > _FEW_INSTANCES
+    return map_rows(partial(render_instance, to_json) if is_long else to_json, instances)
 
 
 def _instance_json(instance: CheckServiceNode) -> dict[str, object]:
-    checks = [_check_json(check) for check in instance.checks or ()]
-    return {"Node": instance.node, "Service": _fill_empty(instance.service, tags=()), "Checks": checks}
+    service = instance.service
+    if service is not None and service.tags is None:
+        service = msgspec.structs.replace(service, tags=())
+    return {"Node": instance.node, "Service": service, "Checks": [*map(_check_json, instance.checks or ())]}
 
 
-def _streamed_health_json(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
+def _streamed_health_json(instances: Iterable[CheckServiceNode]) -> Iterable[object]:
     """Format instances like Consul's streaming views, which have no empty maps."""
-    return map_rows(_streamed_instance_json, instances)
+    return _map_instances(_streamed_instance_json, instances)
 
 
 def _streamed_instance_json(instance: CheckServiceNode) -> dict[str, object]:
@@ -168,7 +185,7 @@ def _streamed_instance_json(instance: CheckServiceNode) -> dict[str, object]:
     )
 
 
-def _streamed_mesh_json(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
+def _streamed_mesh_json(instances: Iterable[CheckServiceNode]) -> Iterable[object]:
     """Format mesh instances like Consul's streaming views, which have only gateways that are registered as such."""
     return _streamed_health_json(
         [instance for instance in instances if instance.service is not None and _is_in_mesh(instance.service)]
@@ -398,7 +415,7 @@ ROUTES = [
         {"GET": reads(catalog.datacenters, _of_datacenters, _render_datacenters, Tenancy(), cached=True)},
     ),
     Route(b"/v1/catalog/nodes", _reads(catalog.nodes, _of_dc, _render_nodes, PARTITION)),
-    Route(b"/v1/catalog/services", _reads(catalog.services, _of_dc, cached=True)),
+    Route(b"/v1/catalog/services", _reads(catalog.services, _of_dc, _render_services, cached=True)),
     Route(b"/v1/catalog/node/", _reads(catalog.node_services, of_node, _render_node)),
     Route(
         b"/v1/catalog/node-services/", _reads(catalog.node_services, _of_node_with_central_config, _render_node_list)

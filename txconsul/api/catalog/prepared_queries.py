@@ -6,15 +6,15 @@ Source: Consul's documentation of the prepared query HTTP API.
 
 from __future__ import annotations
 
+from functools import partial
 from ipaddress import ip_address
 from typing import Any, NamedTuple
 
-from msgspec import Raw
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.catalog.service_instance_cache import RenderedInstances
+from txconsul.api.catalog.service_instance_cache import render_instance
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, with_cache_control
 from txconsul.api.responses import JSON, consistency_head, consistency_mode, format_json, json_value, meta_head
@@ -46,6 +46,7 @@ from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import atoi, parse_bool
+from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
     PreparedQueryExecuteRequest,
@@ -183,29 +184,28 @@ def _render_explanation(api: API, call: Call, result: ReadResponse[PreparedQuery
     return json_value(api.settings, value, call.pretty, head)
 
 
-_instances_json = RenderedInstances()
 #: A response with more instances is encoded while the client reads it.
 WHOLE_INSTANCES_MAX = 50
+
+
+def _instance_json(instance: CheckServiceNode) -> dict[str, object]:
+    """Prepare an instance for JSON. A list of checks that is empty becomes null."""
+    return {"Node": instance.node, "Service": instance.service, "Checks": instance.checks or None}
 
 
 def _render_execution(api: API, call: Call, result: ReadResponse) -> Response:
     """Render an executed query. The order differs each time, so only the JSON of single instances is cached."""
     head, execution = _with_query_meta(call, result, nodes=None)
-    if len(result.value.nodes or ()) > WHOLE_INSTANCES_MAX:
-        far = uses_wan_addresses(api.settings, result.value.datacenter)
-        nodes_json = (
-            Raw(_instances_json((with_wan_address(node) if far else node,))[0]) for node in result.value.nodes
-        )
-        return json_value(api.settings, replace(execution, nodes=nodes_json), call.pretty, head)
-    before, name, after = json.encode(execution).partition(b'"Nodes":null')
-    assert name
     instances = result.value.nodes or ()
+    is_long = len(instances) > WHOLE_INSTANCES_MAX
     if uses_wan_addresses(api.settings, result.value.datacenter):
         instances = map(with_wan_address, instances)
-    nodes = _instances_json(instances) or [b""]
-    nodes[0] = before + b'"Nodes":[' + nodes[0]
-    nodes[-1] += b"]" + after
-    data = b",".join(nodes)
+    nodes = map(partial(render_instance, _instance_json), instances)
+    if is_long:
+        return json_value(api.settings, replace(execution, nodes=nodes), call.pretty, head)
+    before, name, after = json.encode(execution).partition(b'"Nodes":null')
+    assert name
+    data = b'%b"Nodes":%b%b' % (before, json.encode([*nodes]), after)
     return Response(200, api.settings.common_head + head + JSON, format_json(api.settings, data, call.pretty))
 
 

@@ -65,6 +65,10 @@ def _health_view_index(store: Store, request: ServiceSpecificRequest) -> int:
     return store.catalog.mesh_index(name) if request.connect else store.catalog.health_index(name)
 
 
+def _checks_view_index(store: Store, request: DCSpecificRequest) -> int:
+    return 0 if request.node_meta_filters else store.catalog.checks_index()
+
+
 def _is_for_ingress(request: ServiceSpecificRequest) -> bool:
     """Whether the request is for the ingress gateways of a service. As in Consul, tags take precedence."""
     return request.ingress and not request.service_tags
@@ -169,11 +173,14 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     node_meta = request.node_meta_filters
     if node_meta:
         index = max(index, store.catalog.nodes_index())
-    if row_filter is not None or not authorizer.reads_all:
+    if row_filter is not None or not authorizer.reads_every("node"):
         return index, (yield from _filter_services(store, request, authorizer, row_filter))
     if node_meta:
         rows = _services_of_nodes(store, node_meta)
-    return index, rows
+    if authorizer.reads_every("service"):
+        return index, rows
+    names = yield from long_reads.filter_readable(authorizer, [*rows], acl_filters.service_name)
+    return index, {name: rows[name] for name in names}
 
 
 def _filter_services(
@@ -201,7 +208,7 @@ def _services_of_nodes(store: Store, node_meta: dict[str, str]) -> dict[str, lis
             _, node_and_services = store.catalog.node_services(node.node)
             for service in (node_and_services[1] if node_and_services else {}).values():
                 tags.setdefault(service.service, set()).update(service.tags or ())
-    return {name: sorted(names) for name, names in tags.items()}
+    return {name: sorted(tags[name]) for name in sorted(tags)}
 
 
 def _checks_on_nodes(
@@ -236,7 +243,7 @@ def node_services(
     if result is not None and request.merge_central_config:
         index, services = with_central_config(store, index, list(result[1].values()))
         result = (result[0], dict(zip(result[1], services, strict=True)))
-    if result is not None and not authorizer.reads_all:
+    if result is not None and not authorizer.reads_catalog:
         result = yield from _readable_node(result, authorizer)
     if row_filter is None or result is None:
         return index, result
@@ -318,6 +325,8 @@ def node_checks(
     "Health.ServiceChecks",
     ServiceSpecificRequest,
     lambda request: (watches.service_checks(request.service_name),),
+    view_index=_checks_view_index,
+    order_keys=order,
     of_peer=True,
     reply=Rows("HealthChecks", HealthCheck),
 )
@@ -336,6 +345,8 @@ def service_checks(
     "Health.ChecksInState",
     ChecksInStateRequest,
     _status_watch_keys,
+    view_index=_checks_view_index,
+    order_keys=order,
     of_peer=True,
     reply=Rows("HealthChecks", HealthCheck),
 )
@@ -382,7 +393,14 @@ def health_service_nodes(
         instances = [row for row in instances if row.node is not None and _has_meta(row.node.meta, node_meta)]
     instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     if request.must_be_passing:
-        instances = [row for row in instances if all(check.status == PASSING for check in row.checks or ())]
+        instances = [*filter(_is_passing, instances)]
     elif request.exclude_critical:
         instances = [row for row in instances if all(check.status != CRITICAL for check in row.checks or ())]
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, instances, instance_node))
+
+
+def _is_passing(instance: CheckServiceNode) -> bool:
+    for check in instance.checks or ():  # noqa: SIM110 all() takes four times as long
+        if check.status != PASSING:
+            return False
+    return True

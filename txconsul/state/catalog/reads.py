@@ -255,27 +255,31 @@ class Catalog:
 
     # ---- checks ----
 
+    def checks_index(self) -> int:
+        """The index of a response about checks."""
+        return self._index(_CHECKS)
+
     def check(self, node: str, check_id: str) -> HealthCheck | None:
         """One check of a node."""
         return self._tables.checks.rows.get((node.lower(), check_id.lower()))
 
     def node_checks(self, node: str) -> tuple[int, Range[HealthCheck]]:
         """@return: C{(index, checks)}: those of a node and of its services."""
-        return self._index(_CHECKS), self._tables.checks_in_order.of_node(node.lower())
+        return self.checks_index(), self._tables.checks_in_order.of_node(node.lower())
 
     def service_checks(self, name: str) -> tuple[int, list[HealthCheck]]:
         """@return: C{(index, checks)}: those of a service's instances, without node checks."""
         tables = self._tables
         keys = tables.checks_by_service.keys(name.lower())
-        return self._index(_CHECKS), [tables.checks.rows[key] for key in keys]
+        return self.checks_index(), [tables.checks.rows[key] for key in keys]
 
     def checks_in_state(self, status: str) -> tuple[int, Iterable[HealthCheck]]:
         """Return the index and the health checks with a status; all checks for C{any}."""
         tables = self._tables
         if status == ANY:
-            return self._index(_CHECKS), tables.checks_in_order.all()
+            return self.checks_index(), tables.checks_in_order.all()
         keys = tables.checks_by_status.keys(status.lower())
-        return self._index(_CHECKS), [tables.checks.rows[key] for key in keys]
+        return self.checks_index(), [tables.checks.rows[key] for key in keys]
 
     # ---- helpers ----
 
