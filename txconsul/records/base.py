@@ -73,7 +73,7 @@ def wire_name(field: str) -> str:
     return "".join(_INITIALISMS.get(word, word[:1].upper() + word[1:]) for word in field.rstrip("_").split("_"))
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True, rename=wire_name, gc=False):
+class Record(msgspec.Struct, frozen=True, kw_only=True, rename=wire_name, gc=False, omit_defaults=True):
     """
     The base of everything that is stored or sent.
 
