@@ -28,7 +28,7 @@ from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.mesh.federation import FederationState
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.mesh.virtual_ip import ServiceName
-from txconsul.records.operator.raft import AutopilotServer, AutopilotState
+from txconsul.records.operator.raft import READ_REPLICA, AutopilotServer, AutopilotState
 from txconsul.records.txn import TxnReadResponse, TxnResponse
 from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
 from txconsul.rpc.call import Body
@@ -281,7 +281,7 @@ def _server_from_wire(value: object) -> AutopilotServer:
         **_require_map(fields.get(b"Server")),
     }
     server: AutopilotServer = _read_server({**parts, b"Status": fields.get(b"State")})
-    return server
+    return replace(server, read_replica=server.node_type == READ_REPLICA)
 
 
 def _autopilot_to_wire(state: AutopilotState, request: Record) -> dict[str, object]:
@@ -302,8 +302,9 @@ def _autopilot_from_wire(value: object, request: Record) -> AutopilotState:
     fields = _require_map(value)
     state: AutopilotState = _read_autopilot({**fields, b"Servers": None})
     servers = {_string(id): _server_from_wire(server) for id, server in _require_map(fields.get(b"Servers")).items()}
+    replicas = tuple([id for id, server in servers.items() if server.read_replica])
     # only Consul Enterprise has a higher optimistic tolerance
-    return replace(state, servers=servers, optimistic_failure_tolerance=state.failure_tolerance)
+    return replace(state, servers=servers, read_replicas=replicas, optimistic_failure_tolerance=state.failure_tolerance)
 
 
 AUTOPILOT_STATE = ValueReply(_autopilot_to_wire, _autopilot_from_wire)
