@@ -346,6 +346,7 @@ class AgentParts(MultiService, ABC):
             worker=self._stores.worker,
             nameserver=self._environment.nameserver,
             joined=self._notify_ready,
+            is_new_replica=self._configuration.read_replica and not self._stores.log.last,
         )
 
     def _make_routing(self) -> Routing:
