@@ -28,6 +28,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.raft.timing import Timing
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.frame_server import serve_frames
 from txconsul.rpc.raft.transport import TIMEOUT_SECONDS, RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.snapshot.server import SnapshotServer
@@ -125,6 +126,7 @@ class OwnPort(Service):
             request_bytes_max=max(4 * BODY_BYTES_MAX, 2 * limits.kv_max_value_size, 2 * limits.txn_max_req_len),
         )
         calls.register(self.port)
+        serve_frames(calls, self.port)
         insecure_endpoint = RPCEndpoint(door, WITHOUT_CERTIFICATE)
         calls_without_certificate = CallServer(
             self._network.clock, insecure_endpoint.serve, self.port.warnings, metrics=self._metrics
