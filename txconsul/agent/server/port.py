@@ -24,6 +24,7 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import GRPCServer
 from txconsul.interfaces import ICaller, INetwork
+from txconsul.language.host_port import split_address
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.timing import Timing
 from txconsul.rpc.call_server import CallServer
@@ -164,6 +165,7 @@ class OwnPort(Service):
             self._addresses.pop(server.id, None)
         else:
             self._addresses[server.id] = server.address
+        self.port.server_hosts = frozenset(split_address(address)[0] for address in self._addresses.values())
 
     def _dial(self, address: str, protocol: IProtocol) -> Deferred[None]:
         return self._dialer.dial(Peer(address, address, self._configuration.datacenter), FirstByte.RAFT, protocol)
