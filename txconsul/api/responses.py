@@ -137,6 +137,11 @@ def format_json(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
     return json.indent(data) if settings.always_pretty else data
 
 
+def unchanged(value: V) -> V:
+    """The conversion for a value that is encoded as it is."""
+    return value
+
+
 def view_response(
     api: API, call: Call, result: ReadResponse[V], to_json: Callable[[V], object], head: bytes = b""
 ) -> Response:
@@ -146,7 +151,7 @@ def view_response(
     @param to_json: converts the value for encoding. Pass the same function each time: it is part of the cache key.
     """
     settings, pretty, view = api.settings, call.pretty, result.view
-    if view is None:
+    if view is None or view.value is not result.value:
         value = result.value
         return cached_json_response(api, call, (to_json, value), lambda: to_json(value), head)
     head = settings.common_head + head + JSON

@@ -62,6 +62,7 @@ from txconsul.records.catalog.requests import (
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
+from txconsul.records.query import NOWHERE
 
 Part = TypeVar("Part", bound=Record | None)
 Change = TypeVar("Change", RegisterRequest, DeregisterRequest, AssignServiceManualVIPsRequest)
@@ -80,7 +81,7 @@ def _consistency_head(call: Call, result: ReadResponse[object]) -> bytes:
 
 
 def _render(api: API, call: Call, result: ReadResponse[object]) -> Response:
-    return responses.view_response(api, call, result, _unchanged, _consistency_head(call, result))
+    return responses.view_response(api, call, result, responses.unchanged, _consistency_head(call, result))
 
 
 def _render_services(api: API, call: Call, result: ReadResponse[dict[str, list[str]]]) -> Response:
@@ -88,7 +89,7 @@ def _render_services(api: API, call: Call, result: ReadResponse[dict[str, list[s
 
 
 def _render_nodes(api: API, call: Call, result: ReadResponse[Iterable[Node]]) -> Response:
-    return _rows_response(api, call, result, _unchanged)
+    return _rows_response(api, call, result, responses.unchanged)
 
 
 def _rows_response(
@@ -96,10 +97,6 @@ def _rows_response(
 ) -> Response:
     to_json = translating_converter(api.settings, call.prepared.datacenter, to_json)
     return responses.view_response(api, call, result, to_json, _consistency_head(call, result))
-
-
-def _unchanged(value: V) -> V:
-    return value
 
 
 def _render_datacenters(api: API, call: Call, result: object) -> Response:
@@ -283,16 +280,17 @@ def _of_node_with_central_config(api: API, target: Target, rest: bytes) -> NodeS
     return msgspec.structs.replace(request, merge_central_config=target.has("merge-central-config"))
 
 
-def _of_service(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
-    options = options_of(api, target)
+def _of_service(api: API, target: Target, rest: bytes, must_be_passing: bool = False) -> ServiceSpecificRequest:
+    options, query = options_of(api, target), target.query
     return ServiceSpecificRequest(
         datacenter=datacenter(api, target),
         service_name=required_name(rest, "service name"),
-        service_tags=tuple(target.query.get("tag", ())),
-        node_meta_filters=_meta_filters(target),
-        merge_central_config=target.has("merge-central-config"),
-        peer_name=target.get("peer"),
-        source=query_source(api, target),
+        service_tags=tuple(query["tag"]) if "tag" in query else (),
+        must_be_passing=must_be_passing,
+        node_meta_filters=_meta_filters(target) if "node-meta" in query else None,
+        merge_central_config="merge-central-config" in query,
+        peer_name=target.get("peer") if "peer" in query else "",
+        source=query_source(api, target) if "near" in query else NOWHERE,
         options=options,
     )
 
@@ -307,16 +305,17 @@ def _of_mesh(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
 
 
 def _of_health(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
-    group = target.get("sg") or target.get("sameness-group")
+    query = target.query
+    group = ("sg" in query or "sameness-group" in query) and (target.get("sg") or target.get("sameness-group"))
     if group and target.get("peer"):
         raise BadRequest("peer-name and sameness-group are mutually exclusive")
-    request = _of_service(api, target, rest)
+    request = _of_service(api, target, rest, "passing" in query)
     if group:
         raise InvalidRequest("sameness groups are not supported in consul CE")
-    if not target.has("passing"):
+    if not (passing := target.get("passing")):
         return request
     try:
-        return msgspec.structs.replace(request, must_be_passing=parse_bool(target.get("passing") or "true"))
+        return msgspec.structs.replace(request, must_be_passing=parse_bool(passing))
     except ValueError:
         raise BadRequest("Invalid value for ?passing") from None
 
@@ -395,7 +394,7 @@ def _deregister_request(api: API, call: Call, request: Request) -> DeregisterReq
 
 
 def _read_write_request(
-    api: API, record: type[Change], body: bytes, change: Callable[[object], object] = _unchanged
+    api: API, record: type[Change], body: bytes, change: Callable[[object], object] = responses.unchanged
 ) -> Change:
     """Decode the body of a catalog write. Only the body can name another datacenter: Consul ignores C{?dc} here."""
     request = read_body(record, body, change=change, explains_namespaces=True)
