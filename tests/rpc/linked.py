@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from random import Random
 from typing import Any, NamedTuple
 
@@ -10,7 +11,9 @@ from twisted.internet.defer import Deferred, fail, maybeDeferred
 from tests.endpoints.serving import Served
 from txconsul.door.request_routing import AgentStatus
 from txconsul.errors import CallLost, RemoteError, TxconsulError, Unreachable
+from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc.router import Router
+from txconsul.rpc_api.bodies import TYPED_MARK
 from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.rpc_api.forwarder import Forwarder
 
@@ -21,6 +24,8 @@ class Known(NamedTuple):
     name: str
     address: str
     datacenter: str = "dc1"
+    read_replica: bool = False
+    flags: Mapping[str, int] = {}
 
 
 class Links:
@@ -45,6 +50,8 @@ class Links:
         there = self._agents.get(peer.address)
         if there is None:
             return fail(Unreachable())
+        assert framed == (FEATURE in peer.flags and len(body) <= BODY_BYTES_MAX)
+        assert framed or body[:1] != TYPED_MARK
         asked = maybeDeferred(there.serving.serve, method, body, self._source)
 
         def cancelled(_: object) -> None:
@@ -91,7 +98,10 @@ class Agent(Served):
         self.router = Router(datacenter, Random(1))
         self.calls = Links(agents, address)
         self.context.forwarder = Forwarder(
-            self.calls, self.router, lambda server: server, leader_address=lambda: self.consensus.leader_address
+            self.calls,
+            self.router,
+            lambda server: server,
+            leader_address=lambda: self.consensus.leader_address,
         )
         if server:
             agents[address] = self

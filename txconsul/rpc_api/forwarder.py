@@ -19,6 +19,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import blocking_seconds
+from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import snapshot
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
@@ -26,7 +27,7 @@ from txconsul.records.base import Record
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
-from txconsul.rpc.frames import BODY_BYTES_MAX
+from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc.router import Router, Server
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc_api.bodies import LongReplyForm, RawReply, RequestForm
@@ -75,7 +76,6 @@ class Forwarder:
         peer_of: Callable[[Any], Peer],
         *,
         leader_address: Callable[[], str],
-        has_frames: Callable[[Any], bool] = lambda server: False,
         snapshots: Snapshots | None = None,
         hold_timeout: float = 7.0,
         default_query_time: float = 300.0,
@@ -87,7 +87,6 @@ class Forwarder:
         """
         @param peer_of: converts a server of the router for C{calls}.
         @param leader_address: returns the address of the leader's Raft; empty if there is no leader.
-        @param has_frames: whether a server accepts L{frames<txconsul.rpc.frames>} and typed bodies.
         @param snapshots: without it, snapshots can be saved and restored at the leader only.
         @param hold_timeout: seconds for which a server may hold a request while it has no leader.
         @param do_long: runs long work in steps, as L{Slices.result<txconsul.driver.TimeSlicer.result>}; without it,
@@ -96,7 +95,6 @@ class Forwarder:
         self._calls = calls
         self._router = router
         self._peer_of = peer_of
-        self._has_frames = has_frames
         #: The last server that was called, its peer, and whether it has frames.
         self._last: tuple[Server, Peer, bool] | None = None
         self._leader_address = leader_address
@@ -117,7 +115,7 @@ class Forwarder:
         See L{RequestForwarder<txconsul.door.retries.RequestForwarder>}. A request that came by RPC is forwarded
         unchanged if the server can read it, and its reply is returned as an L{RawReply}.
         """
-        server = self._choose_server(where, request, context)
+        server = self._choose_server(where, method, request, context)
         _, peer, framed = self._look_up(server)
         row = CALLED.get(method)
         if row is None:
@@ -162,7 +160,7 @@ class Forwarder:
     def _look_up(self, server: Server) -> tuple[Server, Peer, bool]:
         last = self._last
         if last is None or last[0] is not server:
-            last = self._last = server, self._peer_of(server), self._has_frames(server)
+            last = self._last = server, self._peer_of(server), FEATURE in server.flags
         return last
 
     def _decode_reply(self, body: bytes, row: Method, request: Record) -> object:
@@ -175,10 +173,10 @@ class Forwarder:
         except BadMessage as error:
             raise _unreadable_reply(row, error) from None
 
-    def _choose_server(self, where: Destination, request: Any, context: Context) -> Server:
+    def _choose_server(self, where: Destination, method: str, request: Any, context: Context) -> Server:
         router = self._router
         if where is _SERVER:
-            return router.local()
+            return router.reader(request.options.allow_stale) if METHODS[method].reads_state else router.local()
         if where is Destination.DATACENTER:
             server = router.remote_server(request.datacenter)
             self._cross_dc_calls.add(request.datacenter)

@@ -25,7 +25,6 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import NEVER, Stats
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.status import RaftStats
-from txconsul.rpc import frames
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX, ConnectionPool
 from txconsul.rpc.router import Ping, Router, Server, by_distance
@@ -79,7 +78,7 @@ class Routing(Service):
             if configuration.server
             else ()
         )
-        self.router = Router(configuration.datacenter, random, own)
+        self.router = Router(configuration.datacenter, random, own, network.clock.seconds)
         self.calls = ConnectionPool(
             network.clock,
             dialer,
@@ -93,7 +92,6 @@ class Routing(Service):
             self.router,
             _peer_of,
             leader_address=leader_address,
-            has_frames=_has_frames,
             snapshots=SnapshotClient(network.clock, dialer),
             hold_timeout=configuration.performance.rpc_hold_timeout,
             default_query_time=configuration.default_query_time,
@@ -190,10 +188,6 @@ class Routing(Service):
 
 def _peer_of(server: ServerParts) -> Peer:
     return Peer(server.short_name, server.address, server.datacenter)
-
-
-def _has_frames(server: ServerParts) -> bool:
-    return server.flags.get(frames.FEATURE, 0) >= 1
 
 
 def _to_autopilot_stats(reply: RaftStats) -> Stats:

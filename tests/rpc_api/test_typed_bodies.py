@@ -1,0 +1,121 @@
+"""Typed bodies mean the same as those in Consul's format, and only txconsul's servers get them."""
+
+from __future__ import annotations
+
+import contextlib
+from itertools import product
+from typing import Any
+
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.records.strategies import records
+from tests.rpc.linked import Agent, datacenter
+from tests.rpc_api.test_forwarder import get, put
+from tests.rpc_api.test_long_replies import VALUES
+from txconsul.codec import typed_msgpack
+from txconsul.codec.gomsgpack import BadMessage, pack
+from txconsul.door.method_registry import ReadResponse
+from txconsul.driver import finish
+from txconsul.endpoints.methods import METHODS as ENDPOINTS
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.field_declarations import Kind, Shape
+from txconsul.records.kv.keys import KeyRequest
+from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
+from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply
+from txconsul.rpc_api.methods import CALLED, SERVED
+
+NOT_UTF8 = b"caf\xe9".decode("utf-8", "surrogateescape")
+
+
+class BodyTests(SynchronousTestCase):
+    """The forms."""
+
+    def test_requests(self) -> None:
+        """The server reads the request and the token that each method sends."""
+        for row in CALLED.values():
+            if row.request.is_typed:
+                request = ENDPOINTS[row.name].request()
+                body = row.request.encode_typed(request, "secret", b"validator")
+                decoded = SERVED[row.wire_name].request.decode_typed(body)
+                self.assertEqual(decoded, (request, "secret", b"validator"), row.name)
+
+    def test_ownToken(self) -> None:
+        """The token in a request counts if there is no other."""
+        form = CALLED["KVS.Apply"].request
+        for token, expected in (("", "own"), ("other", "other")):
+            self.assertEqual(form.decode_typed(form.encode_typed(put(token="own"), token))[1], expected)
+
+    def test_neverTyped(self) -> None:
+        """Requests with undeclared values are refused in this form, and replies with hidden fields do not have it."""
+        body = CALLED["KVS.Apply"].request.encode_typed(put(), "")
+        for method in ("Catalog.Register", "ConfigEntry.Apply"):
+            self.assertRaises(BadMessage, SERVED[method].request.decode_typed, body)
+        form: Any = SERVED["ACL.TokenList"].reply
+        self.assertFalse(form.is_typed)
+
+    @given(records(CheckServiceNode))
+    def test_records(self, instance: CheckServiceNode) -> None:
+        """A record is unchanged, also with a string that is not UTF-8."""
+        shape = Shape(Kind.RECORD, CheckServiceNode, False)
+        for value in (instance, replace(instance, node=Node(node=NOT_UTF8))):
+            self.assertEqual(typed_msgpack.decoder(shape)(typed_msgpack.encode(shape, value)), value)
+
+    def test_replies(self) -> None:
+        """Short and long ones are decoded with their metadata, at once and in steps."""
+        short: dict[str, Any] = {"KVS.Get": None, "KVS.List": [], "Catalog.ListNodes": [Node(node=NOT_UTF8)]}
+        for method, value in (*VALUES.items(), *short.items()):
+            form = SERVED[method].reply
+            if isinstance(form, IndexedReply):
+                response: ReadResponse[Any] = ReadResponse(7, value, 0.5, False, hidden=True)
+                encoded = form.encode_typed(response)
+                self.assertEqual(isinstance(encoded, bytes), value is not VALUES.get(method, ...), method)
+                body = encoded if isinstance(encoded, bytes) else b"".join(encoded)
+                self.assertTrue(form.decode(body, KeyRequest()) == response, method)
+                self.assertRaises(BadMessage, form.decode, body[:-1], KeyRequest())
+                if not isinstance(encoded, bytes):
+                    self.assertTrue(finish(form.decode_in_steps(body)) == response, method)
+                    self.assertGreater(len([*form.decode_in_steps(body)]), len(body) // 20_000, method)
+
+    @given(st.binary(max_size=40), st.sampled_from(["KVS.Get", "KVS.List", "Health.ServiceNodes"]))
+    def test_malformed(self, data: bytes, method: str) -> None:
+        """Any bytes are decoded or refused."""
+        row = SERVED[method]
+        for body in (TYPED_MARK + data, TYPED_MARK + b"\x93\xc4\x00\xc4\x00" + data, TYPED_MARK + bytes(18) + data):
+            with contextlib.suppress(BadMessage):
+                row.request.decode_typed(body)
+            with contextlib.suppress(BadMessage):
+                row.reply.decode(body, KeyRequest())
+        self.assertRaises(BadMessage, row.request.decode_typed, TYPED_MARK + pack([1, 2, 3]))
+
+
+class ForwardingTests(SynchronousTestCase):
+    """A client agent calls a follower, which calls the leader."""
+
+    def start(self, follower_has_frames: bool, leader_has_frames: bool) -> None:
+        """Make the agents."""
+        agents: dict[str, Agent] = {}
+        leader, self.follower = datacenter(2, agents)
+        self.client = Agent(agents, "10.0.0.99:0", server=False)
+        for caller, server, has_frames in (
+            (self.client, self.follower, follower_has_frames),
+            (self.follower, leader, leader_has_frames),
+        ):
+            caller.router.lan_changed(server.known._replace(flags={FEATURE: 1} if has_frames else {}), True, 0.0)
+
+    def test_mixed(self) -> None:
+        """A body is typed only while all servers on its way can read it, and the results are the same."""
+        for first, second in product((False, True), repeat=2):
+            self.start(first, second)
+            self.successResultOf(self.client.call("KVS.Apply", put()))
+            self.assertEqual(self.successResultOf(self.client.call("KVS.Get", get())).value.value, b"v")
+            typed = [[body[:1] == TYPED_MARK for _, _, body, _ in a.calls.made] for a in (self.client, self.follower)]
+            self.assertEqual(typed, [[first] * 2, [first and second] * 2])
+
+    def test_longRequest(self) -> None:
+        """One that does not fit into a frame has Consul's format."""
+        self.start(True, True)
+        self.successResultOf(self.client.call("KVS.Apply", put(value=bytes(BODY_BYTES_MAX))))
+        self.assertNotEqual(self.client.calls.made[0][2][:1], TYPED_MARK)
