@@ -174,7 +174,7 @@ def _convert_fields(parsed: object, parts: Mapping[str, Callable[[object], objec
 
     @param parts: functions by lower-case field name.
     """
-    if not isinstance(parsed, dict):
+    if not isinstance(parsed, dict) or parts.keys().isdisjoint(map(str.lower, parsed)):
         return parsed
     return {name: parts[name.lower()](value) if name.lower() in parts else value for name, value in parsed.items()}
 

@@ -10,6 +10,7 @@ Source: Consul's documentation of the transaction HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
+from operator import attrgetter
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -112,8 +113,9 @@ class CheckInput(Record, frozen=True):
 
 def _as_base_class(record: type[R], value: R) -> R:
     """Copy a record as its base class, without C{create_index}, which the state store sets."""
-    fields = {name: getattr(value, name) for name in record.__struct_fields__}
-    return record(**{**fields, "create_index": 0})
+    names = record.__struct_fields__
+    fields = dict(zip(names, attrgetter(*names)(value), strict=True), create_index=0)
+    return record(**fields)
 
 
 class OpInput(Record, frozen=True):
@@ -144,7 +146,7 @@ def _with_catalog_names(kind: str, body: object) -> object:
 
 
 def _replace_field(parsed: object, field: str, change: Callable[[object], object]) -> object:
-    if not isinstance(parsed, dict):
+    if not isinstance(parsed, dict) or field not in map(str.lower, parsed):
         return parsed
     return {name: change(value) if name.lower() == field else value for name, value in parsed.items()}
 

@@ -20,6 +20,8 @@ def quote(text: str | bytes) -> str:
     """
     if isinstance(text, bytes):
         text = text.decode("utf-8", "surrogateescape")
+    if text.isprintable() and '"' not in text and "\\" not in text:
+        return f'"{text}"'
     return '"' + "".join([_escape_char(letter) for letter in text]) + '"'
 
 
