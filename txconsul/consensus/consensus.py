@@ -444,6 +444,13 @@ class Consensus(Status):
         self._schedule_drain()
         return self._reads.add(ticket)
 
+    def reach(self, index: int, term: int) -> Deferred[None]:
+        """Apply the entries up to a leader's read index. The Deferred fails with L{NoLeader} if the server stops."""
+        if index > self.commit_index:
+            self.core.note_read_index(index, term, self._seconds())
+            self._schedule_drain()
+        return self._reads.when_applied(index)
+
     # ---- snapshots ----
 
     def snapshot(self) -> Deferred[SnapshotMeta]:
