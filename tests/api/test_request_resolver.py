@@ -8,33 +8,49 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.test_request_dispatch import settings
 from txconsul.api import request_resolver
+from txconsul.api.request_dispatch import API
 from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.errors import TxconsulError
 from txconsul.metrics.metrics import Metrics
+from txconsul.records.query import Context
 
 PARTS = [*b"a b self register / / . .. % %2F %2e %41 %00 \x7f \xff \xc3\xa4 + # ; ? secret".split(), b" ", b"\n"]
-QUERIES = [b"", b"", b"?", b"?raw", b"?keys&recurse", b"?stale&dc=x", b"?token=t&pretty", b"?index=x", b"?a;b"]
+QUERIES = [
+    b"",
+    b"",
+    b"?",
+    b"?raw",
+    b"?keys&recurse",
+    b"?stale&dc=x",
+    b"?token=t&pretty",
+    b"?index=x",
+    b"?passing&tag=a",
+    b"?cas=1&flags=2",
+    b"?ns=a",
+    b"?a;b",
+]
 
 
 def outcome(resolver: RequestResolver, verb: bytes, target: bytes) -> object:
     """The result for a target, or its error."""
     try:
-        return resolver.resolve(verb, target)
+        return resolver.resolve(verb, target, Context(token="header"))
     except TxconsulError as error:
         return type(error), str(error), vars(error)
 
 
 class CacheTests(SynchronousTestCase):
-    """Requests with the same route and query share a resolution."""
+    """Requests with the same route and query share a cached call."""
 
     def test_sameAsWithoutCache(self) -> None:
         """After a request with another name, each target has the result that it has without a cache."""
         random, metrics = Random(25), Metrics()
-        given = settings(blocked=["/v1/kv/secret", "/v1/health/service/ab"])
+        api = API(None, settings(blocked=["/v1/kv/secret", "/v1/health/service/ab"]), ())
 
-        self.patch(request_resolver, "CACHED_RESOLUTIONS_MAX", 1 << 20)
-        cached, uncached = (RequestResolver(given, ROUTES_WITH_ACL, metrics) for _ in range(2))
+        self.patch(request_resolver, "CACHED_CALLS_MAX", 1 << 20)
+        cached, uncached = (RequestResolver(api, ROUTES_WITH_ACL, metrics) for _ in range(2))
+        self.patch(uncached, "_match_name", lambda target: None)
         paths = [route.path for route in ROUTES_WITH_ACL if route.path.endswith(b"/")] + [b"/v1/kv/"] * 50
         for _ in range(5000):
             verb = random.choice([b"GET", b"GET", b"PUT", b"DELETE", b"OPTIONS"])
@@ -46,9 +62,9 @@ class CacheTests(SynchronousTestCase):
 
     def test_namesShareOneEntry(self) -> None:
         """Names take no room in the cache, and long targets are not cached."""
-        resolver = RequestResolver(settings(), ROUTES_WITH_ACL, Metrics())
+        resolver = RequestResolver(API(None, settings(), ()), ROUTES_WITH_ACL, Metrics())
         for number in range(10):
-            resolver.resolve(b"GET", b"/v1/kv/%d/a.b?stale" % number)
-            resolver.resolve(b"GET", b"/v1/health/service/web-%d?passing" % number)
-            resolver.resolve(b"GET", b"/v1/kv/a?" + b"x" * 1000)
+            outcome(resolver, b"GET", b"/v1/kv/%d/a.b?stale" % number)
+            outcome(resolver, b"GET", b"/v1/health/service/web-%d?passing" % number)
+            outcome(resolver, b"GET", b"/v1/kv/a?" + b"x" * 1000)
         self.assertEqual(len(resolver._cache), 2)

@@ -65,7 +65,7 @@ class API:
         self.cache = door if cache is None else cache
         self.settings = settings
         self._seconds = seconds
-        resolver = RequestResolver(settings, routes, metrics or Metrics())
+        resolver = RequestResolver(self, routes, metrics or Metrics())
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
         self.true_response = Response(200, settings.common_head + responses.JSON, b"true")
@@ -87,18 +87,10 @@ class API:
         call = self._calls.get(request.head)
         try:
             if call is None:
-                resolved = self._resolve(request.method, request.target)
+                resolved = self._resolve(request.method, request.target, self._context(request.headers))
                 if isinstance(resolved, Response):
                     return resolved
-                resolution, target, suffix = resolved
-                action = resolution.action
-                prepared = None if action.prepare is None else action.prepare(self, target, suffix)
-                if target.query:
-                    action.tenancy.check_query(target)
-                context = resolution.context or self._context(request.headers)
-                call = Call(
-                    action, target, suffix, prepared, resolution.pretty, context, resolution.timer, resolution.errors
-                )
+                call = resolved
                 _apply_headers(call, request)  # an error in the headers is counted for the route
                 if 0 < len(request.head) <= CACHED_HEAD_BYTES_MAX:
                     self._calls.offer(request.head, call)

@@ -1,8 +1,8 @@
 """
-Finds what a request's method and target ask for: the route, its action, and the parsed query.
+Finds what a request's method and target ask for: the route, its action, the parsed query and the request record.
 
-Most requests differ only in the name at the end of their path, such as a key or a service. They share one cached
-L{Resolution}, so that only the name is new work.
+Most requests differ only in the name at the end of their path, such as a key or a service. Their L{Call} is made from
+a cached one with the same method, route and query, so that only the name is new work.
 """
 
 from __future__ import annotations
@@ -11,9 +11,8 @@ import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import pairwise
+from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
-
-from msgspec import Struct
 
 from txconsul.api import responses
 from txconsul.api.blocked_endpoints import is_blocked
@@ -23,12 +22,12 @@ from txconsul.api.request_target import (
     Misdirected,
     Redirected,
     Target,
+    parse_query,
     parse_target,
     read_options,
     without_false,
 )
-from txconsul.api.route_definition import Action, Route
-from txconsul.api.settings import HTTPSettings
+from txconsul.api.route_definition import Call, Route
 from txconsul.errors import BadRequest, Forbidden, MethodNotAllowed
 from txconsul.http.bounded_cache import BoundedCache
 from txconsul.http.response import Response
@@ -36,12 +35,16 @@ from txconsul.metrics.instruments import OTHER, Counter, Sample
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.query import Context
 
-#: Cached resolutions, and the longest of their targets.
-CACHED_RESOLUTIONS_MAX = 1024
+if TYPE_CHECKING:
+    from txconsul.api.request_dispatch import API
+
+#: Cached calls, and the longest of their targets.
+CACHED_CALLS_MAX = 1024
 CACHED_TARGET_BYTES_MAX = 512
 
 #: Methods with metrics of their own. Clients can invent others.
-_MEASURED_METHODS = frozenset({"GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS"})
+_COMMON_METHODS = frozenset({b"GET", b"HEAD", b"PUT", b"POST", b"DELETE", b"OPTIONS"})
+_NO_TOKEN = Context()
 
 _NOT_API = (
     "Invalid URL path: if attempting to use the HTTP API, ensure the path starts with '/v1/'\n",
@@ -56,31 +59,14 @@ class NotAPath(Misdirected):
     with_headers = True
 
 
-class Resolution(Struct, frozen=True):
-    """
-    What follows from a method, a route and a query.
-
-    @ivar context: has the token of the query; None if there is none.
-    @ivar errors: counts failed requests, for the routes that have such a metric.
-    """
-
-    action: Action
-    pretty: bool
-    context: Context | None
-    timer: Sample
-    errors: Counter | None
-
-
-#: A resolution, with the target and the part of its path after the route's own.
-Resolved = tuple[Resolution, Target, bytes]
-
-
 class RequestResolver:
     """The routes of an API."""
 
-    def __init__(self, settings: HTTPSettings, routes: Iterable[Route], metrics: Metrics) -> None:
-        self._settings = settings
+    def __init__(self, api: API, routes: Iterable[Route], metrics: Metrics) -> None:
+        self._api = api
+        self._settings = settings = api.settings
         self._metrics = metrics
+        self._timers: dict[tuple[str, bytes], Sample] = {}
         self._exact: dict[bytes, Route] = {}
         self._prefixes: dict[bytes, Route] = {}
         for route in routes:
@@ -90,29 +76,53 @@ class RequestResolver:
             for path, (method, name) in COUNTED.items()
         }
         self._match_name = _name_matcher([*self._exact, *self._prefixes])
-        self._cache: BoundedCache[tuple[bytes, ...], Resolved] = BoundedCache(CACHED_RESOLUTIONS_MAX)
+        self._cache: BoundedCache[tuple[bytes, ...], Call] = BoundedCache(CACHED_CALLS_MAX)
 
-    def resolve(self, verb: bytes, raw: bytes) -> Resolved | Response:
+    def resolve(self, verb: bytes, raw: bytes, context: Context) -> Call | Response:
         """
-        Find the action for a method and a target. For C{OPTIONS}, the result is the response itself.
+        Make a new call for a method and a target. For C{OPTIONS}, the result is the response itself.
 
+        @param context: for the call, unless the query has a token.
         @raise TxconsulError: the target is malformed or blocked, or there is no such route or method.
         """
-        if len(raw) > CACHED_TARGET_BYTES_MAX:
-            return self._resolve(verb, raw)
-        match = self._match_name(raw)
-        if match is None:
-            return self._cache.get((verb, raw)) or self._resolve(verb, raw, (verb, raw))
-        prefix, name, query = match.groups()
-        key = verb, prefix, query
-        cached = self._cache.get(key)
-        if cached is None:
-            return self._resolve(verb, raw, key)
-        resolution, similar, _ = cached
-        target = Target(prefix + name, similar.query, similar.options)
-        if self._settings.blocked:
-            self._refuse_blocked(verb, target)
-        return resolution, target, name
+        is_short = len(raw) <= CACHED_TARGET_BYTES_MAX
+        key: tuple[bytes, ...]
+        if is_short and (match := self._match_name(raw)):
+            prefix, name, query = match.groups()
+            key = verb, prefix, query
+        else:
+            name, key = b"", (verb, raw)
+        similar = self._cache.get(key)
+        if similar is None:
+            if name:
+                route, target, suffix = self._prefixes[prefix], Target(prefix + name, parse_query(query[1:])), name
+            else:
+                route, target, suffix = self._find(verb, raw)
+            resolved = self._resolve(verb, route, target, suffix)
+            if isinstance(resolved, Response):
+                return resolved
+            if is_short and verb in _COMMON_METHODS:
+                self._cache.offer(key, resolved)
+            similar = resolved
+        action, target, prepared = similar.action, similar.target, similar.prepared
+        if name and name != similar.path_suffix:
+            target = Target(prefix + name, target.query, target.options)
+            if self._settings.blocked:
+                self._refuse_blocked(verb, target)
+            if action.rename is not None:
+                prepared = action.rename(prepared, name)
+            elif action.prepare is not None:
+                prepared = action.prepare(self._api, target, name)
+        return Call(
+            action,
+            target,
+            name or similar.path_suffix,
+            prepared,
+            similar.pretty,
+            context if similar.context is _NO_TOKEN else similar.context,
+            similar.timer,
+            similar.errors,
+        )
 
     def path_of(self, target: bytes) -> str:
         """The path of the route for a request's target, such as C{/v1/kv/}; C{other} if there is none."""
@@ -120,10 +130,9 @@ class RequestResolver:
         route, _ = self._route(path, path)
         return "other" if route is None else route.path.decode()
 
-    def _resolve(self, verb: bytes, raw: bytes, key: tuple[bytes, ...] = ()) -> Resolved | Response:
-        """See L{resolve}. @param key: of the result in the cache; empty if it is not to be cached."""
+    def _resolve(self, verb: bytes, route: Route, target: Target, suffix: bytes) -> Call | Response:
+        """See L{resolve}. @param suffix: the path after the route's own."""
         method = verb.decode("latin-1")
-        route, target, suffix = self._find(verb, raw)
         self._refuse_blocked(verb, target)
         if method == "OPTIONS" and "*" not in route.methods:
             return responses.options_response(self._settings, ("OPTIONS", *route.methods))
@@ -138,18 +147,19 @@ class RequestResolver:
             if parameter in target.query:
                 action = variant
                 break
+        prepared = None if action.prepare is None else action.prepare(self._api, target, suffix)
+        action.tenancy.check_query(target)
         token = target.get("token")
-        resolution = Resolution(
+        return Call(
             action,
+            target,
+            suffix,
+            prepared,
             "pretty" in target.query,
-            Context(token=token) if token else None,
-            self._timer(method, route.path),
+            Context(token=token) if token else _NO_TOKEN,
+            self._timer(method if verb in _COMMON_METHODS else OTHER, route.path),
             self._errors.get((route.path, method)),
         )
-        resolved = resolution, target, suffix
-        if key and method in _MEASURED_METHODS:
-            self._cache.offer(key, resolved)
-        return resolved
 
     def _find(self, verb: bytes, raw: bytes) -> tuple[Route, Target, bytes]:
         """Parse a target, and find its route and the rest of its path."""
@@ -174,8 +184,11 @@ class RequestResolver:
             raise Forbidden("Endpoint is blocked by agent configuration")
 
     def _timer(self, method: str, path: bytes) -> Sample:
-        label = path[1:].decode().replace("/", "_")
-        return self._metrics.sample("api.http", method=method if method in _MEASURED_METHODS else OTHER, path=label)
+        timer = self._timers.get((method, path))
+        if timer is None:
+            label = path[1:].decode().replace("/", "_")
+            timer = self._timers[method, path] = self._metrics.sample("api.http", method=method, path=label)
+        return timer
 
     def _route(self, path: bytes, raw_path: bytes) -> tuple[Route | None, bytes]:
         """The route for a path, and the rest of the path after it."""

@@ -187,22 +187,17 @@ def parse_query(raw: bytes) -> dict[str, list[str]]:
 
     @raise BadQuery: the query string is malformed.
     """
+    if _SEMICOLON in raw:
+        raise BadQuery()
     parameters: dict[str, list[str]] = {}
-    for part in raw.split(b"&"):
-        if not part:
-            continue
-        if _SEMICOLON in part:
-            raise BadQuery()
-        name, _, value = part.partition(b"=")
-        parameters.setdefault(_decode_query_part(name), []).append(_decode_query_part(value))
+    for part in raw.replace(b"+", b" ").split(b"&"):
+        if part:
+            name, _, value = part.partition(b"=")
+            if _PERCENT in part:
+                name, value = _unquote(name, BadQuery), _unquote(value, BadQuery)
+            values = parameters.setdefault(name.decode("utf-8", "surrogateescape"), [])
+            values.append(value.decode("utf-8", "surrogateescape"))
     return parameters
-
-
-def _decode_query_part(raw: bytes) -> str:
-    raw = raw.replace(b"+", b" ")
-    if _PERCENT in raw:
-        raw = _unquote(raw, BadQuery)
-    return raw.decode("utf-8", "surrogateescape")
 
 
 class ReadDefaults(NamedTuple):

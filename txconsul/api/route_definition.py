@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_target import Target, cache_control, read_options, with_cache_control
@@ -21,7 +22,7 @@ from txconsul.errors import BadRequest
 from txconsul.interfaces import ICaller
 from txconsul.metrics.instruments import Counter, Sample
 from txconsul.records.base import Record
-from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
+from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.query import NOWHERE, Context, QueryOptions, QuerySource
 
 if TYPE_CHECKING:
@@ -66,6 +67,8 @@ _NO_BODY: tuple[object, bytes] = (object(), b"")
 Serve = Callable[["API", "Call", "Request"], object]
 #: Makes a request record from the target alone.
 Prepare = Callable[["API", Target, bytes], V]
+#: Copies a request record, with another name from the end of the path.
+Rename = Callable[[V, bytes], V]
 #: Makes a request record from the target and the body.
 Build = Callable[["API", "Call", "Request"], V]
 #: Makes the response from the result of a method.
@@ -83,6 +86,7 @@ class Action(NamedTuple):
     @ivar prepare: C{(api, target, path_suffix) -> anything}, cached for the target.
     @ivar meta_on_error: whether errors have the headers of an index, too, as some of Consul's do.
     @ivar render: makes the response if C{serve} returns the result of a method.
+    @ivar rename: a faster C{prepare}, from its result for the same query and another name. Neither name is empty.
     @ivar variants: actions that replace this one if the query has their parameter. The first counts.
     """
 
@@ -91,6 +95,7 @@ class Action(NamedTuple):
     tenancy: Tenancy = BOTH
     meta_on_error: bool = False
     render: Render[Any] = _refuse_result
+    rename: Rename[Any] | None = None
     variants: tuple[tuple[str, Action], ...] = ()
 
 
@@ -153,6 +158,16 @@ def of_node(api: API, target: Target, path_suffix: bytes) -> NodeSpecificRequest
     return NodeSpecificRequest(
         datacenter=datacenter(api, target), node=required_name(path_suffix, "node name"), options=options
     )
+
+
+def rename_node(request: NodeSpecificRequest, name: bytes) -> NodeSpecificRequest:
+    """The same request for another node."""
+    return replace(request, node=decode_path(name))
+
+
+def rename_service(request: ServiceSpecificRequest, name: bytes) -> ServiceSpecificRequest:
+    """The same request for another service."""
+    return replace(request, service_name=decode_path(name))
 
 
 def of_nothing(api: API, target: Target, path_suffix: bytes) -> DCSpecificRequest:
@@ -285,6 +300,7 @@ def reads(
     meta_on_error: bool = False,
     uses_cache_control: bool = True,
     cached: bool = False,
+    rename: Rename[R] | None = None,
 ) -> Action:
     """
     The action of a GET, which calls one method with a record made from the target.
@@ -296,11 +312,11 @@ def reads(
     def serve(api: API, call: Call, request: Request) -> object:
         record = call.prepared
         if call.control and uses_cache_control:
-            record = msgspec.structs.replace(record, options=with_cache_control(record.options, call.control))
+            record = replace(record, options=with_cache_control(record.options, call.control))
         door = api.cache if cached and record.options.use_cache else api.door
         return door.call(method.name, record, call.context)
 
-    return Action(serve, prepare, tenancy, meta_on_error, render)
+    return Action(serve, prepare, tenancy, meta_on_error, render, rename)
 
 
 def calls(

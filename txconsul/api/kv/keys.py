@@ -8,18 +8,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from operator import methodcaller
+from typing import TypeVar
 from urllib.parse import urlencode
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from txconsul.api import responses
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.route_definition import (
     BOTH,
+    Action,
     Call,
     Route,
     calls,
+    check_cache_control,
     datacenter,
     options_of,
     prepared_record,
@@ -34,6 +38,8 @@ from txconsul.http.response import Response
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.records.kv.keys import DirEntry, KeyListRequest, KeyRequest, KVSRequest
 
+Keyed = TypeVar("Keyed", KeyRequest, "KeyWrite")
+
 _name = methodcaller("decode", "utf-8", "replace")
 _RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Content-Type-Options: nosniff\r\n"
 
@@ -43,6 +49,10 @@ def _of_key(api: API, target: Target, key: bytes) -> KeyRequest:
     if not key:
         raise BadRequest("Missing key name")
     return request
+
+
+def _rename_key(request: Keyed, key: bytes) -> Keyed:
+    return replace(request, key=key)
 
 
 def _of_prefix(api: API, target: Target, prefix: bytes) -> KeyRequest:
@@ -57,6 +67,12 @@ def _of_key_list(api: API, target: Target, prefix: bytes) -> KeyListRequest:
         prefix=prefix,
         seperator=separator.encode("utf-8", "surrogateescape"),
     )
+
+
+def _serve_get(api: API, call: Call, request: Request) -> object:
+    if call.control:
+        check_cache_control(call)
+    return api.door.call(kv.get.name, call.prepared, call.context)
 
 
 def _render_entry(api: API, call: Call, result: ReadResponse[DirEntry | None]) -> Response:
@@ -131,8 +147,6 @@ class KeyWrite(Struct, frozen=True, gc=False):
 
 def prepare_put(api: API, target: Target, key: bytes) -> KeyWrite:
     """The write of a key, without its value."""
-    if key and not target.query:
-        return KeyWrite(datacenter(api, target), key)
     options_of(api, target)  # a write ignores them, but refuses malformed ones
     BOTH.check_query(target)
     if not key:
@@ -149,9 +163,11 @@ def prepare_put(api: API, target: Target, key: bytes) -> KeyWrite:
     return KeyWrite(datacenter(api, target), key, op, flags, session, index)
 
 
-def _put_request(api: API, call: Call, request: Request) -> KVSRequest:
-    write: KeyWrite = prepared_record(api, call, request)
-    return write.with_value(request.body)
+def _serve_put(api: API, call: Call, request: Request) -> object:
+    if call.control:
+        check_cache_control(call)
+    write: KeyWrite = call.prepared
+    return api.door.call(kv.apply.name, write.with_value(request.body), call.context)
 
 
 def render_write_result(api: API, call: Call, applied: object) -> Response:
@@ -175,12 +191,16 @@ def _prepare_delete(api: API, target: Target, key: bytes) -> KVSRequest:
     return KVSRequest(datacenter=datacenter(api, target), op=op, dir_ent=DirEntry(key=key, modify_index=index))
 
 
-_GET = calls(kv.get, prepared_record, _render_entry, _of_key)._replace(
+_GET = Action(
+    _serve_get,
+    _of_key,
+    render=_render_entry,
+    rename=_rename_key,
     variants=(
         ("keys", calls(kv.list_keys, prepared_record, _render_keys, _of_key_list)),
         ("recurse", calls(kv.list_, prepared_record, _render_entries, _of_prefix)),
-        ("raw", calls(kv.get, prepared_record, _render_raw, _of_key)),
-    )
+        ("raw", Action(_serve_get, _of_key, render=_render_raw, rename=_rename_key)),
+    ),
 )
 
 ROUTES = [
@@ -188,7 +208,7 @@ ROUTES = [
         b"/v1/kv/",
         {
             "GET": _GET,
-            "PUT": calls(kv.apply, _put_request, render_write_result, prepare_put),
+            "PUT": Action(_serve_put, prepare_put, render=render_write_result, rename=_rename_key),
             "DELETE": calls(kv.apply, prepared_record, render_write_result, _prepare_delete),
         },
     )
