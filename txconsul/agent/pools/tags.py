@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from txconsul import CONSUL_VERSION, __version__
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.language.duration import SECOND, format_duration
+from txconsul.rpc import frames
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import FOLLOWER_READS, READ_REPLICAS, build_of, server_of
@@ -21,7 +22,7 @@ PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
 BUILD = f"{CONSUL_VERSION}:txconsul-{__version__}"
 #: What every server of this build supports. The names are appended to its build, so that a server with the default
 #: configuration has exactly Consul's tags. Other agents find them in C{ServerParts.flags}.
-FEATURES: tuple[str, ...] = (READ_REPLICAS,)
+FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE)
 #: Says that a server has C{auto_encrypt.allow_tls}. Only transports with mutual TLS need it.
 AUTO_ENCRYPT_TAG = "auto_encrypt"
 #: From this version on, node ids must be unique.
