@@ -51,6 +51,18 @@ class Consensus(Protocol):
         """The index of the last log entry."""
 
     @property
+    def applied_index(self) -> int:
+        """The index of the last applied entry."""
+
+    @property
+    def term(self) -> int:
+        """The newest known term."""
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether this leader has a user's snapshot that is not committed yet."""
+
+    @property
     def obstacle(self) -> str:
         """Why this server can neither lead nor apply entries; empty if it can."""
 
@@ -79,11 +91,27 @@ class Consensus(Protocol):
         """Transfer leadership; see L{txconsul.consensus.Consensus.transfer_leadership}."""
 
 
+class ReadIndexes(Protocol):
+    """Makes a follower's state current; see L{txconsul.consensus.read_indexes.ReadIndexes}."""
+
+    def wait(self, consistent: bool) -> Deferred[bool] | None:
+        """Fires with whether the state has every write from before this call. None if it will not."""
+
+    def watch(self, forward: Callable[[], object]) -> None:
+        """Call C{forward} once if the state is no longer kept current."""
+
+    def unwatch(self, forward: Callable[[], object]) -> None:
+        """Undo L{watch}."""
+
+
 class Autopilot(Protocol):
     """The health of the group of servers; L{txconsul.leader.autopilot.Autopilot} implements it."""
 
     def last_index(self, id: str) -> int:
         """The last log index that a server reported; 0 if it reported none."""
+
+    def is_read_replica(self, id: str) -> bool:
+        """Whether gossip reports a server as a read replica."""
 
     def reply(self) -> AutopilotHealthReply:
         """The health of all servers, for C{/v1/operator/autopilot/health}."""
@@ -198,6 +226,8 @@ class ServerContext(DoorContext):
         methods.
     @ivar kv_events: the events of the key-value store; None without C{kv_events.enabled}.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
+    @ivar read_indexes: None if this server forwards reads while it does not lead.
+    @ivar risks_promotion: whether this is a read replica, and its leader would promote it.
     @ivar selections: the cached results of prepared queries.
     @ivar overview: the cached health of the whole catalog.
     """
@@ -210,6 +240,8 @@ class ServerContext(DoorContext):
     acl: ACLContext = field(default_factory=ACLContext)
     kv_events: Feed | None = None
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
+    read_indexes: ReadIndexes | None = None
+    risks_promotion: Callable[[], bool] = lambda: False
     mesh_authority: InitVar[Authority | None] = None
     peering_tokens: InitVar[PeeringTokens | None] = None
 
