@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_target import Target, cache_control, read_options, with_cache_control
-from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value, meta_head
+from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value, meta_head, unchanged, view_response
 from txconsul.codec import json
 from txconsul.door.method_registry import AgentResponse, Method, ReadResponse
 from txconsul.errors import BadRequest
@@ -271,6 +271,8 @@ def prepared_record(api: API, call: Call, request: Request) -> Any:
 def render_value(api: API, call: Call, result: object) -> Response:
     """A value as JSON, with the query metadata as headers if it is from a read."""
     if type(result) is ReadResponse:
+        if result.view is not None:
+            return view_response(api, call, result, unchanged, meta_head(result))
         return json_value(api.settings, result.value, call.pretty, meta_head(result))
     if type(result) is AgentResponse:
         return json_value(api.settings, result.value, call.pretty, filtered_head(result))

@@ -102,14 +102,18 @@ def _render_entries(api: API, call: Call, result: ReadResponse[Iterable[DirEntry
     rows = result.value
     if not rows:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
-    return responses.cached_json_response(api, call, rows, lambda: rows, responses.meta_head(result))
+    return responses.view_response(api, call, result, responses.unchanged, responses.meta_head(result))
 
 
 def _render_keys(api: API, call: Call, result: ReadResponse[Iterable[bytes]]) -> Response:
     keys = result.value
     if not keys and call.prepared.prefix:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
-    return responses.cached_json_response(api, call, keys, lambda: map_rows(_name, keys), responses.meta_head(result))
+    return responses.view_response(api, call, result, _names, responses.meta_head(result))
+
+
+def _names(keys: Iterable[bytes]) -> Iterable[str]:
+    return map_rows(_name, keys)
 
 
 def _refuse_conflict(target: Target, *names: str) -> None:
