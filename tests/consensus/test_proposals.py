@@ -45,6 +45,14 @@ class QueuedProposalTests(SynchronousTestCase):
         self.assertEqual([self.successResultOf(done) for done in later], [2, 3, 4])
         self.assertEqual(self.leader.log.appends, [1, 3])
 
+    def test_writtenAgainAtOnce(self) -> None:
+        """A command that follows a result in the same moment joins those that waited for its sync."""
+        self.start_sync(0.03)
+        self.first.addCallback(lambda _: self.clock.callLater(0, self.consensus.propose, b"again"))
+        self.consensus.propose(b"x")
+        self.clock.advance(0.2)
+        self.assertEqual(self.leader.log.appends, [1, 2])
+
     def test_manyBytes(self) -> None:
         """A full batch does not wait."""
         self.start_sync(0.03)

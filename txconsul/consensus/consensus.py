@@ -203,7 +203,7 @@ class Consensus(Status):
             transport=self._transport,
             clock=self._clock,
             resume=self._resume,
-            synced=self._drain,
+            synced=self._on_synced,
             timed=self._measures.record_sync,
             failed=self._fail,
         )
@@ -222,7 +222,7 @@ class Consensus(Status):
         )
         self._transfer = LeadershipTransfer(core, self._clock, self._schedule_drain)
         self._proposals = Proposals(
-            core, self._applier, self._measures, self._seconds, self._wall, self._schedule_drain
+            core, self._applier, self._measures, self._clock, self._wall, self._schedule_drain
         )
         self._measures.record_role(Role.FOLLOWER)
         self._driver = Driver(
@@ -511,6 +511,10 @@ class Consensus(Status):
     def _resume(self) -> None:
         if self._driver is not None:
             self._driver.resume()
+
+    def _on_synced(self) -> None:
+        self._proposals.synced()
+        self._drain()
 
     def _on_drained(self) -> None:
         self._durability.drained()

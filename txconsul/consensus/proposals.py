@@ -1,17 +1,22 @@
 """
 The commands that a leader has accepted, but not appended to its log yet.
 
-They are appended together: at the end of the turn or, while the disk is syncing, when that sync ends. They could not be
-written earlier. So each sync has one append, one message to each follower, and one commit.
+They are appended together: at the end of the turn or, while the disk is syncing, after that sync. So each sync has one
+append, one message to each follower, and one commit.
+
+After a sync, the sockets are polled once more. Clients that get their responses often write again at once. Without
+this, they would form two groups that wait for each other's syncs.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+from twisted.internet.interfaces import IReactorTime
+
 from txconsul.consensus.applier import Applier
 from txconsul.consensus.raft_metrics import RaftMetrics
-from txconsul.driver import Waiter
+from txconsul.driver import Alarm, Waiter
 from txconsul.errors import DiskFull, NoLeader
 from txconsul.raft.core import RaftCore
 from txconsul.records.raft.log import EntryType
@@ -28,7 +33,7 @@ class Proposals:
         core: RaftCore,
         applier: Applier,
         measures: RaftMetrics,
-        seconds: Callable[[], float],
+        clock: IReactorTime,
         wall: Callable[[], bytes],
         schedule_drain: Callable[[], object],
     ) -> None:
@@ -36,12 +41,14 @@ class Proposals:
         self._core = core
         self._applier = applier
         self._measures = measures
-        self._seconds = seconds
+        self._seconds = clock.seconds
         self._wall = wall
         self._schedule_drain = schedule_drain
         self._queued: list[tuple[bytes, object, Waiter]] = []
         self._bytes = 0
         self._first_queued_at = 0.0
+        self._awaits_poll = False
+        self._poll_alarm = Alarm(clock, self._drain_after_poll)
 
     def add(self, data: bytes, record: object, waiter: Waiter) -> None:
         """Queue a command; see L{Consensus.submit<txconsul.consensus.Consensus.submit>}."""
@@ -57,14 +64,24 @@ class Proposals:
         """The records of the queued commands."""
         return [record for _, record, _ in self._queued]
 
+    def synced(self) -> None:
+        """A sync has ended, with or without success."""
+        if self._queued:
+            self._awaits_poll = True
+            self._poll_alarm.start(0)
+
+    def _drain_after_poll(self) -> None:
+        self._awaits_poll = False
+        self._schedule_drain()  # a delayed call that another one makes runs in the next turn
+
     def append_if_due(self) -> None:
-        """Append the commands, unless they wait for a sync. Each drain starts with this; each sync ends in a drain."""
+        """Append the commands, unless they wait for a sync. Each drain starts with this."""
         if self._queued and self._is_due():
             self.append()
 
     def _is_due(self) -> bool:
         log = self._core.log
-        return log.durable == log.last or self._bytes >= BATCH_BYTES
+        return (log.durable == log.last and not self._awaits_poll) or self._bytes >= BATCH_BYTES
 
     def append(self) -> None:
         """Append the commands now. The core must be drained afterwards."""
@@ -86,6 +103,8 @@ class Proposals:
 
     def refuse(self, error: Callable[[], Exception]) -> None:
         """Fail the queued commands. None of them will be applied."""
+        self._awaits_poll = False
+        self._poll_alarm.cancel()
         queued, self._queued, self._bytes = self._queued, [], 0
         for _, _, waiter in queued:
             waiter.errback(error())
