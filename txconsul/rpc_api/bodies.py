@@ -321,11 +321,13 @@ class IndexedReply:
     A value with metadata: the maps whose Consul types start with Indexed.
 
     @param field: the value's key.
-    @param shape: of the value on the wire.
+    @ivar shape: of the value on the wire.
     @param outward: converts the endpoint's value to that shape.
     @param inward: the opposite conversion.
     @param constants: other fields, with constant values.
     @param by_items: both values are lists, or both are maps, and C{inward} can convert their items in several parts.
+    @param long_items: one item may be too long to be encoded in one step.
+    @ivar to_wire: C{outward}; C{from_wire}: C{inward}.
     """
 
     def __init__(
@@ -336,11 +338,13 @@ class IndexedReply:
         inward: Callable[[Any], object] = _unchanged,
         constants: Mapping[str, object] | None = None,
         by_items: bool = False,
+        long_items: bool = False,
     ) -> None:
         self._field = field.encode()
-        self._shape = shape
+        self.shape = shape
         self._by_items = by_items
-        self._to_wire, self._from_wire = outward, inward
+        self._long_items = long_items
+        self.to_wire, self.from_wire = outward, inward
         constant = {**_META, **(constants or {})}
         places = {field: b"%(value)b", "Index": b"%(index)b", "KnownLeader": b"%(known)b", "LastContact": b"%(last)b"}
         places |= dict.fromkeys(("ResultsFilteredByACLs", "FilteredByACLs"), b"%(hidden)b")
@@ -353,20 +357,25 @@ class IndexedReply:
 
     @cached_property
     def _encoder(self) -> Callable[[object], object]:
-        return encoder(self._shape._replace(optional=True))
+        return encoder(self.shape._replace(optional=True))
 
     @cached_property
     def _decoder(self) -> Callable[[object], object]:
-        return decoder(self._shape)
+        return decoder(self.shape)
 
     @cached_property
     def is_typed(self) -> bool:
         """Whether it has a typed form, which would contain fields that must not be sent."""
-        return not any(field.hide_wire for field in typed_msgpack.nested_fields(self._shape))
+        return not any(field.hide_wire for field in typed_msgpack.nested_fields(self.shape))
+
+    @cached_property
+    def has_chunks(self) -> bool:
+        """Whether it can be sent without the rows that the caller has; see L{txconsul.rpc_api.result_chunks}."""
+        return self._by_items and not self._long_items and self.is_typed
 
     @cached_property
     def _typed_decoder(self) -> Callable[[bytes], object]:
-        return typed_msgpack.decoder(self._shape)
+        return typed_msgpack.decoder(self.shape)
 
     def encode_typed(self, response: ReadResponse) -> Body:
         """As L{encode}, if L{is_typed}."""
@@ -378,10 +387,10 @@ class IndexedReply:
         return header + value if isinstance(value, bytes) else chain((header,), value)
 
     def _encode_typed_value(self, value: object) -> Body:
-        value = self._to_wire(value)
+        value = self.to_wire(value)
         if weigh(value) <= PIECE_BYTES:
-            return typed_msgpack.encode(self._shape, value)
-        return pieces(self._shape, value, typed_msgpack.encode)
+            return typed_msgpack.encode(self.shape, value)
+        return pieces(self.shape, value, typed_msgpack.encode)
 
     def encode(self, response: ReadResponse, request: Record) -> Body:
         """Encode the map. If the value is cached, its bytes are cached, too."""
@@ -402,19 +411,19 @@ class IndexedReply:
         }
 
     def _encode_value(self, value: object) -> Body:
-        value = self._to_wire(value)
-        return pack(self._encoder(value)) if weigh(value) <= PIECE_BYTES else pieces(self._shape, value)
+        value = self.to_wire(value)
+        return pack(self._encoder(value)) if weigh(value) <= PIECE_BYTES else pieces(self.shape, value)
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
         """Decode the response with its metadata."""
         if body[:1] == TYPED_MARK:
-            return _typed_response(body, self._from_wire(self._typed_decoder(body[_TYPED_HEADER.size :])))
+            return _typed_response(body, self.from_wire(self._typed_decoder(body[_TYPED_HEADER.size :])))
         return _decode_reply_cached(self, body) if len(body) <= _CACHED_BYTES_MAX else self.read(body)
 
     def read(self, body: bytes) -> ReadResponse:
         """Decode a body without the cache."""
         fields = _require_map(unpack(body))
-        return self._read_response(self._from_wire(self._decoder(fields.get(self._field))), fields)
+        return self._read_response(self.from_wire(self._decoder(fields.get(self._field))), fields)
 
     def decode_in_steps(self, body: bytes) -> Steps:
         if body[:1] == TYPED_MARK:
@@ -425,12 +434,12 @@ class IndexedReply:
         reader = StepReader(body)
         fields, decoded = yield from reader.fields({self._field: self._decode_value})
         reader.end()
-        return self._read_response(decoded[self._field] if decoded else self._from_wire(self._decoder(None)), fields)
+        return self._read_response(decoded[self._field] if decoded else self.from_wire(self._decoder(None)), fields)
 
     def _decode_value(self, reader: StepReader) -> Steps:
         if self._by_items:
-            return (yield from reader.items(self._shape, self._from_wire))
-        return self._from_wire((yield from reader.value(self._shape)))
+            return (yield from reader.items(self.shape, self.from_wire))
+        return self.from_wire((yield from reader.value(self.shape)))
 
     def _read_response(self, value: object, fields: dict[bytes, object]) -> ReadResponse:
         contact = _int_or_zero(fields.get(b"LastContact")) / SECOND

@@ -15,6 +15,7 @@ from txconsul.records.query import Relayed
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RawReply
 from txconsul.rpc_api.methods import SERVED, Method
+from txconsul.rpc_api.result_chunks import encode_changes
 
 #: A longer reply of another server is passed on in pieces of this size.
 _RELAYED_BYTES = 1 << 16
@@ -65,6 +66,8 @@ def _encode_reply(response: Any, row: Method, request: Record, context: Relayed)
     if type(response) is not RawReply:
         form = row.reply
         if context.typed and type(form) is IndexedReply and form.is_typed:
+            if context.validator and form.has_chunks:
+                return encode_changes(form, response, context.validator)
             return form.encode_typed(response)
         return form.encode(response, request)
     body = response.body

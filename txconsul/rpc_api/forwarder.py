@@ -19,6 +19,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import blocking_seconds
+from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import snapshot
 from txconsul.metrics.metrics import Metrics
@@ -33,6 +34,8 @@ from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc_api.bodies import LongReplyForm, RawReply, RequestForm
 from txconsul.rpc_api.methods import CALLED, SERVED, Method
 from txconsul.rpc_api.remote_errors import HOP, error_from_message
+from txconsul.rpc_api.result_cache import PendingRead, ResultCache
+from txconsul.rpc_api.result_chunks import CHUNKS_MARK
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
 CALL_TIMEOUT = 60.0
@@ -67,6 +70,7 @@ class Forwarder:
     Sends an agent's requests to other servers; a L{RequestForwarder<txconsul.door.retries.RequestForwarder>}.
 
     @ivar call_timeout: timeout in seconds for calls that are not blocking queries; it may be changed.
+    @ivar results: the last results of reads, which servers need not send again.
     """
 
     def __init__(
@@ -81,7 +85,7 @@ class Forwarder:
         default_query_time: float = 300.0,
         max_query_time: float = 600.0,
         call_timeout: float = CALL_TIMEOUT,
-        do_long: Callable[[Generator[None, None, object]], object] | None = None,
+        do_long: Callable[[Generator[None, None, object]], object] = finish,
         metrics: Metrics | None = None,
     ) -> None:
         """
@@ -106,6 +110,7 @@ class Forwarder:
         self._max_query_time = max_query_time
         self.call_timeout = call_timeout
         self._do_long = do_long
+        self.results = ResultCache()
         metrics = metrics or Metrics()
         self._failures = metrics.counter("client.rpc.failed")
         self._cross_dc_calls = metrics.counters("rpc.cross-dc", "datacenter")
@@ -123,19 +128,22 @@ class Forwarder:
             if snapshot_call is None:
                 raise errors.NoLeader()  # only the leader itself can serve it
             return snapshot_call(peer, request, context.token).addErrback(self._on_failure, server)
+        read = None
         if type(context) is Relayed:
             name, body = context.method, context.body
             if context.typed and not (framed and len(body) <= BODY_BYTES_MAX):
                 form = SERVED[name].request
                 body = form.encode(*form.decode_typed(body)[:2])
         else:
-            name, body = row.wire_name, _encode_request(row.request, request, context.token, framed)
+            read = self.results.start(method, request, context.token) if framed else None
+            validator = b"" if read is None else read.validator
+            name, body = row.wire_name, _encode_request(row.request, request, context.token, framed, validator)
         timeout = self._timeout(request)
         response: Deferred[Any] = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX)
         response.addCallbacks(
             _raw_reply if type(context) is Relayed else self._decode_reply,
             self._on_failure,
-            callbackArgs=(row, request),
+            callbackArgs=(row, request, read),
             errbackArgs=(server,),
         )
         if context.token in ("", ANONYMOUS_SECRET):
@@ -163,12 +171,15 @@ class Forwarder:
             last = self._last = server, self._peer_of(server), FEATURE in server.flags
         return last
 
-    def _decode_reply(self, body: bytes, row: Method, request: Record) -> object:
+    def _decode_reply(self, body: bytes, row: Method, request: Record, read: PendingRead | None = None) -> object:
         """Decode a reply. This returns a Deferred if it takes long."""
         form = row.reply
-        if self._do_long is not None and len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
-            return self._do_long(_decode_in_steps(form, body, row))
         try:
+            if read is not None and body[:1] == CHUNKS_MARK:
+                decoded = read.decode(body)
+                return decoded if isinstance(decoded, ReadResponse) else self._do_long(_checked(decoded, row))
+            if len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
+                return self._do_long(_checked(form.decode_in_steps(body), row))
             return form.decode(body, request)
         except BadMessage as error:
             raise _unreadable_reply(row, error) from None
@@ -213,10 +224,10 @@ class Forwarder:
         failure.raiseException()
 
 
-def _encode_request(form: RequestForm, request: Record, token: str, framed: bool) -> bytes:
+def _encode_request(form: RequestForm, request: Record, token: str, framed: bool, validator: bytes = b"") -> bytes:
     """A typed body if it can be sent in a frame, otherwise Consul's."""
     if framed and form.is_typed:
-        body = form.encode_typed(request, token)
+        body = form.encode_typed(request, token, validator)
         if len(body) <= BODY_BYTES_MAX:
             return body
     return form.encode(request, token)
@@ -226,9 +237,10 @@ def _unreadable_reply(row: Method, error: Exception) -> errors.PeerMisbehaved:
     return errors.PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
 
 
-def _decode_in_steps(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, None, object]:
+def _checked(decoding: Generator[None, None, object], row: Method) -> Generator[None, None, object]:
+    """The steps that decode a reply, with the error for a malformed one."""
     try:
-        return (yield from form.decode_in_steps(body))
+        return (yield from decoding)
     except (BadMessage, RecursionError) as error:  # a record may contain one of its own class
         raise _unreadable_reply(row, error) from None
 
@@ -243,7 +255,7 @@ def _without_filtered_flag(response: object) -> object:
     return replace(response, value=value, hidden=False)
 
 
-def _raw_reply(body: bytes, row: Method, request: Record) -> RawReply:
+def _raw_reply(body: bytes, row: Method, request: Record, read: None) -> RawReply:
     return RawReply(body)
 
 

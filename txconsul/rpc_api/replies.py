@@ -195,6 +195,7 @@ NODE_DUMP = IndexedReply(
     lambda infos: node_rows(_without_nil(infos)),
     {"ImportedDump": None},
     by_items=True,
+    long_items=True,
 )
 NODE_INFO = _row_in_list("Dump", NodeInfo, ImportedDump=None)
 

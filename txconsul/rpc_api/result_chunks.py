@@ -1,0 +1,164 @@
+"""
+The reply to a read of a list or a map, without the parts that the calling agent still has.
+
+The rows are split into I{chunks}, each named by a digest of its content. The I{manifest} lists the chunks of a result.
+An agent sends the manifest of its last result as the request's validator. The server authorizes and reads as always,
+and replies with fresh metadata, and with the new manifest and the missing chunks only if the result differs.
+
+Digests depend on nothing but the rows that this token gets. So a server keeps no state for an agent, and a restore,
+another server, or changed permissions need no special care.
+
+Source: docs/internals/caching.md.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
+from hashlib import sha256
+from itertools import chain, islice
+from struct import Struct
+from typing import Any
+from zlib import crc32
+
+from txconsul.codec import typed_msgpack
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.cached_responses import Rendering
+from txconsul.door.method_registry import ReadResponse
+from txconsul.records.field_declarations import Kind, Shape
+from txconsul.rpc.call import Body
+from txconsul.rpc_api.bodies import IndexedReply
+
+#: The first byte of such a reply, and of a manifest. Other replies start differently.
+CHUNKS_MARK = b"\x01"
+#: The validator of an agent that has no result. It is the manifest of an empty one.
+NO_CHUNKS = CHUNKS_MARK
+
+#: The start of a reply: the mark, index, last contact, known leader, and filtered by ACLs. Unless the result is
+#: unchanged, the manifest and then each missing chunk follow, each after its length.
+HEADER = Struct(">cQd??")
+_LENGTH = Struct(">I")
+#: A chunk in a manifest: its digest and its number of rows.
+_ENTRY = Struct(">16sI")
+
+#: A chunk ends after a row that is chosen by its content, so that an added or removed row does not move the ends of
+#: other chunks. These are the least, about the mean, and the most bytes, not counting the last row.
+_CHUNK_BYTES_MIN, _CHUNK_BYTES_MEAN, _CHUNK_BYTES_MAX = 1 << 12, 1 << 13, 1 << 15
+#: Chunks that are skipped in one step.
+_SKIPPED_AT_ONCE = 64
+
+_ANY = Shape(Kind.ANY, object, False)
+
+
+def encode_changes(form: IndexedReply, response: ReadResponse, validator: bytes) -> Body:
+    """
+    Encode a reply for an agent that has the chunks of a manifest.
+
+    @param form: its value has chunks; see L{IndexedReply.has_chunks}.
+    """
+    header = HEADER.pack(CHUNKS_MARK, response.index, response.last_contact, response.known_leader, response.hidden)
+    view, value = response.view, response.value
+    manifest: bytes | Iterable[bytes]
+    if view is None:
+        manifest = _manifest(form, value)
+    else:
+        manifest = view.derived.get(_manifest) or view.rendering(_manifest, partial(_manifest, form))
+        if type(manifest) is Rendering:
+            manifest = manifest.whole() or manifest
+    if manifest == validator:
+        return header
+    if isinstance(manifest, bytes) and is_short(manifest):
+        return header + b"".join(_changes(form, value, manifest, validator))
+    return _encode_in_pieces(header, form, value, manifest, validator)
+
+
+def _encode_in_pieces(
+    header: bytes, form: IndexedReply, value: object, parts: bytes | Iterable[bytes], validator: bytes
+) -> Iterator[bytes]:
+    manifest = bytearray()
+    for part in (parts,) if isinstance(parts, bytes) else parts:
+        manifest += part
+        yield b""  # it may have taken time
+    yield header
+    if manifest != validator:
+        yield from _changes(form, value, bytes(manifest), validator)
+
+
+def _changes(form: IndexedReply, value: object, manifest: bytes, validator: bytes) -> Iterator[bytes]:
+    """The manifest, and its chunks that are not in the validator."""
+    yield _LENGTH.pack(len(manifest)) + manifest
+    known = {digest for digest, _ in entries(validator)} if is_manifest(validator) else set()
+    rows, container = _rows(form, value), dict if form.shape.kind is Kind.MAP else list
+    for number, (digest, count) in enumerate(entries(manifest), 1):
+        if digest not in known:
+            known.add(digest)
+            chunk = typed_msgpack.encode(form.shape, container(islice(rows, count)))
+            yield _LENGTH.pack(len(chunk)) + chunk
+        else:
+            deque(islice(rows, count), 0)
+            if number % _SKIPPED_AT_ONCE == 0:
+                yield b""
+
+
+def _rows(form: IndexedReply, value: object) -> Iterator[Any]:
+    """The rows of an endpoint's value; the items, if it is a map."""
+    rows = form.to_wire(value) or ()
+    assert isinstance(rows, Iterable)
+    return iter(rows.items() if isinstance(rows, Mapping) else rows)
+
+
+def _manifest(form: IndexedReply, value: object) -> bytes | Iterator[bytes]:
+    """The manifest of a value; in pieces if it has several chunks."""
+    chunks = _split(_rows(form, value))
+    first, second = next(chunks, b""), next(chunks, None)
+    return CHUNKS_MARK + first if second is None else chain((CHUNKS_MARK + first + second,), chunks)
+
+
+def _split(rows: Iterator[object]) -> Iterator[bytes]:
+    """Split rows into chunks, and yield the manifest's entry for each."""
+    chunk: list[bytes] = []
+    size = 0
+    for data in map(partial(typed_msgpack.encode, _ANY), rows):
+        chunk.append(data)
+        size += len(data)
+        if size >= _CHUNK_BYTES_MIN and (crc32(data) % _CHUNK_BYTES_MEAN < len(data) or size >= _CHUNK_BYTES_MAX):
+            yield _entry(chunk)
+            chunk, size = [], 0
+    if chunk:
+        yield _entry(chunk)
+
+
+def _entry(rows: list[bytes]) -> bytes:
+    return _ENTRY.pack(sha256(b"".join(rows)).digest(), len(rows))
+
+
+def is_manifest(data: bytes) -> bool:
+    """Whether some bytes have the form of a manifest."""
+    return data[:1] == CHUNKS_MARK and len(data) % _ENTRY.size == len(CHUNKS_MARK)
+
+
+def is_short(manifest: bytes) -> bool:
+    """Whether a result has at most one chunk, so that it can be handled in one step."""
+    return len(manifest) <= len(CHUNKS_MARK) + _ENTRY.size
+
+
+def entries(manifest: bytes) -> Iterator[tuple[bytes, int]]:
+    """The digest and the number of rows of each chunk of a manifest."""
+    return _ENTRY.iter_unpack(manifest[len(CHUNKS_MARK) :])
+
+
+def parts_of(body: bytes) -> Iterator[memoryview]:
+    """
+    What follows the header of a reply: the manifest, and then the chunks.
+
+    @raise BadMessage: one more is requested than there are.
+    """
+    data, start = memoryview(body), HEADER.size
+    while start + _LENGTH.size <= len(data):
+        (length,) = _LENGTH.unpack_from(data, start)
+        start += _LENGTH.size + length
+        if start > len(data):
+            break
+        yield data[start - length : start]
+    raise BadMessage("a part of the result is missing")
