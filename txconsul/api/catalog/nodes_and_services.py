@@ -26,6 +26,7 @@ from txconsul.api.route_definition import (
     Call,
     Prepare,
     R,
+    Rename,
     Render,
     Route,
     Tenancy,
@@ -37,6 +38,8 @@ from txconsul.api.route_definition import (
     query_source,
     read_body,
     reads,
+    rename_node,
+    rename_service,
     render_true,
     required_name,
 )
@@ -352,8 +355,9 @@ def _reads(
     tenancy: Tenancy = BOTH,
     meta_on_error: bool = True,
     cached: bool = False,
+    rename: Rename[R] | None = None,
 ) -> dict[str, Action]:
-    return {"GET": reads(method, prepare, render, tenancy, meta_on_error, cached=cached)}
+    return {"GET": reads(method, prepare, render, tenancy, meta_on_error, cached=cached, rename=rename)}
 
 
 class NoStreamingServer(Unavailable):
@@ -372,7 +376,7 @@ def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]
         deferred: Deferred[Any] = maybeDeferred(action.serve, api, call, request)
         return deferred.addErrback(_translate_stream_error)
 
-    return {"GET": action._replace(serve=serve)}
+    return {"GET": action._replace(serve=serve, rename=rename_service)}
 
 
 def _translate_stream_error(failure: Failure) -> Failure:
@@ -415,15 +419,21 @@ ROUTES = [
     ),
     Route(b"/v1/catalog/nodes", _reads(catalog.nodes, _of_dc, _render_nodes, PARTITION)),
     Route(b"/v1/catalog/services", _reads(catalog.services, _of_dc, _render_services, cached=True)),
-    Route(b"/v1/catalog/node/", _reads(catalog.node_services, of_node, _render_node)),
+    Route(b"/v1/catalog/node/", _reads(catalog.node_services, of_node, _render_node, rename=rename_node)),
     Route(
         b"/v1/catalog/node-services/", _reads(catalog.node_services, _of_node_with_central_config, _render_node_list)
     ),
-    Route(b"/v1/catalog/service/", _reads(catalog.service_nodes, _of_service, _render_instances, cached=True)),
-    Route(b"/v1/catalog/connect/", _reads(catalog.service_nodes, _of_mesh, _render_instances, cached=True)),
+    Route(
+        b"/v1/catalog/service/",
+        _reads(catalog.service_nodes, _of_service, _render_instances, cached=True, rename=rename_service),
+    ),
+    Route(
+        b"/v1/catalog/connect/",
+        _reads(catalog.service_nodes, _of_mesh, _render_instances, cached=True, rename=rename_service),
+    ),
     Route(b"/v1/catalog/gateway-services/", _reads(gateways.gateway_services, of_gateway)),
-    Route(b"/v1/health/node/", _reads(catalog.node_checks, of_node, _render_checks)),
-    Route(b"/v1/health/checks/", _reads(catalog.service_checks, _of_checks, _render_checks)),
+    Route(b"/v1/health/node/", _reads(catalog.node_checks, of_node, _render_checks, rename=rename_node)),
+    Route(b"/v1/health/checks/", _reads(catalog.service_checks, _of_checks, _render_checks, rename=rename_service)),
     Route(b"/v1/health/state/", _reads(catalog.checks_in_state, _of_state, _render_checks)),
     Route(b"/v1/health/service/", _reads_health(_of_health)),
     Route(b"/v1/health/connect/", _reads_health(_of_mesh_health)),
