@@ -10,7 +10,7 @@ from twisted.internet.ssl import CertificateOptions
 
 from tests.net.tls.test_contexts import CA, SERVER, STRANGER
 from tests.rpc.snapshot.test_transfer import PIECE, Door
-from tests.rpc.wire import PEER, Raw, WireCase
+from tests.rpc.wire import CLIENT, PEER, Raw, WireCase
 from txconsul.errors import CallLost, Unreachable
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS
@@ -98,6 +98,15 @@ class TLSTests(WireCase):
         self.until(lambda: asking.received)
         self.assertEqual(self.calls, [("Test.Echo", b"\x80")])
         self.failureResultOf(Dialer(self.client).dial(PEER, FirstByte.TLS_INSECURE, Raw()), Unreachable)
+
+    def test_serversDoNotWait(self) -> None:
+        """While handshakes are queued, that of a server is done at once."""
+        self.patch(self.port.handshakes, "run", lambda step, is_first: None)
+        waiting = self.call("Test.Echo", b"\x80")
+        self.assertNoResult(waiting)
+        self.port.server_hosts = frozenset([CLIENT])
+        self.pool = self.trusting(CA[0])
+        self.assertEqual(self.successResultOf(self.call("Test.Echo", b"\x80")), b"\x80")
 
     def test_untrusted(self) -> None:
         """If a server's certificate is not trusted, or has another name, no data is sent."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeVar, overload
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.error import ConnectionClosed
 from twisted.internet.interfaces import IHandshakeListener, IProtocol, IProtocolFactory, ITransport
 from twisted.internet.protocol import Factory, Protocol, connectionDone
@@ -136,7 +136,7 @@ class TLSHandshake(Protocol):
 
     transport: IStreamTransport
 
-    def __init__(self, factory: Factory) -> None:
+    def __init__(self, factory: IProtocolFactory) -> None:
         self._factory = factory
         self.completed: Deferred[IProtocol] = Deferred(lambda _: self._abort())
 
@@ -184,22 +184,24 @@ def dial(
     @param connect: connects by other means than directly, such as a proxy.
     @return: a Deferred of the protocol. It fails with L{CannotDial}, or with L{PeerMisbehaved} if TLS fails.
     """
-    connected = Deferred.fromCoroutine(_connect(network, target, factory, connect))
+    if isinstance(factory, Factory):
+        factory.noisy = False  # or it would log each connection
+    connected = maybeDeferred(_connect, network, target, factory, connect)
     connected.addErrback(as_cancelled).addTimeout(timeout, network.clock)
     return connected.addErrback(_as_cannot_dial, target)
 
 
-async def _connect(network: INetwork, target: Target, factory: Any, connect: Connect | None) -> Any:
-    factory.noisy = False  # or it would log each connection
-    tls = target.tls
-    if connect is None:
-        connect = lambda target, factory: network.connect(target.description(), factory)  # noqa: E731
-    if tls is None:
-        return await connect(target, factory)
-    creator = tls.settings.client(tls.verify, tls.protocols).creator(tls.name(target.host))
-    handshake = TLSHandshake(factory)
-    await connect(target, TLSFactory(creator, factory_for(lambda: handshake), is_client=True))
-    return await handshake.completed
+def _connect(
+    network: INetwork, target: Target, factory: IProtocolFactory, connect: Connect | None
+) -> Deferred[IProtocol]:
+    handshake = None
+    if (tls := target.tls) is not None:
+        creator = tls.settings.client(tls.verify, tls.protocols).creator(tls.name(target.host))
+        handshake = TLSHandshake(factory)
+        factory = TLSFactory(creator, factory_for(lambda: handshake), is_client=True)
+    connected: Deferred[IProtocol]
+    connected = network.connect(target.description(), factory) if connect is None else connect(target, factory)
+    return connected if handshake is None else connected.addCallback(lambda _: handshake.completed)
 
 
 def _as_cannot_dial(reason: Failure, target: Target) -> Failure:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
@@ -351,6 +352,15 @@ class Stream:
     def getHost(self) -> IAddress:  # type: ignore[override]
         """This side's address; C{OSError} once the connection is lost."""
         return address_of(self._family, self._socket.getsockname())
+
+    def acknowledge(self) -> None:
+        """
+        Acknowledge the received bytes now, because the rest of a message is missing. A proxy with Nagle's algorithm
+        holds that back until then, which would take 40 ms.
+        """
+        if hasattr(socket, "TCP_QUICKACK"):
+            with suppress(OSError):  # it is a unix socket, or closed
+                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def getTcpNoDelay(self) -> bool:
         return bool(self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))

@@ -95,6 +95,13 @@ class RepeatedTests(SynchronousTestCase):
         self.clock.advance(5)
         self.assertGreaterEqual(self.check.runs, 20)
 
+    def test_together(self) -> None:
+        """Many checks start at few times, and none later than its interval."""
+        for seed in range(1000):
+            self.make(seed).start()
+        times = {round(call.getTime(), 6) for call in self.clock.getDelayedCalls()}
+        self.assertTrue(150 < len(times) <= 200 and max(times) <= 10, len(times))
+
     def test_interval(self) -> None:
         """The interval starts at the end of the last run."""
         waiting: Deferred[CheckResult] = Deferred()

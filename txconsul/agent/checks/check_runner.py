@@ -21,6 +21,10 @@ from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
 
 #: The shortest interval, as in Consul.
 INTERVAL_SECONDS_MIN = 1.0
+#: Runs start at multiples of a step, up to that much early. So the process wakes up once for several of them.
+#: The step is this share of the interval, but at most L{STEP_SECONDS_MAX}.
+STEP_SHARE = 0.02
+STEP_SECONDS_MAX = 0.05
 
 
 class Thresholds:
@@ -72,6 +76,7 @@ class CheckRunner:
     ) -> None:
         self._check = check
         self._interval = max(interval, INTERVAL_SECONDS_MIN)
+        self._step = min(self._interval * STEP_SHARE, STEP_SECONDS_MAX)
         self._timeout = timeout
         self._thresholds = thresholds
         self._clock = clock
@@ -84,7 +89,7 @@ class CheckRunner:
     def start(self) -> None:
         """Start. The first run is at a random time within the interval."""
         self._running = True
-        self._call = self._clock.callLater(self._rng.random() * self._interval, self._run_check)
+        self._schedule(self._rng.random() * self._interval)
 
     def stop(self) -> None:
         """Stop, and cancel the current run."""
@@ -126,7 +131,11 @@ class CheckRunner:
             self._notify(status, result.output)
         # The callback may have stopped this check.
         if self._running:
-            self._call = self._clock.callLater(self._interval, self._run_check)
+            self._schedule(self._interval)
+
+    def _schedule(self, seconds: float) -> None:
+        early = (self._clock.seconds() + seconds) % self._step
+        self._call = self._clock.callLater(max(seconds - early, 0), self._run_check)
 
 
 def _validate_result(result: object) -> CheckResult:

@@ -9,6 +9,7 @@ Source: Consul's documentation of HTTP checks.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cached_property
 
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
@@ -18,7 +19,7 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http.client import HTTPClient, same_host
+from txconsul.net.http.client import HTTPClient, Request, same_host
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
 
 #: Headers of each request, unless the definition has its own.
@@ -85,8 +86,12 @@ class HTTPCheck:
         verb = self._method[:1] + self._method[1:].lower()
         return CheckResult(status=CRITICAL, output=f'{verb} "{self._url}": {message}')
 
+    @cached_property
+    def _request(self) -> Request:
+        return self._client.prepare(self._url, self._method, self._headers, self._body)
+
     async def _run(self) -> CheckResult:
-        response = await self._client.request(self._url, self._method, self._headers, self._body)
+        response = await self._client.send(self._request)
         status = WARNING if response.status == TOO_MANY_REQUESTS else CRITICAL
         if 200 <= response.status <= 299:
             status = PASSING

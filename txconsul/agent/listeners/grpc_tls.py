@@ -12,7 +12,7 @@ from typing import NamedTuple
 from OpenSSL import SSL
 from twisted.internet.defer import DeferredLock
 from twisted.internet.interfaces import IAddress, IOpenSSLServerConnectionCreator
-from twisted.internet.protocol import BaseProtocol, Factory, Protocol
+from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.ssl import CertificateOptions
 from zope.interface import implementer
 
@@ -151,7 +151,7 @@ class _AfterTLS(Factory):
 
         assert addr is not None
 
-        def make_protocol() -> BaseProtocol:
+        def make_protocol() -> Protocol:
             transport = handshake.transport
             server = self._port.server_for(tls_connection(transport))
             if server is None:
@@ -159,7 +159,7 @@ class _AfterTLS(Factory):
                 return Protocol()
             return server.protocol(addr)
 
-        handshake = TLSHandshake(Factory.forProtocol(make_protocol))  # type: ignore[arg-type]
+        handshake = TLSHandshake(Factory.forProtocol(make_protocol))
         # errors of a handshake are the client's
         handshake.completed.addTimeout(HANDSHAKE_SECONDS, self._port.clock).addErrback(lambda _: None)
         return handshake

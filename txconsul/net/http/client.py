@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
 from urllib.parse import SplitResult, urljoin, urlsplit
 
 from twisted.internet.defer import Deferred
@@ -20,7 +21,7 @@ from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dial_errors import as_cancelled
-from txconsul.net.dialing import LOOPBACK, Target, TLSOptions, as_go_error, dial, factory_for
+from txconsul.net.dialing import LOOPBACK, Connect, Target, TLSOptions, as_go_error, dial, factory_for
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for, tunnel
 from txconsul.net.tls.transport import TLSFactory
@@ -42,6 +43,25 @@ Headers = Mapping[str, tuple[str, ...] | None]
 _NONE: Headers = {}
 #: Whether a redirect from one URL to another is followed.
 MayFollow = Callable[[SplitResult, SplitResult], bool]
+_FACTORY = factory_for(HTTPClientProtocol)
+
+
+class Request(NamedTuple):
+    """
+    A request of an L{HTTPClient}.
+
+    @ivar data: its encoding.
+    @ivar target: the server, or its proxy.
+    @ivar connect: opens a tunnel through a proxy; None for a direct connection.
+    """
+
+    url: SplitResult
+    method: str
+    headers: Headers
+    body: bytes
+    data: bytes
+    target: Target
+    connect: Connect | None
 
 
 def same_host(before: SplitResult, after: SplitResult) -> bool:
@@ -80,7 +100,7 @@ class HTTPClient:
         self._body_size_max = body_size_max
         self._defaults = defaults
         self._unix = unix
-        self._connected_to = ("", "")
+        self._connected_to: tuple[str, ...] = ()
         self._connection: HTTPClientProtocol | None = None
 
     def close(self) -> None:
@@ -90,53 +110,18 @@ class HTTPClient:
             self._connection = None
 
     async def request(self, raw_url: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b"") -> Response:
-        """
-        Send a request, and follow redirects.
+        """Send a request; see L{prepare} and L{send}."""
+        return await self.send(self.prepare(raw_url, method, headers, body))
 
-        @param raw_url: a URL.
+    def prepare(self, raw_url: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b"") -> Request:
+        """
+        Encode a request, which can then be sent any number of times.
+
         @raise ValueError: the URL, the method or a header is invalid.
-        @raise CannotDial: there is no connection.
-        @raise PeerMisbehaved: there is no valid response.
         """
         url = _parse_url(raw_url)
-        response = await self._request(url, method, headers, body)
-        for _ in range(REDIRECTS_MAX):
-            location = response.headers.get("location")
-            if response.status not in _REDIRECTS or not location:
-                break
-            target = _parse_url(urljoin(url.geturl(), location))
-            if not self._may_follow(url, target):
-                break
-            if target.hostname != url.hostname:
-                headers = {name: values for name, values in headers.items() if name.lower() not in _SAME_HOST_ONLY}
-            url = target
-            if response.status in _REDIRECTS_TO_GET:
-                method, body = ("HEAD" if method == "HEAD" else "GET"), b""
-            response = await self._request(url, method, headers, body)
-        return response
-
-    async def _request(self, url: SplitResult, method: str, headers: Headers, body: bytes) -> Response:
         proxy = None if self._unix else proxy_for(url, self._environment)
         data = self._encode_request(url, method, headers, body, proxy)
-
-        def send(connection: HTTPClientProtocol) -> Deferred[Response]:
-            sent = connection.request(data, body_size_max=self._body_size_max, head_only=method == "HEAD")
-            return sent.addErrback(as_go_error)
-
-        connection = self._connection
-        if connection is not None and connection.usable and self._connected_to == (url.scheme, url.netloc):
-            try:
-                return await send(connection)
-            except PeerMisbehaved:
-                # The server may have closed the idle connection, which says nothing about its health.
-                if connection.has_received or method not in ("GET", "HEAD"):
-                    raise
-        self.close()
-        self._connection = connection = await self._connect(url, proxy)
-        self._connected_to = (url.scheme, url.netloc)
-        return await send(connection)
-
-    async def _connect(self, url: SplitResult, proxy: SplitResult | None) -> HTTPClientProtocol:
         host, port = split_address(url.netloc.rpartition("@")[2], PORTS[url.scheme])
         tls = self._tls if url.scheme == "https" else None
         connect = None
@@ -144,8 +129,60 @@ class HTTPClient:
             host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
         elif proxy is not None:
             connect = tunnel(self._network, proxy)
-        target = Target(host or LOOPBACK, port, tls, self._unix)
-        return await dial(self._network, target, factory_for(HTTPClientProtocol), self._timeout, connect)
+        return Request(url, method, headers, body, data, Target(host or LOOPBACK, port, tls, self._unix), connect)
+
+    async def send(self, request: Request) -> Response:
+        """
+        Send a request, and follow redirects.
+
+        @raise ValueError: the URL of a redirect is invalid.
+        @raise CannotDial: there is no connection.
+        @raise PeerMisbehaved: there is no valid response.
+        """
+        response = await self._send_once(request)
+        for _ in range(REDIRECTS_MAX):
+            redirected = self._redirect(request, response) if response.status in _REDIRECTS else None
+            if redirected is None:
+                break
+            request, response = redirected, await self._send_once(redirected)
+        return response
+
+    def _redirect(self, request: Request, response: Response) -> Request | None:
+        """Return the request that follows a redirect; None if it is not followed."""
+        url, method, headers, body = request.url, request.method, request.headers, request.body
+        location = response.headers.get("location")
+        if not location:
+            return None
+        raw_url = urljoin(url.geturl(), location)
+        target = _parse_url(raw_url)
+        if not self._may_follow(url, target):
+            return None
+        if target.hostname != url.hostname:
+            headers = {name: values for name, values in headers.items() if name.lower() not in _SAME_HOST_ONLY}
+        if response.status in _REDIRECTS_TO_GET:
+            method, body = ("HEAD" if method == "HEAD" else "GET"), b""
+        return self.prepare(raw_url, method, headers, body)
+
+    async def _send_once(self, request: Request) -> Response:
+        origin = request.url[:2]
+        connection = self._connection
+        if connection is not None and connection.usable and self._connected_to == origin:
+            try:
+                return await self._write(connection, request)
+            except PeerMisbehaved:
+                # The server may have closed the idle connection, which says nothing about its health.
+                if connection.has_received or request.method not in ("GET", "HEAD"):
+                    raise
+        self.close()
+        self._connection = connection = await dial(
+            self._network, request.target, _FACTORY, self._timeout, request.connect
+        )
+        self._connected_to = origin
+        return await self._write(connection, request)
+
+    def _write(self, connection: HTTPClientProtocol, request: Request) -> Deferred[Response]:
+        sent = connection.request(request.data, body_size_max=self._body_size_max, head_only=request.method == "HEAD")
+        return sent.addErrback(as_go_error)
 
     def _encode_request(
         self, url: SplitResult, method: str, headers: Headers, body: bytes, proxy: SplitResult | None

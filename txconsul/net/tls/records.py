@@ -54,24 +54,24 @@ class Records:
         Decrypt all complete records, after the handshake.
 
         @param data: received bytes.
-        @return: the plaintext, and why no more will follow: L{SSL.ZeroReturnError} for the peer's orderly close.
+        @return: the plaintext, and None if the bytes end with it. Otherwise L{SSL.WantReadError} for an incomplete
+            record, L{SSL.ZeroReturnError} for the peer's orderly close, or another error.
         """
         ssl, incoming, size = self._ssl, self._incoming, len(data)
         if size and _bio_write(incoming, data, size) != size:
             raise MemoryError()
         memory, view = _scratch.parts
         pieces: list[bytes] = []
+        error = None
         while (count := _ssl_read(ssl, memory, _SCRATCH_BYTES)) > 0:
             pieces.append(view[:count])
             if not _bio_size(incoming, _UNUSED):
                 break
         else:
             error = self._error(count)
-            if not isinstance(error, SSL.WantReadError):
-                return b"".join(pieces), error
         if size > BUFFER_BYTES_KEPT:
             self.shrink()
-        return b"".join(pieces), None
+        return b"".join(pieces), error
 
     def encrypt(self, data: bytes) -> tuple[bytes, bytes, SSL.Error | None]:
         """

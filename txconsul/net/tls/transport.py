@@ -9,7 +9,7 @@ Source: RFC 8446, section 6.1: a close_notify alert closes one direction.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import cast
 
@@ -35,6 +35,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.stream import Stream
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.records import RECORD_BYTES_MAX, Records
 
@@ -55,7 +56,6 @@ class TLSTransport:
     """
 
     __slots__ = (
-        "_call_before_send",
         "_connection",
         "_creator",
         "_handshakes",
@@ -72,6 +72,7 @@ class TLSTransport:
         "_records",
         "_sent_close_notify",
         "_size",
+        "_stream",
         "_unsent",
         "_write_ended",
         "disconnecting",
@@ -100,8 +101,7 @@ class TLSTransport:
 
     def makeConnection(self, transport: ITransport) -> None:
         self.transport = transport  # type: ignore[assignment]
-        self._call_before_send: Callable[[Callable[[], object]], object] | None
-        self._call_before_send = getattr(transport, "call_before_send", None)
+        self._stream = transport if isinstance(transport, Stream) else None
         self._connection = connection = self._create_connection()
         self._records = Records(connection)
         self._protocol.makeConnection(self)
@@ -137,8 +137,10 @@ class TLSTransport:
             return
         if isinstance(error, SSL.ZeroReturnError):
             self._on_close_notify()
-        else:
+        elif not isinstance(error, SSL.WantReadError):
             self._close(error)
+        elif data and self._stream is not None:
+            self._stream.acknowledge()
 
     def _on_close_notify(self) -> None:
         self._read_ended = True
@@ -226,10 +228,10 @@ class TLSTransport:
             return
         self._unsent.append(data)
         self._size += len(data)
-        if self._call_before_send is None or self._size >= RECORD_BYTES_MAX:
+        if self._stream is None or self._size >= RECORD_BYTES_MAX:
             self._encrypt_unsent()
         elif len(self._unsent) == 1:
-            self._call_before_send(self._encrypt_unsent)
+            self._stream.call_before_send(self._encrypt_unsent)
 
     def writeSequence(self, data: Iterable[bytes]) -> None:
         self.write(b"".join(data))
