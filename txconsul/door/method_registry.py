@@ -97,6 +97,7 @@ class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
     @ivar view: has the value and its renderings, if they are cached.
     @ivar hidden: rows were left out that the token may not read.
     @ivar from_leader: the leader responded because another server's response was too old.
+    @ivar streamed: a client agent has the value from a subscription.
     """
 
     index: int
@@ -107,6 +108,7 @@ class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
     cached: CacheStatus | None = None
     from_leader: bool = False
     hidden: bool = False
+    streamed: bool = False
 
     def with_value(self, value: T) -> ReadResponse[T]:
         """A response with the same metadata and another value, which has no view."""

@@ -66,6 +66,7 @@ class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
     use_tls: bool
     flags: Mapping[str, int]
     release: tuple[int, int, int] = (0, 0, 0)
+    has_acls: bool = True
 
     @property
     def address(self) -> str:
@@ -112,6 +113,7 @@ def server_of(member: Member) -> ServerParts | None:
             use_tls="use_tls" in tags,
             flags=_features_of(tags),
             release=release_of(tags.get("build", "")),
+            has_acls=tags.get("acls") != "0",
         )
     except ValueError:
         return None
