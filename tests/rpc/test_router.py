@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from random import Random
 from typing import NamedTuple
 
@@ -14,9 +15,11 @@ from txconsul.rpc.router import (
     REBALANCE_SECONDS,
     RETRY_SECONDS,
     SECONDS_PER_NODE,
+    SKIP_SECONDS,
     Router,
     by_distance,
 )
+from txconsul.serf.server_members import FOLLOWER_READS
 
 
 class One(NamedTuple):
@@ -25,6 +28,8 @@ class One(NamedTuple):
     name: str
     address: str
     datacenter: str = "dc1"
+    read_replica: bool = False
+    flags: Mapping[str, int] = {}
 
 
 A, B, C = (One(name, f"10.0.0.{number}:8300") for number, name in enumerate("abc", 1))
@@ -131,6 +136,40 @@ class DistantTests(SynchronousTestCase):
         servers = [A, FAR, FARTHER, One("z.dc3", "10.3.0.1:8300", "dc3"), One("q.dc0", "10.4.0.1:8300", "dc0")]
         found = by_distance(servers, "dc1", lambda one: seconds.get(one.name, float("inf")))
         self.assertEqual(found, ["dc1", "dc3", "dc2", "dc0"])
+
+
+class ReplicaTests(SynchronousTestCase):
+    """Read replicas get only reads."""
+
+    replica = One("r", "10.0.0.9:8300", read_replica=True, flags={FOLLOWER_READS: 1})
+
+    def test_choice(self) -> None:
+        """Writes go to voters, stale reads to any server, and other reads to the replica."""
+        routers = [knowing(A, B, self.replica, seed=seed) for seed in range(40)]
+        self.assertEqual({router.local().name for router in routers}, {"a", "b"})
+        self.assertEqual({router.reader(stale=True).name for router in routers}, {"a", "b", "r"})
+        self.assertEqual({router.reader(stale=False).name for router in routers}, {"r"})
+
+    def test_failedVoter(self) -> None:
+        """A failed voter is replaced, wherever the replica is in the order."""
+        for seed in range(20):
+            router = knowing(A, B, self.replica, seed=seed)
+            router.failed(first := router.local())
+            self.assertNotIn(router.local().name, (first.name, "r"))
+
+    def test_failedReplica(self) -> None:
+        """A failed replica gets no reads for a while, and for twice as long if it fails again."""
+        now = 0.0
+        router = Router("dc1", Random(1), seconds=lambda: now)
+        for server in (A, self.replica):
+            router.lan_changed(server, True, now)
+        for seconds in (SKIP_SECONDS, 2 * SKIP_SECONDS):
+            router.failed(self.replica)
+            router.failed(self.replica)
+            now += seconds - 0.25
+            self.assertEqual(router.reader(stale=False), A)
+            now += 0.25
+            self.assertEqual(router.reader(stale=False), self.replica)
 
 
 class RebalanceTests(SynchronousTestCase):

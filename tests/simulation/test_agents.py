@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import long_search, tries
 from tests.simulation.test_raft import seed_base
 from txconsul.agent.local.antientropy import AntiEntropy
+from txconsul.consensus.read_indexes import ReadIndexes
 from txconsul.raft.core import RaftCore
 from txconsul.records.txn import TxnRequest
 from txconsul.simulation import agents
@@ -89,6 +90,15 @@ class MistakeTests(SynchronousTestCase):
 
         with patch.object(Registers, "model_state", late):
             self.assertIn("registers: r", self.found(range(40)))
+
+    def test_skippedReadIndex(self) -> None:
+        """Read replicas, and followers with C{follower_reads}, that read without a read index."""
+        for replicas, followers in ((1.0, 0.0), (0.0, 1.0)):
+            with (
+                patch.multiple(agents, REPLICA_SHARE=replicas, FOLLOWER_READS_SHARE=followers),
+                patch.object(ReadIndexes, "wait", lambda indexes, consistent: succeed(True)),
+            ):
+                self.assertIn("histories_are_linearizable", self.found(range(40), servers=3))
 
     @long_search
     def test_answersTooSoon(self) -> None:

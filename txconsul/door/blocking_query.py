@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
@@ -25,7 +26,7 @@ from txconsul.state.db.watches import Wait
 if TYPE_CHECKING:
     from txconsul.door.cached_reads import ReadResult
     from txconsul.door.door_context import DoorContext
-    from txconsul.door.server_context import ServerContext
+    from txconsul.door.server_context import ReadIndexes, ServerContext
     from txconsul.records.query import Context
 
 R = TypeVar("R")
@@ -49,6 +50,16 @@ def wait_seconds(requested: int, default: float, longest: float, rng: Random) ->
     return wait + rng.random() * wait * JITTER_SHARE
 
 
+class Unfinished(NamedTuple):
+    """
+    The result of a blocking query that a follower cannot continue.
+
+    @ivar request: with the rest of its wait.
+    """
+
+    request: ReadRequest
+
+
 class BlockingQuery:
     """
     One read that waits. C{done} fires with a L{ReadResponse}; cancelling it frees everything.
@@ -56,6 +67,8 @@ class BlockingQuery:
     After each change it reads again: a response whose index is greater than C{min_query_index} is returned; otherwise
     it continues to wait. When the time is up, the server stops, or the whole state was replaced, the current response
     is returned.
+
+    At a follower, each of these reads first waits for a read index. Without one, C{done} fires with L{Unfinished}.
     """
 
     __slots__ = (
@@ -63,6 +76,7 @@ class BlockingQuery:
         "_context",
         "_endpoint",
         "_min_index",
+        "_read_indexes",
         "_reading",
         "_request",
         "_server",
@@ -80,10 +94,12 @@ class BlockingQuery:
         context: Context,
         absent: bool,
         reading: Deferred[ReadResult] | None = None,
+        read_indexes: ReadIndexes | None = None,
     ) -> None:
         """
         @param absent: the present response says that there is nothing.
         @param reading: fires with that response, if it is still being read.
+        @param read_indexes: if a follower serves a query that must not be stale.
         """
         options = request.options
         self._server = server
@@ -95,10 +111,13 @@ class BlockingQuery:
         self._tables = server.store.tables
         self._watch: Wait | None = None
         self._reading: Deferred[ReadResult] | None = None
-        self.done: Deferred[ReadResponse[object]] = Deferred(self._on_cancel)
+        self._read_indexes = read_indexes
+        self.done: Deferred[ReadResponse[object] | Unfinished] = Deferred(self._on_cancel)
         wait = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
         self._timer: IDelayedCall | None = server.clock.callLater(wait, self._on_timeout)
         server.blocking += 1
+        if read_indexes is not None:
+            read_indexes.watch(self._give_up)
         if reading is None:
             self._start_watch()
         else:
@@ -115,12 +134,39 @@ class BlockingQuery:
             return
         if self._reading is not None:
             return  # the running read may be outdated: it is repeated at its end
-        if self._request.options.require_consistent:
+        if self._read_indexes is None and self._request.options.require_consistent:
             waiting = self._server.consensus.verify()
             if waiting is not None:
                 waiting.addCallbacks(lambda _: self._read(False), self._fail)
                 return
-        self._read(False)
+        self._read_when_current(False)
+
+    def _read_when_current(self, force: bool) -> None:
+        """Read at once; at a follower, when it has applied a new read index."""
+        if self._read_indexes is None or self._server.closing:
+            self._read(force)
+        elif (waiting := self._read_indexes.wait(self._request.options.require_consistent)) is None:
+            self._give_up(force)
+        else:
+            waiting.addCallback(self._on_read_index, force)
+
+    def _on_read_index(self, is_current: bool, force: bool) -> None:
+        force = force or self._server.store.tables is not self._tables
+        if is_current:
+            self._read(force)
+        else:
+            self._give_up(force)
+
+    def _give_up(self, force: bool = False) -> None:
+        """Leave the rest of the wait to the leader. @param force: there is no rest."""
+        timer, options = self._timer, self._request.options
+        if timer is None:
+            return
+        seconds = 0.0 if force or not timer.active() else timer.getTime() - self._server.clock.seconds()
+        rest = int(seconds / (1 + JITTER_SHARE) * SECOND)  # the leader adds its own jitter
+        options = replace(options, max_query_time=rest) if rest > 0 else replace(options, min_query_index=0)
+        self.done.callback(Unfinished(replace(self._request, options=options)))
+        self._on_cancel(None)
 
     def _read(self, force: bool) -> None:
         """
@@ -161,7 +207,7 @@ class BlockingQuery:
         if force or self._is_new(result):
             self._respond(result)
         elif self._watch is None:  # it changed during the read
-            self._read(False)
+            self._read_when_current(False)
 
     def _is_new(self, result: ReadResult) -> bool:
         index, value, _, _ = result
@@ -178,7 +224,7 @@ class BlockingQuery:
 
     def _finish(self) -> None:
         """End the wait and respond with the current value, even if it has not changed."""
-        self._read(True)
+        self._read_when_current(True)
 
     def _respond(self, result: ReadResult) -> None:
         self._cancel_watch()
@@ -197,6 +243,8 @@ class BlockingQuery:
         timer, self._timer = self._timer, None
         if timer is not None:
             self._server.blocking -= 1
+            if self._read_indexes is not None:
+                self._read_indexes.unwatch(self._give_up)
             if timer.active():
                 timer.cancel()
 

@@ -20,12 +20,13 @@ from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import SLICE_SECONDS, DoorContext
+from txconsul.door.follower_reads import FollowerReads
 from txconsul.door.forwarding import Forwarding
 from txconsul.door.method_registry import Endpoint, Read, ReadResponse, Rule, ServerMethod, T, Write
 from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import Destination, place
 from txconsul.door.retries import Retry
-from txconsul.door.server_context import ServerContext
+from txconsul.door.server_context import ReadIndexes, ServerContext
 from txconsul.door.writes import Writes
 from txconsul.driver import TimeSlicer
 from txconsul.errors import (
@@ -74,10 +75,13 @@ class Door:
         #: The long work of forwarded calls does not wait behind that of this agent's own clients.
         self._forwarded_slices = TimeSlicer(context.clock, SLICE_SECONDS)
         self._forwarding = Forwarding(context, self._hold)
+        self._follower_reads: FollowerReads | None = None
         if isinstance(context, ServerContext):
             #: For reads and writes of the state. A client agent forwards them all.
             self._server = context
             self._writes = Writes(context, self._timers, self._forwarded_slices, self._route, self._hold)
+            if (indexes := context.read_indexes) is not None:
+                self._follower_reads = FollowerReads(context, indexes, self._evaluate, self._route, self._forwarding)
         for name, timer in self._timers.items():
             endpoint = methods[name]
             if isinstance(endpoint, Read):
@@ -161,6 +165,8 @@ class Door:
                 return self._run_timed(endpoint, request, self.context.authorize(context, endpoint))
             except _NOT_YET:
                 return self._retry_when_ready(Failure(), endpoint, request, context, retry)
+        if self._follower_reads is not None and where is Destination.LEADER and endpoint.reads_state:
+            return self._follower_reads.read(endpoint, request, context, retry)
         return self._forwarding.forward(endpoint, request, context, retry, where)
 
     def _retry_when_ready(
@@ -210,7 +216,7 @@ class Door:
         if server.closing:
             raise NoLeader()
         obstacle = self._obstacle()
-        if obstacle and type(context) is Relayed:
+        if (obstacle or server.status.is_replica) and type(context) is Relayed:
             raise self._no_leader_error()  # another server may be able to respond
         if now >= retry.until:
             if failure is not None and not (obstacle and failure.check(NoLeader)):
@@ -289,8 +295,14 @@ class Door:
         failure.trap(NoLeader)
         return self._hold(endpoint, request, context, retry, failure)
 
-    def _evaluate(self, endpoint: Read | ServerMethod, request: Any, context: Context) -> object:
-        """Authorize and run a read. It becomes a blocking query if its index is not new."""
+    def _evaluate(
+        self, endpoint: Read | ServerMethod, request: Any, context: Context, indexes: ReadIndexes | None = None
+    ) -> object:
+        """
+        Authorize and run a read. It becomes a blocking query if its index is not new.
+
+        @param indexes: if a follower serves a read that must not be stale.
+        """
         authorizer = self._server.authorize(context, endpoint)
         if isinstance(endpoint, ServerMethod):
             return self._run_timed(endpoint, request, authorizer)
@@ -300,14 +312,14 @@ class Door:
         if type(outcome) is Deferred:
             outcome.addCallback(self._count_query, endpoint, request)
             if request.options.min_query_index > 0 and not server.closing:
-                return BlockingQuery(server, endpoint, request, context, False, outcome).done
+                return BlockingQuery(server, endpoint, request, context, False, outcome, indexes).done
             return outcome.addCallback(lambda result: server.read_response(*result))
         index, value, view, hidden = outcome
         if endpoint.counted_as:
             self._queries[endpoint.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
             absent = endpoint.absent is not None and endpoint.absent(value)
-            return BlockingQuery(server, endpoint, request, context, absent).done
+            return BlockingQuery(server, endpoint, request, context, absent, None, indexes).done
         return server.read_response(index, value, view, hidden)
 
     def _count_query(self, result: ReadResult, endpoint: Read, request: Any) -> ReadResult:

@@ -51,6 +51,9 @@ FOLLOWED_SHARE = 0.3
 FOLLOWERS = 2
 #: The share of simulations whose agents gossip with the transport C{tls}.
 TLS_SHARE = 0.2
+#: The share of simulations with read replicas, and of those whose followers serve reads.
+REPLICA_SHARE = 0.3
+FOLLOWER_READS_SHARE = 0.3
 TOKEN = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 ACL_CONFIGURATION: dict[str, object] = {
     "enabled": True,
@@ -61,8 +64,8 @@ ACL_CONFIGURATION: dict[str, object] = {
 
 def _configuration(seed: int, datacenters: Sequence[str]) -> dict[str, object]:
     """
-    The configuration of all agents. It has its own random generators, so that ACLs, events and TLS do not change the
-    other choices of a simulation.
+    The configuration of all agents. It has its own random generators, so that these settings do not change the other
+    choices of a simulation.
     """
     rng, configuration = Random(f"guarded {seed}"), dict(CONFIGURATION)
     if rng.random() < ACL_SHARE:
@@ -72,6 +75,8 @@ def _configuration(seed: int, datacenters: Sequence[str]) -> dict[str, object]:
         configuration["kv_events"] = {"enabled": True}
     if Random(f"tls {seed}").random() < TLS_SHARE:
         configuration |= tls_configuration(datacenters)
+    if Random(f"follower reads {seed}").random() < FOLLOWER_READS_SHARE:
+        configuration["performance"] = {"raft_multiplier": 1, "follower_reads": True}
     return configuration
 
 
@@ -100,6 +105,9 @@ class AgentsWorld:
         for server in self.cluster.servers if is_wide else ():
             if server.configuration["datacenter"] == COPYING:
                 server.configuration |= REPLICATION
+        replicas = Random(f"replicas {seed}")
+        for _ in range(replicas.choice((1, 2)) if replicas.random() < REPLICA_SHARE else 0):
+            self.cluster.add(read_replica=True)
         self.clock = self.cluster.clock
         self.transcript = Transcript()
         self.histories_checked = 0

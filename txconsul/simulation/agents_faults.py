@@ -53,6 +53,9 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
         if len(self._cluster.agents) > 1:
             faults += [self._isolate, self._isolate_leader, self._cut_one_way, self._split, self._bridge]
             faults += [self._force_leave, self._remove_peer, self._transfer_leadership, self._add_agent]
+        self._replicas = [server for server in self._cluster.servers if server.configuration.get("read_replica")]
+        if self._replicas:
+            faults += [self._switch_replica]
         if self._remote_agents():
             faults += [self._cut_datacenters]
         for agent in self._cluster.agents.values():
@@ -133,6 +136,13 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
 
     def _transfer_leadership(self) -> None:
         self._request(self._random_process(), "POST", "/v1/operator/raft/transfer-leader")
+
+    def _switch_replica(self) -> None:
+        """A read replica restarts as a voter, or as a read replica again."""
+        agent = self._rng.choice(self._replicas)
+        self._crash(agent, False)
+        is_replica = agent.configuration["read_replica"] = not agent.configuration["read_replica"]
+        self._trace(f"*> {agent.name} will start as a {'read replica' if is_replica else 'voter'}")
 
     def _add_agent(self) -> None:
         """Add another agent permanently."""

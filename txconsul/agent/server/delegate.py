@@ -27,6 +27,7 @@ from txconsul.agent.server.bootstrap_expect import BootstrapExpect
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
 from txconsul.agent.server.datacenter_members import ServersOfPool
 from txconsul.agent.server.port import OwnPort
+from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
 from txconsul.agent.server.server import Server
 from txconsul.agent.server.server_leave import ServerLeave
 from txconsul.agent.server.settings import server_settings
@@ -108,6 +109,7 @@ class ServerDelegate(MultiService):
             metrics=metrics,
             group=group,
             forwarder=forwarder,
+            leaders=RoutedLeaders(routing),
             other_datacenters=routing.other_datacenters,
             acl=_acl_context(
                 configuration, tokens, network, environment, stores, lambda: self.server.duties.acl_replication_status()
@@ -133,7 +135,10 @@ class ServerDelegate(MultiService):
             self.server.consensus,
             network.clock,
         )
-        if configuration.bootstrap_expect > 1:
+        self._replica = ReadReplica(configuration, pools, group.parts, network.clock)
+        if configuration.read_replica:
+            self._replica.setServiceParent(self)
+        elif configuration.bootstrap_expect > 1:
             self._bootstrap_expect.setServiceParent(self)
         if configuration.auto_encrypt.allow_tls:
             MeshTrust(self.server.store, network.clock, tls).setServiceParent(self)
@@ -167,6 +172,7 @@ class ServerDelegate(MultiService):
             self._check_acl_setting(event)
             self.server.duties.reconcile.member_changed(event.member, reaped=event.kind is EventKind.REAP)
             self._bootstrap_expect.try_bootstrap()
+            self._replica.member_changed(event.member)
 
     def _check_acl_setting(self, event: MemberEvent) -> None:
         """Log an error if only some servers have ACLs enabled: the others permit everything."""
@@ -195,6 +201,7 @@ class ServerDelegate(MultiService):
         return [
             reloading.snapshots(self.server.consensus),
             reloading.at_once(self._pools.change_tls),
+            reloading.at_once(self._replica.change),
             reloading.at_once(lambda _: self.port.port.close_anonymous_connections()),
             reloading.at_once(self.port.change),
             reloading.at_once(self.rate_limiters.change),

@@ -26,6 +26,7 @@ from txconsul.agent.server.state_machine_metrics import MeasuredMachine
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus, Observer
+from txconsul.consensus.read_indexes import Leaders, ReadIndexes
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.authorizer import TokenResolver
@@ -109,6 +110,7 @@ class Server(MultiService, Observer):
         metrics: Metrics | None = None,
         group: Group | None = None,
         forwarder: RequestForwarder | None = None,
+        leaders: Leaders | None = None,
         other_datacenters: Callable[[], list[str]] = list,
         acl: ACLContext | None = None,
         acl_default_allow: bool = True,
@@ -121,6 +123,7 @@ class Server(MultiService, Observer):
         @param metrics: the agent's metrics.
         @param group: the members of the datacenter; None for this server alone.
         @param forwarder: the way to other servers and to C{other_datacenters}.
+        @param leaders: the way to get read indexes.
         @param acl: what the ACL methods need.
         @param acl_default_allow: whether C{acl.default_policy} is C{allow}, also while ACLs are disabled.
         @param remote_tokens: makes the token resolver if another datacenter has the tokens; C{Ask} calls the door.
@@ -199,8 +202,13 @@ class Server(MultiService, Observer):
             )
             recorder.setServiceParent(self)
             kv_events = recorder.feed
+        self._leaders = leaders
+        read_indexes = None
+        if settings.follower_reads and leaders is not None:
+            read_indexes = ReadIndexes(self.consensus, leaders, clock, settings.hold_timeout, metrics)
+            read_indexes.setServiceParent(self)
         self.context = ServerContext(
-            status=AgentStatus(settings.datacenter, True, False, False, False),
+            status=AgentStatus(settings.datacenter, True, False, False, False, settings.read_replica),
             ask=self._ask,
             store=self.store,
             consensus=self.consensus,
@@ -228,6 +236,8 @@ class Server(MultiService, Observer):
             kv_events=kv_events,
             key_replications=lambda: self.duties.key_replication_status(),
             get_agent=get_agent,
+            read_indexes=read_indexes,
+            risks_promotion=self._risks_promotion,
         )
         self._new_tokens = NewTokens(self.context)
         methods = METHODS
@@ -255,6 +265,13 @@ class Server(MultiService, Observer):
     def _ask(self, method: str, request: object, context: Context) -> object:
         """Call the door, for the parts that are made before it."""
         return self.door.call(method, request, context)
+
+    def _risks_promotion(self) -> bool:
+        """Whether this is a read replica without a vote, and not known to have a leader that leaves it so."""
+        consensus = self.consensus
+        if not self._settings.read_replica or self._leaders is None or consensus.has_vote:
+            return False
+        return not self._leaders.supports_replicas(consensus.leader_address)
 
     def _make_token_resolver(
         self, wall_ns: Callable[[], int], remote: Callable[[Ask, Store], TokenResolver] | None, metrics: Metrics

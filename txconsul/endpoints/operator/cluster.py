@@ -113,6 +113,8 @@ def transfer_leader(
     authorizer.require("write", "operator")
     if request.id and all(member.id != request.id for member in server.consensus.configuration.servers):
         raise InvalidRequest(f"Could not find address for server id {request.id}")
+    if server.autopilot.is_read_replica(request.id):
+        raise InvalidRequest(f"server {quote(request.id)} is a read replica, and cannot be the leader")
     done = server.consensus.transfer_leadership(request.id or None)
     return done.addCallbacks(lambda _: TransferLeaderResponse(success=True), _on_transfer_refused)
 

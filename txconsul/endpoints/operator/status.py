@@ -6,11 +6,14 @@ Source: Consul's documentation of the status HTTP API.
 
 from __future__ import annotations
 
+from twisted.internet.defer import Deferred
+
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import server
 from txconsul.door.server_context import ServerContext
+from txconsul.errors import NotReadyForConsistentReads
 from txconsul.records.catalog.requests import DCSpecificRequest
-from txconsul.records.raft.status import RaftStats
+from txconsul.records.raft.status import RaftStats, ReadIndex, ReadIndexRequest
 
 
 @server("Status.Leader", DCSpecificRequest, checks_token=False, reply=str)
@@ -32,12 +35,34 @@ def ping(server: ServerContext, request: DCSpecificRequest, authorizer: Authoriz
 
 @server("Status.RaftStats", DCSpecificRequest, checks_token=False)
 def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> RaftStats:
-    """The last log index and term of this server, for autopilot. During its start, it has no contact and no log."""
+    """
+    The last log index and term of this server, for autopilot. During its start, it has no contact and no log. A read
+    replica says the same to a leader that would promote a healthy one.
+    """
     stats = server.consensus.stats()
-    if not stats:
+    if not stats or server.risks_promotion():
         return RaftStats(last_contact="never", last_index=0, last_term=0)
     return RaftStats(
         last_contact=stats["last_contact"],
         last_index=int(stats["last_log_index"]),
         last_term=int(stats["last_log_term"]),
     )
+
+
+@server("Status.ReadIndex", ReadIndexRequest, checks_token=False, reply=ReadIndex)
+def read_index(
+    server: ServerContext, request: ReadIndexRequest, authorizer: Authorizer
+) -> ReadIndex | Deferred[ReadIndex]:
+    """
+    The index up to which a follower must apply the log before it reads. The leader returns it when it would serve the
+    read itself. This is never forwarded or held: after an error, the follower forwards its reads.
+    """
+    consensus, term = server.consensus, server.consensus.term
+
+    def applied_entry(_: object = None) -> ReadIndex:
+        if not server.status.is_leader or consensus.term != term or consensus.is_restoring:
+            raise NotReadyForConsistentReads()
+        return ReadIndex(index=consensus.applied_index, term=term)
+
+    waiting = consensus.verify() if request.consistent or not consensus.lease_valid() else None
+    return applied_entry() if waiting is None else waiting.addCallback(applied_entry)

@@ -1,0 +1,220 @@
+"""Linearizable reads at read replicas and followers, with a read index from the leader."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred, gatherResults
+
+from tests.agent.cluster.test_read_replicas import FAST, ReplicaTestCase, counter
+from txconsul.net.http.http1 import Response
+from txconsul.net.memory import Conditions
+from txconsul.testing.memory_agent import MemoryAgent
+
+ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
+
+
+def calls(server: MemoryAgent, method: str) -> int:
+    """How often a method of a server was called."""
+    assert server.agent is not None
+    return server.agent.server.door.asked[method]
+
+
+class ReadTestCase(ReplicaTestCase):
+    """Three voters, a replica and the key C{a}."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.replica = self.add_replica()
+        self.put("1")
+
+    def put(self, value: str) -> None:
+        """Write the key at the leader."""
+        self.assertEqual(self.leader.ask("PUT", "/v1/kv/a", value).text, "true")
+
+    def watch(self, query: str = "") -> Deferred[Response]:
+        """Start a blocking query at the replica."""
+        index = self.replica.ask("GET", "/v1/kv/a").index
+        waiting = self.replica.request("GET", f"/v1/kv/a?raw&index={index}{query}")
+        self.cluster.advance(0.1)
+        return waiting
+
+
+class ReadTests(ReadTestCase):
+    """Reads that do not block."""
+
+    def test_readsWrite(self) -> None:
+        """A read sees the write just before it, without waiting for the leader's next message, with fresh headers."""
+        for mode in ("default", "consistent"):
+            self.put(mode)
+            response = self.cluster.result(self.replica.request("GET", f"/v1/kv/a?raw&{mode}"), 0.02)
+            self.assertEqual(response.text, mode)
+            self.cluster.advance(0.05)
+            headers = self.replica.ask("GET", f"/v1/kv/a?{mode}").headers
+            self.assertEqual((headers["x-consul-knownleader"], headers["x-consul-lastcontact"]), ("true", "0"))
+        self.assertEqual(calls(self.leader, "KVS.Get"), 0)
+
+    def test_followers(self) -> None:
+        """A voter forwards reads, unless it has C{performance.follower_reads}."""
+        follower = self.follower
+        follower.ask("GET", "/v1/kv/a")
+        self.assertEqual(calls(self.leader, "KVS.Get"), 1)
+        follower.kill()
+        follower.configuration["performance"] = {"raft_multiplier": 1, "follower_reads": True}
+        follower.start()
+        self.cluster.advance(3.0)
+        self.put("2")
+        self.assertEqual(follower.ask("GET", "/v1/kv/a?raw").text, "2")
+        self.assertEqual(calls(self.leader, "KVS.Get"), 1)
+
+    def test_shared(self) -> None:
+        """Concurrent reads share a request."""
+        before = calls(self.leader, "Status.ReadIndex")
+        self.cluster.result(gatherResults([self.replica.request("GET", "/v1/kv/a") for _ in range(50)]))
+        self.assertLessEqual(calls(self.leader, "Status.ReadIndex") - before, 5)
+
+    def test_laterRead(self) -> None:
+        """A read that arrives while a request is in flight does not use its index."""
+        self.replica.ask("GET", "/v1/kv/a")
+        leader, before = self.leader, calls(self.leader, "Status.ReadIndex")
+        self.cluster.wire.between(self.replica.name, leader.name, Conditions(delay=0.05))
+        first = self.replica.request("GET", "/v1/kv/a?raw")
+        self.cluster.until(lambda: calls(leader, "Status.ReadIndex") > before)
+        self.put("2")
+        second = self.replica.request("GET", "/v1/kv/a?raw")
+        self.cluster.advance(0.005)
+        self.assertNoResult(first)
+        self.assertEqual(self.cluster.result(second).text, "2")
+        self.assertEqual(self.successResultOf(first).status, 200)
+
+    def test_consistent(self) -> None:
+        """A default read uses the leader's lease. A consistent one needs the other voters."""
+        leader = self.leader
+        self.replica.ask("GET", "/v1/kv/a")
+        self.cluster.part([leader.name, self.replica.name], {"server1", "server2", "server3"} - {leader.name})
+        self.assertEqual(self.replica.ask("GET", "/v1/kv/a").status, 200)
+        self.assertEqual(self.replica.ask("GET", "/v1/kv/a?consistent").status, 500)
+        self.assertEqual(self.replica.ask("GET", "/v1/kv/a").status, 500)
+
+    def test_behind(self) -> None:
+        """A replica that is behind forwards: one read after a short wait, the next at once. Then it serves again."""
+        self.replica.disk.sync_seconds = lambda: 2.0
+        self.put("2")
+        for seconds in (0.5, 0.02):
+            self.assertEqual(self.cluster.result(self.replica.request("GET", "/v1/kv/a?raw"), seconds).text, "2")
+        self.assertEqual(calls(self.leader, "KVS.Get"), 2)
+        self.assertGreaterEqual(counter(self.replica, "rpc.follower_read.forwarded"), 2)
+        self.replica.disk.sync_seconds = lambda: 0.0
+        self.cluster.advance(5.0)
+        self.replica.ask("GET", "/v1/kv/a")
+        self.assertEqual(calls(self.leader, "KVS.Get"), 2)
+
+    def test_newLeader(self) -> None:
+        """A read waits for the next leader, if this one stands still."""
+        self.leader.pause(20.0)
+        self.assertEqual(self.cluster.result(self.replica.request("GET", "/v1/kv/a?raw"), 7.0).text, "1")
+
+    def test_leaderData(self) -> None:
+        """What only the leader knows is read there."""
+        self.assertEqual(self.replica.ask("GET", "/v1/operator/autopilot/health").status, 200)
+        self.assertEqual(calls(self.leader, "Operator.ServerHealth"), 1)
+
+    def test_uncommittedRestore(self) -> None:
+        """A user's snapshot is not read while no majority has it."""
+        leader = self.leader
+        archive = leader.ask("GET", "/v1/snapshot").body
+        self.put("2")
+        voters = [self.cluster[name] for name in ("server1", "server2", "server3") if name != leader.name]
+        assert leader.agent is not None and self.replica.agent is not None
+        consensus, store = leader.agent.server.consensus, self.replica.agent.server.store
+        tables = store.tables
+        leader.request("PUT", "/v1/snapshot", archive).addErrback(lambda _: None)
+        self.cluster.until(lambda: consensus.is_restoring, 1.0)
+        self.cluster.part([leader.name, self.replica.name], [voter.name for voter in voters])
+        self.cluster.until(lambda: store.tables is not tables, 0.4)
+        self.assertEqual(self.replica.ask("GET", "/v1/kv/a?raw").text, "2")
+        leader.kill()
+        self.cluster.mend()
+        for _ in range(20):
+            self.assertEqual(self.replica.ask("GET", "/v1/kv/a?raw").text, "2")
+            self.cluster.advance(0.2)
+
+
+class BlockingTests(ReadTestCase):
+    """Blocking queries wait at the replica."""
+
+    def test_wakes(self) -> None:
+        """They return with a change, or when their time is up."""
+        for mode in ("", "&consistent"):
+            waiting = self.watch(mode)
+            self.cluster.advance(30.0)
+            self.assertNoResult(waiting)
+            self.put(f"new{mode}")
+            self.assertEqual(self.cluster.result(waiting, 0.2).text, f"new{mode}")
+        self.assertEqual(self.cluster.result(self.watch("&wait=3s"), 3.3).headers["x-consul-lastcontact"], "0")
+        self.assertEqual(calls(self.leader, "KVS.Get"), 0)
+
+    def test_newLeader(self) -> None:
+        """They stay there during an election."""
+        waiting = self.watch()
+        self.leader.kill()
+        self.cluster.advance(20.0)
+        self.put("2")
+        self.assertEqual(self.cluster.result(waiting, 0.2).text, "2")
+        self.assertEqual(calls(self.leader, "KVS.Get"), 0)
+
+    def test_behind(self) -> None:
+        """If changes no longer arrive, the leader gets them, with the rest of their wait."""
+        waiting = self.watch()
+        self.leader.ask("PUT", "/v1/kv/b", "1")
+        index = self.replica.ask("GET", "/v1/kv/b").index
+        unchanged = self.replica.request("GET", f"/v1/kv/b?index={index}&wait=32s")
+        self.cluster.advance(10.0)
+        self.replica.disk.full = True
+        self.put("2")
+        self.assertEqual(self.cluster.result(waiting, 5.0).text, "2")
+        self.cluster.advance(14.0)
+        self.assertNoResult(unchanged)
+        self.assertEqual(self.cluster.result(unchanged, 8.0).index, index)
+        assert self.replica.agent is not None
+        self.assertEqual(self.replica.agent.context.blocking, 0)
+
+    def test_cutOff(self) -> None:
+        """Without a leader they fail, instead of waiting for changes that cannot arrive."""
+        waiting = self.watch()
+        self.cluster.part([self.replica.name], ["server1", "server2", "server3"])
+        self.assertEqual(self.cluster.result(waiting, 20.0).text, "No cluster leader")
+
+
+class TokenTests(ReadTestCase):
+    """The token is resolved after the read index is applied."""
+
+    configuration = FAST | {
+        "acl": {
+            "enabled": True,
+            "default_policy": "deny",
+            "tokens": dict.fromkeys(("initial_management", "agent", "default"), ROOT),
+        }
+    }
+
+    def create_token(self) -> dict[str, str]:
+        """A token that may read everything."""
+        policies = {"Policies": [{"Name": "global-management"}]}
+        token: dict[str, str] = self.leader.ask("PUT", "/v1/acl/token", policies).json()
+        return token
+
+    def test_createdAndDeleted(self) -> None:
+        """A new token works at once, and a deleted one does not."""
+        token = self.create_token()
+        target = f"/v1/kv/a?token={token['SecretID']}"
+        self.assertEqual(self.replica.ask("GET", target).status, 200)
+        self.leader.ask("DELETE", f"/v1/acl/token/{token['AccessorID']}")
+        self.assertEqual(self.replica.ask("GET", target).status, 403)
+        self.assertEqual(calls(self.leader, "KVS.Get"), 0)
+
+    def test_wakes(self) -> None:
+        """A blocking query that wakes does not return the change to a token that the leader has deleted since."""
+        token = self.create_token()
+        waiting = self.watch(f"&token={token['SecretID']}")
+        self.replica.disk.sync_seconds = lambda: 0.05
+        self.put("2")
+        self.leader.ask("DELETE", f"/v1/acl/token/{token['AccessorID']}")
+        self.assertEqual(self.cluster.result(waiting).status, 403)

@@ -1,0 +1,286 @@
+"""Read replicas in a datacenter: how they join, that they get no vote, and which requests client agents send them."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+from twisted.logger import capturedLogs, formatEvent
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.configuration import ConfigurationError
+from txconsul.agent.pools import tags
+from txconsul.leader import raft_membership
+from txconsul.raft import autopilot
+from txconsul.records.raft.log import Suffrage
+from txconsul.testing import MemoryCluster
+from txconsul.testing.memory_agent import MemoryAgent
+
+FAST: dict[str, object] = {"performance": {"raft_multiplier": 1}}
+#: Long enough for autopilot to promote, demote or remove a server.
+AUTOPILOT_SECONDS = 35.0
+
+
+def restart_as_older(agent: MemoryAgent) -> None:
+    """Start a server again as a release that announces no features."""
+    agent.kill()
+    with patch.object(tags, "FEATURES", ()):
+        agent.start()
+
+
+def counter(agent: MemoryAgent, name: str) -> int:
+    """The value of a counter since the agent's start."""
+    assert agent.agent is not None
+    return int(agent.agent.context.metrics.counter(name).count)
+
+
+class ReplicaTestCase(SynchronousTestCase):
+    """Three voters."""
+
+    configuration = FAST
+
+    def setUp(self) -> None:
+        self.cluster = MemoryCluster(servers=3, configuration=self.configuration).start()
+        self.cluster.advance(3.0)
+
+    @property
+    def leader(self) -> MemoryAgent:
+        """The leader, once there is one."""
+        self.cluster.until(lambda: self.cluster.leader() is not None, 60.0)
+        leader = self.cluster.leader()
+        assert leader is not None
+        return leader
+
+    @property
+    def follower(self) -> MemoryAgent:
+        """A voter that does not lead."""
+        return next(server for server in self.cluster.servers if server is not self.leader)
+
+    def add_replica(self) -> MemoryAgent:
+        """Start a read replica, and give it the time to join."""
+        replica = self.cluster.add(read_replica=True)
+        replica.start()
+        self.cluster.advance(4.0)
+        return replica
+
+    def has_vote(self, server: MemoryAgent) -> bool | None:
+        """Whether a server has a vote; None if it is not in the Raft group."""
+        assert self.leader.agent is not None
+        members = self.leader.agent.server.consensus.configuration.servers
+        return next((member.suffrage == Suffrage.VOTER for member in members if member.id == server.node_id), None)
+
+    def transfer_to(self, server: MemoryAgent) -> None:
+        """Make a voter the leader."""
+        if server is not self.leader:
+            self.leader.ask("POST", f"/v1/operator/raft/transfer-leader?id={server.node_id}")
+            self.cluster.until(lambda: server.leads, 10.0)
+
+    def findings(self) -> dict[str, str]:
+        """The doctor's causes, by problem."""
+        diagnosis = self.leader.ask("GET", "/v1/txconsul/diagnosis").json()
+        return {finding["Problem"]: finding["Cause"] for finding in diagnosis["Findings"]}
+
+
+class MembershipTests(ReplicaTestCase):
+    """A read replica has no vote."""
+
+    def test_neverPromoted(self) -> None:
+        """It stays a non-voter, adds no failure tolerance, and every server shows what it is."""
+        replicas = [self.add_replica(), self.add_replica()]
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        self.assertEqual([self.has_vote(replica) for replica in replicas], [False, False])
+        for agent in (self.leader, replicas[0]):
+            state = agent.ask("GET", "/v1/operator/autopilot/state").json()
+            self.assertEqual((state["Healthy"], state["FailureTolerance"], len(state["Voters"])), (True, 1, 3))
+            self.assertEqual(set(state["ReadReplicas"]), {replica.node_id for replica in replicas})
+            shown = state["Servers"][replicas[0].node_id]
+            self.assertEqual(
+                (shown["ReadReplica"], shown["NodeType"], shown["Status"]), (True, "read-replica", "non-voter")
+            )
+        instances = self.leader.ask("GET", "/v1/catalog/service/consul").json()
+        self.assertEqual(
+            [row["Node"] for row in instances if row["ServiceMeta"]["read_replica"] == "true"], ["replica1", "replica2"]
+        )
+        self.assertEqual(self.findings(), {})
+
+    def test_noTransfer(self) -> None:
+        """Leadership is not transferred to it."""
+        replica, leader = self.add_replica(), self.leader
+        response = leader.ask("POST", f"/v1/operator/raft/transfer-leader?id={replica.node_id}")
+        self.assertEqual(response.status, 500)
+        self.assertIn("is a read replica", response.text)
+        self.assertIs(self.leader, leader)
+
+    def test_noQuorum(self) -> None:
+        """A leader and two replicas are no majority."""
+        replicas, leader = [self.add_replica(), self.add_replica()], self.leader
+        for server in self.cluster.servers:
+            if server is not leader and server not in replicas:
+                server.kill()
+        self.assertEqual(leader.ask("PUT", "/v1/kv/a", "1").status, 500)
+        self.cluster.advance(5.0)
+        self.assertIsNone(self.cluster.leader())
+
+    def test_slow(self) -> None:
+        """A replica that stands still delays no write, and catches up afterwards."""
+        replica = self.add_replica()
+        replica.pause(3.0)
+        started = self.cluster.clock.now
+        for number in range(20):
+            self.leader.ask("PUT", "/v1/kv/a", str(number))
+        self.assertLess(self.cluster.clock.now - started, 0.2)
+        self.cluster.advance(5.0)
+        self.assertEqual(replica.ask("GET", "/v1/kv/a?raw&stale").text, "19")
+
+    def test_voterBecomesReplica(self) -> None:
+        """A voter that restarts as a replica loses its vote, and gets it back when it restarts as a voter."""
+        server = self.follower
+        for is_replica in (True, False):
+            server.kill()
+            server.configuration["read_replica"] = is_replica
+            server.start()
+            self.cluster.advance(AUTOPILOT_SECONDS)
+            self.assertIs(self.has_vote(server), not is_replica)
+
+    def test_minQuorum(self) -> None:
+        """It keeps its vote while C{min_quorum} needs it, and the doctor says so."""
+        self.leader.ask("PUT", "/v1/operator/autopilot/configuration", {"MinQuorum": 3, "MaxTrailingLogs": 250})
+        server = self.follower
+        server.kill()
+        server.configuration["read_replica"] = True
+        server.start()
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        self.assertIs(self.has_vote(server), True)
+        self.assertIn(server.name, self.findings()["voting-replica"])
+
+    def test_leadingReplica(self) -> None:
+        """If it is elected before it has lost its vote, it transfers the leadership."""
+        server = self.follower
+        with patch.object(raft_membership, "demotions", lambda health, settings: []):
+            server.kill()
+            server.configuration["read_replica"] = True
+            server.start()
+            self.cluster.advance(5.0)
+            assert self.leader.agent is not None
+            self.leader.agent.server.consensus.transfer_leadership(server.node_id)
+            self.cluster.until(lambda: server.leads, 10.0)
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        self.assertIs(self.has_vote(server), False)
+
+
+class OlderServerTests(ReplicaTestCase):
+    """Servers that do not announce the feature would promote a replica."""
+
+    def test_waits(self) -> None:
+        """The replica is no server for the others until the last one is upgraded. Its log and the doctor say why."""
+        older = self.follower
+        restart_as_older(older)
+        self.cluster.advance(3.0)
+        with capturedLogs() as events:
+            replica = self.add_replica()
+        self.assertIn(
+            f"This read replica waits until all servers support read replicas. Upgrade or remove: {older.name}",
+            [formatEvent(event) for event in events],
+        )
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        self.assertIsNone(self.has_vote(replica))
+        self.assertIn("replica1 cannot join", self.findings()["replica-unsupported"])
+        older.kill()
+        older.start()
+        self.cluster.advance(5.0)
+        self.assertIs(self.has_vote(replica), False)
+
+    def test_olderLeaderLater(self) -> None:
+        """A leader that promotes every healthy non-voter does not promote it. It forwards its reads."""
+        replica, older = self.add_replica(), self.follower
+        restart_as_older(older)
+        self.cluster.advance(3.0)
+        self.transfer_to(older)
+
+        def promote_all(health: autopilot.Health, settings: autopilot.Settings, now: float) -> list[autopilot.Change]:
+            servers = {
+                id: server._replace(known=server.known._replace(read_replica=False))
+                for id, server in health.servers.items()
+            }
+            return autopilot.promotions(health._replace(servers=servers), settings, now)
+
+        self.patch(raft_membership, "promotions", promote_all)
+        self.patch(raft_membership, "demotions", lambda health, settings: [])
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        self.assertIs(self.has_vote(replica), False)
+        older.ask("PUT", "/v1/kv/a", "1")
+        served = counter(replica, "rpc.follower_read.served")
+        self.assertEqual(replica.ask("GET", "/v1/kv/a?raw").text, "1")
+        self.assertEqual(counter(replica, "rpc.follower_read.served"), served)
+        self.assertIn("replica1 will forward reads", self.findings()["replica-unsupported"])
+
+
+class ClientTests(ReplicaTestCase):
+    """Client agents read at replicas, and write at voters."""
+
+    def add_clients(self, count: int) -> list[MemoryAgent]:
+        """Start client agents."""
+        clients = [self.cluster.add(server=False) for _ in range(count)]
+        for client in clients:
+            client.start()
+        self.cluster.advance(5.0)
+        return clients
+
+    def calls(self, method: str, servers: list[MemoryAgent]) -> list[int]:
+        """How often each server's method was called."""
+        return [server.agent.server.door.asked[method] for server in servers if server.agent is not None]
+
+    def test_spread(self) -> None:
+        """All replicas get reads and no writes, and the leader gets no reads."""
+        replicas = [self.add_replica(), self.add_replica()]
+        for client in self.add_clients(8):
+            client.ask("PUT", "/v1/kv/a", client.name)
+            self.assertEqual(client.ask("GET", "/v1/kv/a?raw").text, client.name)
+        self.assertEqual(sum(self.calls("KVS.Get", replicas)), 8)
+        self.assertNotIn(0, self.calls("KVS.Get", replicas))
+        self.assertEqual(self.calls("KVS.Get", [self.leader]) + self.calls("KVS.Apply", replicas), [0, 0, 0])
+
+    def test_killed(self) -> None:
+        """A blocking query continues at a voter when the replica dies. Reads return to it after its restart."""
+        replica, (client,) = self.add_replica(), self.add_clients(1)
+        client.ask("PUT", "/v1/kv/a", "1")
+        waiting = client.request("GET", f"/v1/kv/a?raw&index={client.ask('GET', '/v1/kv/a').index}")
+        self.cluster.advance(1.0)
+        replica.kill()
+        client.ask("PUT", "/v1/kv/a", "2")
+        self.assertEqual(self.cluster.result(waiting, 1.0).text, "2")
+        replica.start()
+        self.cluster.advance(20.0)
+        self.assertEqual(client.ask("GET", "/v1/kv/a?raw").text, "2")
+        self.assertEqual(self.calls("KVS.Get", [replica]), [1])
+
+    def test_withoutLeader(self) -> None:
+        """A replica that is cut off from the voters does not hold the reads of client agents."""
+        replica, (client,) = self.add_replica(), self.add_clients(1)
+        client.ask("PUT", "/v1/kv/a", "1")
+        self.cluster.part([replica.name], ["server1", "server2", "server3"])
+        self.cluster.advance(3.0)
+        self.assertEqual(self.cluster.result(client.request("GET", "/v1/kv/a?raw"), 1.0).text, "1")
+
+
+class StartTests(SynchronousTestCase):
+    """A read replica starts no cluster."""
+
+    def test_bootstrapExpect(self) -> None:
+        """It does not count for C{bootstrap_expect}, even if it has the same setting."""
+        cluster = MemoryCluster(servers=3, configuration=FAST)
+        replica = cluster.add(read_replica=True)
+        replica.configuration["bootstrap_expect"] = 3
+        for name in ("server1", "server2", "replica1"):
+            cluster[name].start()
+        cluster.advance(20.0)
+        self.assertIsNone(cluster.leader())
+        cluster.start().advance(5.0)
+        self.assertEqual(replica.ask("PUT", "/v1/kv/a", "1").text, "true")
+
+    def test_refused(self) -> None:
+        """The setting, by either name, is refused on a client agent and with bootstrap mode."""
+        for name in ("read_replica", "non_voting_server"):
+            for keys in ({"server": False}, {"bootstrap": True}, {"bootstrap_expect": 1}):
+                agent = MemoryCluster(servers=0).add()
+                agent.configuration |= {name: True, **keys}
+                self.assertIn("'read_replica = true'", str(self.assertRaises(ConfigurationError, agent.start)))

@@ -1,0 +1,123 @@
+"""
+A read replica and the other servers: when it joins them, and how it gets read indexes.
+
+Consul's leaders and those of older releases add every server that they see in gossip, and promote it when it is
+healthy. So a new replica has the tags of a client agent until all servers announce the feature. If such a leader comes
+later, the replica stays, but does not report that it is healthy: see C{Status.RaftStats}.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.logger import Logger
+
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timers import cancel
+from txconsul.endpoints.operator import status
+from txconsul.errors import LeaderNotTracked
+from txconsul.records.raft.status import ReadIndex, ReadIndexRequest
+from txconsul.serf.members import Member
+from txconsul.serf.messages import Status
+from txconsul.serf.server_members import READ_REPLICAS, ServerParts, without_replica_support
+
+#: Seconds from a change of a server until all are looked at. The members of a pool do not arrive at once.
+SETTLE_SECONDS = 0.5
+#: Seconds between two log lines while nothing changes.
+REMIND_SECONDS = 60.0
+
+
+class RoutedLeaders:
+    """See L{txconsul.consensus.read_indexes.Leaders}."""
+
+    def __init__(self, routing: Routing) -> None:
+        self._router = routing.router
+        self._forwarder = routing.forwarder
+
+    def supports_replicas(self, address: str) -> bool:
+        server = self._router.at(address)
+        return server is not None and READ_REPLICAS in server.flags
+
+    def read_index(self, address: str, consistent: bool) -> Deferred[ReadIndex]:
+        server = self._router.at(address)
+        if server is None:
+            raise LeaderNotTracked()
+        return self._forwarder.ask(server, status.read_index.name, ReadIndexRequest(consistent=consistent))
+
+
+class ReadReplica(Service):
+    """Announces a new read replica as a server when it may join, and logs what it waits for."""
+
+    _log = Logger("txconsul.agent")
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        pools: Pools,
+        servers: Callable[[], Iterable[ServerParts]],
+        clock: IReactorTime,
+    ) -> None:
+        """@param servers: returns the servers that gossip knows."""
+        self._configuration = configuration
+        self._pools = pools
+        self._servers = servers
+        self._clock = clock
+        self._next_check: IDelayedCall | None = None
+
+    def startService(self) -> None:
+        """Start to look at the servers."""
+        super().startService()
+        self._pools.when_open().addCallback(lambda _: self._check_within(SETTLE_SECONDS))
+
+    def stopService(self) -> None:
+        """Stop looking."""
+        super().stopService()
+        cancel(self._next_check)
+
+    def change(self, configuration: Configuration) -> None:
+        """Use a reloaded configuration for the tags."""
+        self._configuration = configuration
+
+    def member_changed(self, member: Member) -> None:
+        """Gossip reports a change of a member of the LAN pool."""
+        if member.tags.get("role") == "consul":
+            self._check_within(SETTLE_SECONDS)
+
+    def _check_within(self, seconds: float) -> None:
+        call = self._next_check
+        if call is not None and call.active() and call.getTime() <= self._clock.seconds() + seconds:
+            return
+        cancel(call)
+        if self.running:
+            self._next_check = self._clock.callLater(seconds, self._check)
+
+    def _check(self) -> None:
+        node = self._pools.lan.node
+        if node is None or node.is_leaving:
+            return
+        servers = list(self._servers())
+        older = ", ".join(without_replica_support(servers))
+        if node.tags["role"] == "consul":
+            if older:
+                self._log.warn(
+                    "These servers do not support read replicas: {older}. While one of them leads, this replica"
+                    " forwards its reads and is reported as unhealthy",
+                    older=older,
+                )
+        elif older:
+            self._log.warn(
+                "This read replica waits until all servers support read replicas. Upgrade or remove: {older}",
+                older=older,
+            )
+            self._check_within(REMIND_SECONDS)
+        elif not any(server.status is Status.ALIVE and not server.read_replica for server in servers):
+            self._log.info("This read replica waits for a voting server in the gossip pool; see retry_join")
+            self._check_within(REMIND_SECONDS)
+        else:
+            self._log.info("All servers support read replicas, joining them")
+            self._pools.announce_server(self._configuration)

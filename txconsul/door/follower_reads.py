@@ -1,0 +1,77 @@
+"""
+Default and consistent reads at a read replica, or at a follower with C{performance.follower_reads}.
+
+A read waits until the leader's read index is applied here. Only then is its token resolved, and the state read. Without
+a read index it is forwarded, as by any follower.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+
+from txconsul.door.authorizer import TokenUnresolved
+from txconsul.door.blocking_query import Unfinished
+from txconsul.door.forwarding import Forwarding
+from txconsul.door.method_registry import Endpoint, Read, ReadResponse, ServerMethod
+from txconsul.door.request_routing import Destination, place
+from txconsul.door.retries import Retry
+from txconsul.door.server_context import ReadIndexes, ServerContext
+from txconsul.errors import NotYetWritten
+from txconsul.records.query import Context, ReadRequest
+
+#: The door's methods that authorize and run a read, and that route a request.
+Evaluate = Callable[[Read | ServerMethod, ReadRequest, Context, ReadIndexes], object]
+Route = Callable[[Endpoint, ReadRequest, Context, Retry | None], object]
+
+_Call = tuple[Read | ServerMethod, ReadRequest, Context, Retry | None]
+
+
+class FollowerReads:
+    """Serves the reads of one door that would otherwise go to the leader."""
+
+    def __init__(
+        self, server: ServerContext, indexes: ReadIndexes, evaluate: Evaluate, route: Route, forwarding: Forwarding
+    ) -> None:
+        self._server = server
+        self._indexes = indexes
+        self._evaluate = evaluate
+        self._route = route
+        self._forwarding = forwarding
+
+    def read(
+        self, endpoint: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None
+    ) -> object:
+        """Serve or forward a read that needs only the replicated state."""
+        call = endpoint, request, context, retry
+        waiting = self._indexes.wait(request.options.require_consistent) if self._server.status.caught_up else None
+        return self._forward(*call) if waiting is None else waiting.addCallback(self._on_index, call)
+
+    def _on_index(self, is_current: bool, call: _Call) -> object:
+        if not is_current:
+            return self._forward(*call)
+        try:
+            response = self._evaluate(call[0], call[1], call[2], self._indexes)
+        except TokenUnresolved as error:
+            return error.known.addCallback(lambda _: self._on_index(True, call))
+        except NotYetWritten:
+            return self._forward(*call)
+        if type(response) is Deferred:
+            return response.addCallback(self._respond, call)
+        return self._respond(response, call)
+
+    def _respond(self, response: object, call: _Call) -> object:
+        if type(response) is ReadResponse:  # it is as fresh as the leader's
+            return replace(response, last_contact=0.0, known_leader=True)
+        if type(response) is Unfinished:  # it must not be forwarded as it came
+            endpoint, _, context, _ = call
+            return self._forward(endpoint, response.request, Context(token=context.token, source=context.source), None)
+        return response
+
+    def _forward(self, endpoint: Endpoint, request: ReadRequest, context: Context, retry: Retry | None) -> object:
+        where = place(endpoint.rule, request.datacenter, False, self._server.status)
+        if where is Destination.HERE:  # this server was elected meanwhile
+            return self._route(endpoint, request, context, retry)
+        return self._forwarding.forward(endpoint, request, context, retry, where)
