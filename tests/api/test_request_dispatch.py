@@ -18,8 +18,10 @@ from txconsul.api.request_target import ReadDefaults
 from txconsul.api.responses import accepts_gzip
 from txconsul.api.route_table import ROUTES
 from txconsul.api.settings import HTTPSettings
-from txconsul.http.request import BodyTooLarge, Request
+from txconsul.http.parser import HeaderBlock
+from txconsul.http.request import BodyTooLarge, Head, Request
 from txconsul.http.response import Response
+from txconsul.records.query import Context
 
 
 def settings(**changes: Any) -> HTTPSettings:
@@ -47,11 +49,16 @@ class Asking:
     def __init__(self, **changes: Any) -> None:
         self.served = Served()
         self.api = API(self.served.door, settings(**changes), ROUTES)
+        self._heads: dict[str, Head] = {}
+
+    def head(self, method: bytes, target: bytes, lines: dict[bytes, bytes]) -> Head:
+        """The same object for the same request, as from a connection."""
+        return self._heads.setdefault(repr((method, target, lines)), Head(method, target, HeaderBlock(lines)))
 
     def raw(self, method: str, target: str, body: bytes = b"", **headers: str) -> Any:
         """Return the response, or a Deferred."""
         lines = {name.replace("_", "-").encode(): value.encode() for name, value in headers.items()}
-        head = repr((method, target, lines)).encode()
+        head = self.head(method.encode(), target.encode(), lines)
         return self.api(Request(method.encode(), target.encode(), lines, "127.0.0.1:4000", body=body, head=head))
 
     def ask(self, method: str, target: str, body: bytes = b"", **headers: str) -> Response:
@@ -158,7 +165,7 @@ class SharedCheckTests(SynchronousTestCase):
 
         def ask(method: bytes, client: str = "127.0.0.1:1", body: bytes = b"", **headers: str) -> Response:
             lines = {name.encode(): value.encode() for name, value in headers.items()}
-            head = b"" if body else repr((method, lines)).encode()
+            head = asking.head(method, b"/v1/kv/a", lines)
             found: Any = asking.api(Request(method, b"/v1/kv/a", lines, client, body=body, head=head))
             return found if isinstance(found, Response) else self.successResultOf(found)
 
@@ -171,6 +178,22 @@ class SharedCheckTests(SynchronousTestCase):
         self.assertEqual(ask(b"DELETE", "10.0.0.1:1").status, 200)
         self.assertEqual(ask(b"DELETE").status, 403)
         self.assertEqual(ask(b"GET").status, 404)
+
+    def test_sameHeadAfterNewDefaultToken(self) -> None:
+        """A repeated request without a token gets the default token of its own time."""
+        asking, tokens = Asking(), []
+        call = asking.served.door.call
+
+        def note_token(method: str, request: object, context: Context) -> object:
+            tokens.append(context.token)
+            return call(method, request, context)
+
+        self.patch(asking.served.door, "call", note_token)
+        for token in ("first", "second", ""):
+            asking.api.change_token(token)
+            for target in ("/v1/kv/a", "/v1/kv/a", "/v1/kv/b?token=own"):
+                asking.ask("GET", target)
+        self.assertEqual(tokens, ["first", "first", "own", "second", "second", "own", "", "", "own"])
 
     def test_headers(self) -> None:
         """Configured headers are in every answer, spelled as Go spells them."""

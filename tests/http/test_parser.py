@@ -267,16 +267,24 @@ class ReadingTests(SynchronousTestCase):
         self.assertIsNotNone(reader.receive(b"GET / HTTP/1.0\r\nX: 1\r\n\r\n"))
         self.assertRaises(RequestUnreadable, reader.receive, b"GET / HTTP/1.1\r\nX: 1\r\n\r\n")
 
-    def test_head(self) -> None:
-        """Each request has its own head, without its body and without other requests."""
-        heads = [put(b"Content-Length: 1", b"x")[:-5], get()[:-4], get(b"X: 1")[:-4]]
-        reader = RequestReader("c:1", rules())
-        requests = [
-            reader.receive(put(b"Content-Length: 1", b"x") + get() + get(b"X: 1")),
-            reader.next(),
-            reader.next(),
-        ]
-        self.assertEqual([request and request.head for request in requests], heads)
+    def test_cachedHeads(self) -> None:
+        """Requests with the same head share it, but have their own client and body."""
+        shared, data = rules(), put(b"Content-Length: 1", b"x")
+        first = RequestReader("a:1", shared).receive(data)
+        again = RequestReader("b:2", shared).receive(data[:-1] + b"y")
+        assert first is not None and again is not None
+        self.assertIs(again.head, first.head)
+        self.assertEqual((first.client, first.body, again.client, again.body), ("a:1", b"x", "b:2", b"y"))
+
+    def test_cachedHeadsAreBounded(self) -> None:
+        """The cache of heads has a fixed size, and takes no long ones."""
+        self.patch(parser, "CACHED_HEADS_MAX", 3)
+        shared = rules()
+        events([get(b"X: " + b"a" * parser.CACHED_HEAD_BYTES_MAX)], shared)
+        self.assertEqual(len(shared.heads), 0)
+        for number in range(100):
+            events([get(b"X: %d" % number)], shared)
+        self.assertEqual(len(shared.heads), 3)
 
 
 class LimitTests(SynchronousTestCase):

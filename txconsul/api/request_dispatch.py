@@ -24,17 +24,12 @@ from txconsul.api.settings import HTTPSettings
 from txconsul.door.long_reads import Steps
 from txconsul.driver import finish
 from txconsul.errors import Forbidden, TxconsulError
-from txconsul.http.bounded_cache import BoundedCache
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
-
-#: Request heads whose L{Call} is cached, and the longest of them.
-CACHED_HEADS_MAX = 4096
-CACHED_HEAD_BYTES_MAX = 1024
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 
@@ -69,13 +64,12 @@ class API:
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
         self.true_response = Response(200, settings.common_head + responses.JSON, b"true")
-        self._calls: BoundedCache[bytes, Call] = BoundedCache(CACHED_HEADS_MAX)
+        #: For requests without a token. A L{Call} that a head keeps is valid while this is the same object.
         self._anonymous = Context()
 
     def change_token(self, token: str) -> None:
         """Change the token for requests without one."""
         self._anonymous = Context(token=token)
-        self._calls.clear()
 
     def __call__(self, request: Request) -> Response | Deferred[Response]:
         """
@@ -84,7 +78,8 @@ class API:
         @return: a L{Response}, or a Deferred that always fires with one.
         """
         started = self._seconds()
-        call = self._calls.get(request.head)
+        head = request.head
+        call: Call | None = head.prepared if head is not None and head.prepared_by is self._anonymous else None
         try:
             if call is None:
                 resolved = self._resolve(request.method, request.target, self._context(request.headers))
@@ -92,8 +87,8 @@ class API:
                     return resolved
                 call = resolved
                 _apply_headers(call, request)  # an error in the headers is counted for the route
-                if 0 < len(request.head) <= CACHED_HEAD_BYTES_MAX:
-                    self._calls.offer(request.head, call)
+                if head is not None:
+                    head.prepared, head.prepared_by = call, self._anonymous
             if self.settings.write_networks and request.method not in _READING:
                 self._check_writer(request)
             result = call.action.serve(self, call, request)
@@ -116,11 +111,9 @@ class API:
 
     def token_of(self, request: Request) -> str:
         """The token whose permissions count for a request: its own, or the one of requests without a token."""
-        call = self._calls.get(request.head)
-        if call is not None:
-            return call.context.token
+        query = request.target.partition(b"?")[2]
         try:
-            token = parse_query(request.target.partition(b"?")[2]).get("token", [""])[0]
+            token = parse_query(query).get("token", [""])[0] if query else ""
         except BadQuery:
             token = ""
         return token or self._context(request.headers).token

@@ -7,7 +7,7 @@ Rule 2: input that two programs could read differently is refused: bare line fee
 together with C{Transfer-Encoding}.
 
 This module parses the request line, since Consul handles unknown methods itself; httptools (llhttp) parses the header
-lines. Clients repeat the same header lines, so the results are cached by their bytes.
+lines. Clients repeat the same header lines, and often the whole head, so the results are cached by their bytes.
 
 Sources: RFC 9112 (syntax, framing), RFC 9110 (Expect, Host); Go's net/http for statuses and messages, which Consul's
 clients see.
@@ -25,7 +25,7 @@ from msgspec import Struct
 
 from txconsul.http.body_reader import CHUNKED, BodyReader
 from txconsul.http.bounded_cache import BoundedCache
-from txconsul.http.request import BodyRefused, BodySink, BodyTooLarge, Request, RequestUnreadable
+from txconsul.http.request import BodyRefused, BodySink, BodyTooLarge, Head, Request, RequestUnreadable
 
 #: Consul's C{http_config.max_header_bytes} if it is unset, 0 or negative: Go's DefaultMaxHeaderBytes.
 HEADER_BYTES_MAX_DEFAULT = 1 << 20
@@ -41,6 +41,11 @@ HELD_BYTES_MAX = 32 << 20
 #: 20,000 short ones.
 CACHED_BLOCKS_BYTES_MAX = 16 << 20
 CACHED_BLOCK_BYTES_MAX = 2048
+#: Cached heads, and the longest of them.
+CACHED_HEADS_MAX = 4096
+CACHED_HEAD_BYTES_MAX = 1024
+#: A head counts once more for each such number of lines.
+_USUAL_LINES_MAX = 16
 #: The memory of a cached block and of each of its lines, beside their text.
 _BLOCK_BYTES, _LINE_BYTES = 400, 100
 
@@ -58,7 +63,7 @@ _match_other_version = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+ [^\x00-\x20\x7
 _search_bare_line_feed = re.compile(rb"(?<!\r)\n").search
 
 
-class _Block(Struct, gc=False):
+class HeaderBlock(Struct, gc=False):
     """
     The version and the header lines of a request. It receives httptools' callbacks.
 
@@ -109,7 +114,7 @@ class _Block(Struct, gc=False):
             self.flags |= _EXPECT_CONTINUE if value.lower() == b"100-continue" else _EXPECT_OTHER
 
 
-def _parse_block(block: bytes) -> _Block:
+def _parse_block(block: bytes) -> HeaderBlock:
     """
     Parse the rest of a head, from the last digit of its version.
 
@@ -118,7 +123,7 @@ def _parse_block(block: bytes) -> _Block:
     """
     if block.count(b"\n") != block.count(b"\r\n"):
         raise RequestUnreadable(400, _LONE_LINE_FEED)  # checked first, as for a head that arrives in parts
-    parsed = _Block()
+    parsed = HeaderBlock()
     try:
         httptools.HttpRequestParser(parsed).feed_data(b"GET / HTTP/1.1%b\r\n\r\n" % block[1:])
     except httptools.HttpParserUpgrade:
@@ -138,6 +143,32 @@ def _parse_block(block: bytes) -> _Block:
     return parsed
 
 
+def _request_line_error(head: bytes) -> RequestUnreadable:
+    if _match_other_version(head) is not None:
+        return RequestUnreadable(505, "unsupported protocol version")
+    return RequestUnreadable(400, "malformed request line")
+
+
+def _normalize_target(method: bytes, target: bytes) -> bytes:
+    """
+    Replace an absolute target by its path.
+
+    @raise RequestUnreadable: the target is not valid for the method (RFC 9112, 3.2).
+    """
+    if method == b"CONNECT":
+        raise RequestUnreadable(405)
+    if target == b"*" and method == b"OPTIONS":
+        return target
+    scheme, separator, rest = target.partition(b"://")
+    if not separator or scheme.lower() not in (b"http", b"https"):
+        raise RequestUnreadable(400, _BAD_TARGET)
+    authority = re.split(rb"[/?]", rest, maxsplit=1)[0]
+    path = rest[len(authority) :]
+    if not authority:
+        raise RequestUnreadable(400, _BAD_TARGET)
+    return path if path.startswith(b"/") else b"/" + path
+
+
 class Rules:
     """
     What all connections of a listener share: limits, and the decision about bodies.
@@ -146,29 +177,48 @@ class Rules:
     @param take_body: called with the complete head of a request with a body. Returns the limit in bytes, and the sink
         for the body or None to keep it in memory. If it raises an error, the body is refused.
 
-    @ivar blocks: parsed header blocks, by their bytes.
+    @ivar blocks: parsed header blocks, by their bytes; C{heads}: whole heads.
     @ivar held: bytes that unfinished requests hold in memory.
     @ivar held_max: the limit for C{held}. It is never smaller than the largest body that the application accepts.
     @ivar unfinished: the number of unfinished requests.
     """
 
-    __slots__ = ("blocks", "head_bytes_max", "held", "held_max", "take_body", "unfinished")
+    __slots__ = ("blocks", "head_bytes_max", "heads", "held", "held_max", "take_body", "unfinished")
 
     def __init__(self, header_bytes_max: int, take_body: Callable[[Request], tuple[int, BodySink | None]]) -> None:
         limit = header_bytes_max if header_bytes_max > 0 else HEADER_BYTES_MAX_DEFAULT
         self.head_bytes_max = limit + HEADER_BYTES_SLACK
         self.take_body = take_body
-        self.blocks: BoundedCache[bytes, _Block] = BoundedCache(CACHED_BLOCKS_BYTES_MAX)
+        self.blocks: BoundedCache[bytes, HeaderBlock] = BoundedCache(CACHED_BLOCKS_BYTES_MAX)
+        self.heads: BoundedCache[bytes, Head] = BoundedCache(CACHED_HEADS_MAX)
         self.held = 0
         self.held_max = HELD_BYTES_MAX
         self.unfinished = 0
 
-    def parse_block(self, lines: bytes) -> _Block:
-        """Parse and cache a header block; see L{_parse_block}."""
-        block = _parse_block(lines)
-        if len(lines) <= CACHED_BLOCK_BYTES_MAX:
-            self.blocks.offer(lines, block, _BLOCK_BYTES + block.lines * _LINE_BYTES + 2 * len(lines))
-        return block
+    def parse_head(self, data: bytes) -> Head:
+        """
+        Parse and cache a head, without the empty line at its end.
+
+        @raise RequestUnreadable: it is malformed or too long.
+        """
+        size = len(data)
+        if size + 4 > self.head_bytes_max:
+            raise RequestUnreadable(431)
+        match = _match_head(data)
+        if match is None:
+            raise _request_line_error(data)
+        method, target, lines = match.groups()
+        block = self.blocks.get(lines)
+        if block is None:
+            block = _parse_block(lines)
+            if len(lines) <= CACHED_BLOCK_BYTES_MAX:
+                self.blocks.offer(lines, block, _BLOCK_BYTES + block.lines * _LINE_BYTES + 2 * len(lines))
+        if target[0] != 47 or method == b"CONNECT":
+            target = _normalize_target(method, target)
+        head = Head(method, target, block)
+        if size <= CACHED_HEAD_BYTES_MAX:
+            self.heads.offer(data, head, 1 + block.lines // _USUAL_LINES_MAX)
+        return head
 
 
 class RequestReader:
@@ -236,7 +286,7 @@ class RequestReader:
             if end and data[0] != 13:
                 if rest:
                     self.hold(rest)
-                return self._parse_head(head)
+                return self._start_request(head)
         self.hold(data)
         return self.next()
 
@@ -269,21 +319,15 @@ class RequestReader:
             self._line_seen = False
             self._release()
         self._skip(end + 4)
-        return self._parse_head(data[at:end])
+        return self._start_request(data[at:end])
 
-    def _parse_head(self, head: bytes) -> Request | None:
-        """Parse a head without the empty line at its end. The held bytes start with its body."""
-        rules = self._rules
-        if len(head) + 4 > rules.head_bytes_max:
-            raise RequestUnreadable(431)
-        match = _match_head(head)
-        if match is None:
-            raise self._request_line_error(head)
-        method, target, lines = match.groups()
-        block = rules.blocks.get(lines) or rules.parse_block(lines)
-        request = Request(method, target, block.headers, self.client, block.version, block.keep_alive, b"", None, head)
-        if target[0] != 47 or method == b"CONNECT":
-            self._normalize_target(request)
+    def _start_request(self, data: bytes) -> Request | None:
+        """@param data: a head without the empty line at its end. The held bytes start with its body."""
+        head = self._rules.heads.get(data) or self._rules.parse_head(data)
+        block = head.block
+        request = Request(
+            head.method, head.target, block.headers, self.client, block.version, block.keep_alive, b"", None, head
+        )
         return self._start_body(request, block) if block.has_body else request
 
     def make_last(self) -> None:
@@ -342,7 +386,7 @@ class RequestReader:
         if not self._line_seen and data.find(b"\n", start) >= 0:
             line = bytes(data)
             if _match_head(line) is None:
-                raise self._request_line_error(line)
+                raise _request_line_error(line)
             self._line_seen = True
         if _search_bare_line_feed(data, start) is not None:
             raise RequestUnreadable(400, _LONE_LINE_FEED)
@@ -352,34 +396,7 @@ class RequestReader:
         self._count(len(data))
         return None
 
-    @staticmethod
-    def _request_line_error(head: bytes) -> RequestUnreadable:
-        if _match_other_version(head) is not None:
-            return RequestUnreadable(505, "unsupported protocol version")
-        return RequestUnreadable(400, "malformed request line")
-
-    @staticmethod
-    def _normalize_target(request: Request) -> None:
-        """
-        Replace an absolute target by its path.
-
-        @raise RequestUnreadable: the target is not valid for the method (RFC 9112, 3.2).
-        """
-        if request.method == b"CONNECT":
-            raise RequestUnreadable(405)
-        target = request.target
-        if target == b"*" and request.method == b"OPTIONS":
-            return
-        scheme, separator, rest = target.partition(b"://")
-        if not separator or scheme.lower() not in (b"http", b"https"):
-            raise RequestUnreadable(400, _BAD_TARGET)
-        authority = re.split(rb"[/?]", rest, maxsplit=1)[0]
-        path = rest[len(authority) :]
-        if not authority:
-            raise RequestUnreadable(400, _BAD_TARGET)
-        request.target = path if path.startswith(b"/") else b"/" + path
-
-    def _start_body(self, request: Request, block: _Block) -> Request | None:
+    def _start_body(self, request: Request, block: HeaderBlock) -> Request | None:
         if block.flags & _EXPECT_OTHER:
             raise RequestUnreadable(417)
         length = block.length

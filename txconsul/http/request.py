@@ -4,11 +4,14 @@ An HTTP request as the application receives it, the interface of a body's sink, 
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
 
 from txconsul.errors import PeerMisbehaved, TooLarge
+
+if TYPE_CHECKING:
+    from txconsul.http.parser import HeaderBlock
 
 
 class BodySink(Protocol):
@@ -22,6 +25,22 @@ class BodySink(Protocol):
 
     def abandon(self) -> object:
         """The rest of the body will not arrive. Called at most once, and never after a complete request."""
+
+
+class Head(Struct, gc=False):
+    """
+    A parsed request line with its header lines; see L{Request}. Clients repeat themselves, so requests with the same
+    bytes in their head usually share one.
+
+    @ivar prepared: for the application, to keep what follows from the head alone.
+    @ivar prepared_by: for the application, to recognize whether C{prepared} is its own and still valid.
+    """
+
+    method: bytes
+    target: bytes
+    block: HeaderBlock
+    prepared: Any = None
+    prepared_by: object = None
 
 
 class Request(Struct, gc=False):
@@ -38,8 +57,7 @@ class Request(Struct, gc=False):
     @ivar keep_alive: whether the client allows further requests on the connection.
     @ivar body: the whole body, or C{b""} if C{sink} has it.
     @ivar sink: the L{BodySink} that has stored the complete body.
-    @ivar head: the request line and the header lines as received; empty if the request was not parsed. Clients repeat
-        their requests, so results that depend on the head alone can be cached by these bytes.
+    @ivar head: None if the request was not received on a connection.
     """
 
     method: bytes
@@ -50,7 +68,7 @@ class Request(Struct, gc=False):
     keep_alive: bool = True
     body: bytes = b""
     sink: Any = None
-    head: bytes = b""
+    head: Head | None = None
 
     def header(self, name: bytes) -> bytes | None:
         """The value of a header, by its lower-case name."""
