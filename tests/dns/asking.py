@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.testing import StringTransport
 
 from tests.endpoints.serving import Served
@@ -47,6 +47,13 @@ def question(name: str, kind: str = "A", size: int | None = None, options: Any =
     if size is not None:
         message.additional.append(EDNS(size, tuple(options)).record())
     return encode(message)
+
+
+def responses(server: DNSServer, packet: bytes, udp: bool = True, client_address: str = "") -> list[bytes]:
+    """Send bytes to a server. The list has its response, now or later, unless there is none."""
+    sent: list[bytes] = []
+    maybeDeferred(server.respond, packet, udp, client_address).addCallback(lambda got: got and sent.append(got))
+    return sent
 
 
 def show(record: Record) -> str:
@@ -163,16 +170,7 @@ class Asking:
 
     def send(self, packet: bytes, udp: bool = True) -> list[bytes]:
         """Send bytes, and return the answer: empty, or one message."""
-        sent: list[bytes] = []
-        if udp:
-            kept = self.server.udp_cache.get(packet[2:])
-        else:
-            kept = self.server.tcp_cache.get(packet[2:])
-        if kept is not None:
-            sent.append(packet[:2] + kept)
-        else:
-            self.server.answer(packet, udp, sent.append)
-        return sent
+        return responses(self.server, packet, udp)
 
     def ask(self, name: str, kind: str = "A", size: int | None = None, udp: bool = True, options: Any = ()) -> Message:
         """The answer to a question."""

@@ -101,8 +101,7 @@ class NodeTests(SynchronousTestCase):
         """Without a leader, and without C{allow_stale}, the answer is an error after the hold timeout."""
         asking = Asking(allow_stale=False)
         asking.served.context.status = AgentStatus("dc1", True, False, False, False)
-        sent: list[bytes] = []
-        asking.server.answer(b"\0\7\1\0\0\1\0\0\0\0\0\0\2n1\4node\6consul\0\0\1\0\1", True, sent.append)
+        sent = asking.send(b"\0\7\1\0\0\1\0\0\0\0\0\0\2n1\4node\6consul\0\0\1\0\1")
         self.assertEqual(sent, [])
         asking.served.clock.advance(8)
         self.assertEqual(sent[0][3] & 15, SERVFAIL)

@@ -117,7 +117,7 @@ class CachedTests(SynchronousTestCase):
         self.assertEqual(len(asking.ask("q.query.consul").answer), 1)
         asking.service("n2", "10.0.0.2", "web")
         self.assertEqual(len(asking.ask("q.query.consul").answer), 1)
-        self.assertEqual(len(asking.server.udp_cache), 0)
+        self.assertEqual(asking.server.cache.watched(), 0)
         asking.cached.clock.advance(11)
         self.assertEqual(len(asking.ask("q.query.consul").answer), 2)
         # all clients share one answer, whatever their addresses

@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.dns.asking import question, show
+from tests.dns.asking import question, responses, show
 from txconsul.dns.catalog_lookups import MISSING_METHOD_SECONDS, MissingMethods
 from txconsul.dns.message import NOERROR, NXDOMAIN, Message, decode
 from txconsul.errors import UnknownMethod
@@ -77,11 +77,10 @@ class ClusterTests(SynchronousTestCase):
 
     def ask(self, agent: str, name: str, kind: str = "A") -> Message:
         """The response of an agent."""
-        responses: list[bytes] = []
         running: Any = self.cluster[agent].agent
-        running.listeners.dns.answer(question(name, kind), True, responses.append)
-        self.cluster.until(lambda: bool(responses))
-        return decode(responses[0])
+        sent = responses(running.listeners.dns, question(name, kind))
+        self.cluster.until(lambda: bool(sent))
+        return decode(sent[0])
 
     def names(self, agent: str) -> dict[str, str]:
         """The results of reverse lookups of all addresses."""

@@ -64,7 +64,9 @@ class RecursorTests(SynchronousTestCase):
             self.assertEqual(self.answers(name), [alias, "db.example. 60 A 1.2.3.4"])
             self.assertEqual(self.answers(name, "AAAA"), [alias, f"db.example. 60 AAAA {V6}"])
         self.assertEqual(self.answers("db.service.consul", "TXT")[1:], ["db.example. 60 TXT x"])
-        self.assertEqual(len(self.asking.server.udp_cache), 0)
+        self.records = chain("db.example", "b.example")
+        for name in ("db.service.consul", "ext.node.consul"):
+            self.assertEqual(self.answers(name)[-1], "b.example. 60 A 1.2.3.4")
 
     def test_bothFamilies(self) -> None:
         """SRV and ANY get the addresses of both families, after one copy of the chain."""

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from tests.dns.asking import Asking, question, show
+from tests.dns.asking import Asking, question, responses, show
 from txconsul.codec.json import decode as decode_json
 from txconsul.dns.cache import AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, EDNS, NOERROR, NXDOMAIN, SERVFAIL
@@ -97,9 +97,9 @@ class QueryTests(SynchronousTestCase):
         """An answer is cached until its prepared query, its service, or a query with the same name changes."""
         id = self.put("all")
         self.assertEqual(len(self.asking.answers("all.query.consul")), 2)
-        self.assertEqual(len(self.asking.server.udp_cache), 1)
+        self.assertEqual(self.asking.server.cache.watched(), 1)
         self.asking.service("n3", "10.0.0.3", "web")
-        self.assertEqual(len(self.asking.server.udp_cache), 0)
+        self.assertEqual(self.asking.server.cache.watched(), 0)
         self.assertEqual(len(self.asking.answers("all.query.consul")), 3)
         self.put("all", "update", id, OnlyPassing=True)
         self.assertEqual(len(self.asking.answers("all.query.consul")), 2)
@@ -167,10 +167,11 @@ class QueryTests(SynchronousTestCase):
                     ("t-web.query.consul", "A"),
                 ):
                     kept = self.asking.ask(name, record_type)
-                    self.asking.server.udp_cache, old = AnswerCache(), self.asking.server.udp_cache
+                    server = self.asking.server
+                    server.cache, old = AnswerCache(self.asking.served.door), server.cache
                     fresh = self.asking.ask(name, record_type)
-                    self.asking.server.udp_cache.clear()
-                    self.asking.server.udp_cache = old
+                    server.cache.close()
+                    server.cache = old
                     self.assertEqual(sorted(map(show, kept.answer)), sorted(map(show, fresh.answer)))
                     self.assertEqual(kept.rcode, fresh.rcode)
 
@@ -181,11 +182,10 @@ class QueryTests(SynchronousTestCase):
         self.put("near", Near="_ip")
         packet = question("near.query.consul")
         for number in (1, 2, 1):
-            sent: list[bytes] = []
-            self.asking.server.answer(packet, True, sent.append, f"10.0.0.{number}")
+            sent = responses(self.asking.server, packet, True, f"10.0.0.{number}")
             first = sent[0].index(b"\0\4\n\0\0") + 5
             self.assertEqual(sent[0][first], number)
-        self.assertEqual(len(self.asking.server.udp_cache), 0)
+        self.assertEqual(self.asking.server.cache.watched(), 0)
         subnet = (CLIENT_SUBNET, b"\0\1\x20\0\n\0\0\2")
         for _ in range(10):
             reply = self.asking.ask("near.query.consul", size=1232, options=[subnet])
@@ -217,4 +217,4 @@ class QueryTests(SynchronousTestCase):
         self.successResultOf(applied)
         self.assertEqual(self.asking.ask("n-x.query.consul").rcode, SERVFAIL)
         self.assertEqual(self.asking.ask("n-y.query.consul").rcode, NXDOMAIN)
-        self.assertEqual(len(self.asking.server.udp_cache), 1)
+        self.assertEqual(self.asking.server.cache.watched(), 1)

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
-from functools import partial
 from random import Random
 from typing import Any
 
+from twisted.internet.defer import maybeDeferred
 from twisted.internet.testing import StringTransportWithDisconnection
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.dns.asking import Asking, FakePlace, question, show
-from txconsul.dns.cache import QUERIES_MAX, VARIANTS, AnswerCache
 from txconsul.dns.catalog_lookups import STALE_SECONDS
 from txconsul.dns.message import (
     BADVERS,
@@ -174,17 +172,14 @@ class KeepingTests(SynchronousTestCase):
         self.assertLess(max(counts.values()), 1.2 * 6000)
         self.assertLess(asking.served.door.asked["Health.ServiceNodes"], 20000 / 40)
 
-    def test_notKept(self) -> None:
-        """Questions with EDNS options, and answers that may not be stale, are made each time."""
-        asking = Asking()
-        for _ in range(2):
-            asking.ask("web.service.consul", size=1232, options=[(10, b"12345678")])
-        strict = Asking(allow_stale=False)
-        strict.ask("web.service.consul")
-        bounded = Asking(max_stale=10.0)
-        bounded.ask("web.service.consul")
-        for one in (asking, strict, bounded):
-            self.assertEqual(len(one.server.udp_cache), 0)
+    def test_notStale(self) -> None:
+        """If responses may not be stale, or only a little, each query makes a read."""
+        for asking in (many(2, allow_stale=False), many(2, max_stale=10.0)):
+            for _ in range(3):
+                asking.ask("many.service.consul")
+                asking.ask("n00.node.consul")
+            asked = asking.served.door.asked
+            self.assertEqual((asked["Health.ServiceNodes"], asked["Catalog.NodeServices"]), (3, 3))
 
     def test_stale(self) -> None:
         """Responses from a state that is behind the leader's are counted."""
@@ -199,37 +194,6 @@ class KeepingTests(SynchronousTestCase):
         asking.ask("db.service.consul")
         self.assertEqual(stale.count, 1)
 
-    def watch(self, gone: list[int], number: int, _: object) -> Callable[[], None]:
-        """Record that watching has ended."""
-        return partial(gone.append, number)
-
-    def test_bound(self) -> None:
-        """The oldest question is forgotten when there are too many, and its watch with it."""
-        cache = AnswerCache(2)
-        gone: list[int] = []
-        for number in range(3):
-            cache.put(bytes((number,)), b"", False, partial(self.watch, gone, number))
-        self.assertEqual((len(cache), gone), (2, [0]))
-        self.assertIsNone(cache.get(b"\0"))
-        cache.clear()
-        self.assertEqual((len(cache), gone), (0, [0, 1, 2]))
-        self.assertGreater(QUERIES_MAX, VARIANTS)
-
-    def test_bytes(self) -> None:
-        """If the cached answers are too large together, the oldest are dropped."""
-        cache = AnswerCache(bytes_max=1000)
-        gone: list[int] = []
-        for _ in range(5):
-            cache.put(b"first", b"a" * 100, True, partial(self.watch, gone, 0))
-        self.assertEqual(cache.size, 500)
-        cache.put(b"second", b"b" * 600, False, partial(self.watch, gone, 1))
-        self.assertEqual((cache.size, len(cache), gone), (600, 1, [0]))
-        cache.put(b"third", b"c" * 2000, False, partial(self.watch, gone, 2))
-        self.assertEqual((cache.size, len(cache), gone), (0, 0, [0, 1, 2]))
-        for number in range(VARIANTS + 3):
-            cache.put(b"fourth", b"d" * number, True, partial(self.watch, gone, 3))
-        self.assertEqual(cache.size, sum(range(3, VARIANTS + 3)))
-
     def test_failures(self) -> None:
         """A failure is not kept, nor what is not known of another datacenter."""
         asking = Asking()
@@ -243,7 +207,7 @@ class KeepingTests(SynchronousTestCase):
         self.assertEqual(asking.ask("1.0.0.10.in-addr.arpa", "PTR").rcode, SERVFAIL)
         asking.served.door.call = call  # type: ignore[method-assign]
         self.assertEqual(asking.ask("web.service.dc2.consul").rcode, NXDOMAIN)
-        self.assertEqual(len(asking.server.udp_cache), 0)
+        self.assertEqual(asking.server.cache.watched(), 0)
 
 
 class RefusalTests(SynchronousTestCase):
@@ -311,7 +275,7 @@ class RefusalTests(SynchronousTestCase):
     def test_mistakes(self) -> None:
         """A mistake of ours is a failure of the server, and logged."""
         asking = Asking()
-        asking.server._door = asking.server._responder._door = None  # type: ignore[assignment]
+        asking.server._reader.door = None  # type: ignore[assignment]
         self.assertEqual(asking.ask("web.service.consul").rcode, SERVFAIL)
         self.assertEqual(len(self.flushLoggedErrors(AttributeError)), 1)
 
@@ -397,7 +361,7 @@ class RecursorTests(SynchronousTestCase):
 
     def start(self, name: str = "www.example.com", udp: bool = True, **more: Any) -> None:
         """Ask; the answer will be in C{got}."""
-        self.asking.server.answer(question(name, **more), udp, self.got.append)
+        maybeDeferred(self.asking.server.respond, question(name, **more), udp).addCallback(self.got.append)
 
     def reply(self, number: int = -1, source: Any = None, **changes: Any) -> None:
         """Answer what was sent."""
@@ -420,7 +384,7 @@ class RecursorTests(SynchronousTestCase):
         self.reply()
         self.assertEqual(decode(self.got[0]).id, 7)
         self.assertEqual(show(decode(self.got[0]).answer[0]), "www.example.com. 9 A 1.2.3.4")
-        self.assertEqual((self.network.places, len(self.asking.server.udp_cache)), ([], 0))
+        self.assertEqual((self.network.places, self.asking.server.cache.watched()), ([], 0))
 
     def test_forged(self) -> None:
         """An answer from elsewhere, with another id or to another question, is no matter."""
@@ -535,6 +499,6 @@ class DatagramTests(SynchronousTestCase):
         self.assertEqual(
             [(decode(data).id, to) for data, to in asking.network.sent], [(1, ("192.0.2.7", 1)), (2, ("192.0.2.7", 2))]
         )
-        self.assertEqual(len(asking.server.udp_cache), 1)
+        self.assertEqual(asking.server.cache.watched(), 1)
         asking.server.stop()
-        self.assertEqual(len(asking.server.udp_cache), 0)
+        self.assertEqual(asking.server.cache.watched(), 0)

@@ -16,7 +16,7 @@ from twisted.names.error import DNSNameError
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.agent.server.test_server import OneServer
-from tests.dns.asking import NOW, Asking, FakeNetwork, question, show
+from tests.dns.asking import NOW, Asking, FakeNetwork, question, responses, show
 from tests.dns.fuzzing import Edge, attack
 from txconsul.dns.message import decode
 from txconsul.dns.server import DNSServer
@@ -59,13 +59,7 @@ class MemoryTests(SynchronousTestCase):
 
     def ask(self, edge: DNSServer, name: str, kind: str) -> list[str]:
         """The answers to a question."""
-        packet, got = question(name, kind), []
-        kept = edge.udp_cache.get(packet[2:])
-        if kept is None:
-            edge.answer(packet, True, got.append)
-        else:
-            got.append(packet[:2] + kept)
-        return [show(one) for one in decode(got[0]).answer]
+        return [show(one) for one in decode(*responses(edge, question(name, kind))).answer]
 
 
 class SocketTests(TestCase):

@@ -6,7 +6,7 @@ Source: Consul's page on DNS.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from random import Random
 from typing import NamedTuple
 
@@ -14,7 +14,7 @@ import msgspec
 from twisted.logger import Logger
 
 from txconsul.dns import resource_records as rr
-from txconsul.dns.catalog_lookups import Lookups
+from txconsul.dns.catalog_lookups import Instances, Lookups
 from txconsul.dns.message import (
     AAAA,
     ANY,
@@ -25,16 +25,15 @@ from txconsul.dns.message import (
     SRV,
     TXT,
     A,
-    BadName,
     Name,
     Question,
     Record,
     format_name,
     lower_name,
-    make_name,
 )
 from txconsul.dns.query_names import ParsedName, Zone, address_of, parse, parse_parent
 from txconsul.dns.settings import DNSSettings, ServiceTTLs
+from txconsul.dns.truncation import Room
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
@@ -42,6 +41,11 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node
 #: CNAME records of this domain that are followed in a chain.
 ALIASES_MAX = 16
 
+#: The kinds of lookups that return instances of one service.
+SERVICE_KINDS = frozenset({"service", "connect", "ingress"})
+
+#: Bytes of an SRV record with a compressed name, without the labels of its target.
+_SRV_BYTES = 19
 _NODE_TYPES = frozenset({ANY, A, AAAA, TXT})
 #: For these query types, a host name is resolved to its addresses of both families.
 _BOTH_FAMILIES = frozenset({ANY, SRV})
@@ -76,7 +80,7 @@ class AnswerRecords(msgspec.Struct):
     Finds and collects the records for one question.
 
     @ivar domain: as it is written in the question.
-    @ivar answers_max: more answers would not fit into the response.
+    @ivar room: in the response.
     @ivar aliases: the names whose CNAME records have led to the question, in lower case.
     """
 
@@ -84,7 +88,7 @@ class AnswerRecords(msgspec.Struct):
     question: Question
     domain: Name
     lookups: Lookups
-    answers_max: int
+    room: Room
     answer: list[Record] = []
     additional: list[Record] = []
     aliases: tuple[Name, ...] = ()
@@ -99,14 +103,14 @@ class AnswerRecords(msgspec.Struct):
         """The settings of the server."""
         return self.context.settings
 
-    async def find(self, name: Name) -> int:
+    async def find(self, name: Name, lookup: ParsedName | None) -> int:
         """
         Find the records for a name.
 
         @param name: that of the question, without the domain.
+        @param lookup: what it stands for; None if it is invalid.
         @return: the response code.
         """
-        lookup = parse(name, self.kind == SRV)
         try:
             exists = (lookup is not None and await self._look_up(lookup)) or await self._exists_without_records(
                 name, lookup
@@ -125,8 +129,10 @@ class AnswerRecords(msgspec.Struct):
         @return: whether its name exists.
         """
         try:
-            if lookup.kind in ("service", "connect", "ingress", "query"):
-                await (self._add_prepared_query if lookup.kind == "query" else self._add_service)(lookup)
+            if lookup.kind in SERVICE_KINDS:
+                await self._add_service(lookup)
+            elif lookup.kind == "query":
+                await self._add_prepared_query(lookup)
             elif lookup.kind == "node":
                 await self._add_node(lookup)
             elif lookup.kind == "virtual":
@@ -152,16 +158,13 @@ class AnswerRecords(msgspec.Struct):
             lookup = parse(name, True)
             if lookup is None or not lookup.name:
                 return False
-            return bool(await lookups.instances(lookup, lookup.datacenter or own_datacenter))
-        datacenter = lookup.datacenter or own_datacenter
+            return any(rr.healthy(await lookups.instances(lookup)))
         if lookup.kind in ("node", "query"):
-            return await lookups.has_names_below(lookup, datacenter)
+            return await lookups.has_names_below(lookup, lookup.datacenter or own_datacenter)
         if lookup.kind != "service" or not lookup.tag:
             return False
-        instances = await lookups.instances(lookup._replace(tag=""), datacenter)
-        services = [
-            one.service for one in (rr.at_port(instances, lookup.port) if lookup.port else instances) if one.service
-        ]
+        instances = await lookups.instances(msgspec.structs.replace(lookup, tag=""))
+        services = [instance.service for instance in rr.usable(instances, lookup.port) if instance.service]
         if lookup.tag == "port" and any(service.ports for service in services):
             return True
         return any(tag.lower().endswith("." + lookup.tag) for service in services for tag in service.tags or ())
@@ -192,12 +195,8 @@ class AnswerRecords(msgspec.Struct):
         host = rr.node_address(self.settings, node, kind)
         address = rr.parse_address(host)
         if address is not None:
-            record = rr.address_record(name, address, ttl, kind)
-            return [] if record is None else [record]
-        try:
-            target = make_name(host)
-        except BadName:
-            return []
+            return [rr.address_record(name, address, ttl)] if rr.has_type(address, kind) else []
+        target = rr.host_name(host)
         if not target:
             return []
         return [Record(name, CNAME, ttl, (target,)), *await self._resolve_alias(target, kind)]
@@ -209,16 +208,13 @@ class AnswerRecords(msgspec.Struct):
         address = rr.parse_address(host) if host else None
         if address is not None:
             ttl = self.context.ttl_of(lookup.name, self.settings.node_ttl)
-            record = rr.address_record(self._lowercase_name(), address, ttl, ANY)
-            assert record is not None
-            self.answer.append(record)
+            self.answer.append(rr.address_record(self._lowercase_name(), address, ttl))
 
     def _add_encoded_address(self, lookup: ParsedName) -> None:
         address = address_of(lookup.name)
         if address is None:
             raise _NoSuchName
-        record = rr.address_record(self._lowercase_name(), address, self.settings.node_ttl, ANY)
-        assert record is not None
+        record = rr.address_record(self._lowercase_name(), address.packed, self.settings.node_ttl)
         (self.answer if self.kind in (record.type, ANY) else self.additional).append(record)
 
     def _lowercase_name(self) -> Name:
@@ -227,25 +223,28 @@ class AnswerRecords(msgspec.Struct):
 
     # ---- services ----
 
-    def shuffle(self, instances: list[CheckServiceNode]) -> None:
-        """Change the order of instances, which spreads the load."""
-        if len(instances) > 1:
-            self.context.rng.shuffle(instances)
+    def shuffled(self, instances: Instances) -> Iterator[CheckServiceNode]:
+        """The instances in random order, which spreads the load. Only those that are taken cost time."""
+        left, random = list(instances), self.context.rng.random
+        if len(left) > 1:
             self.lookups.is_random = True
+        while left:
+            place = int(random() * len(left))
+            yield left[place]
+            left[place] = left[-1]
+            left.pop()
 
     async def _add_service(self, lookup: ParsedName) -> None:
         if not lookup.name:
             raise InvalidRequest("Must provide service name")
-        datacenter = lookup.datacenter or self.settings.datacenter
-        instances = await self.lookups.instances(lookup, datacenter)
-        if lookup.port:
-            instances = [*rr.at_port(instances, lookup.port)]
-        if not instances:
+        instances = await self.lookups.instances(lookup)
+        if not any(rr.usable(instances, lookup.port)):
             raise _NoSuchName
-        self.shuffle(instances)
-        # a peer's datacenter may have the same name as this one
-        place = "" if lookup.kind == "service" and lookup.peer else datacenter
-        await self._add_instances(instances, place, self.context.ttl_of(lookup.name))
+        was_random = self.lookups.is_random
+        chosen = rr.usable(self.shuffled(instances), lookup.port)
+        await self._add_instances(chosen, datacenter_of(self.settings, lookup), self.context.ttl_of(lookup.name))
+        if not self.answer:  # then the order did not matter
+            self.lookups.is_random = was_random
 
     async def _add_prepared_query(self, lookup: ParsedName) -> None:
         """Add the records for the results of a prepared query, in its order."""
@@ -257,119 +256,57 @@ class AnswerRecords(msgspec.Struct):
         ttl = _parse_ttl(response.dns.ttl) if response.dns.ttl else self.context.ttl_of(response.service)
         await self._add_instances(response.nodes, response.datacenter, ttl)
 
-    async def _add_instances(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
-        if self.kind == SRV:
-            await self._add_srv_records(instances, datacenter, ttl)
-        else:
-            await self._add_address_records(instances, datacenter, ttl)
+    def _add_instances(self, instances: Iterable[CheckServiceNode], datacenter: str, ttl: int) -> Awaitable[None]:
+        return (self._add_srv_records if self.kind == SRV else self._add_address_records)(instances, datacenter, ttl)
 
-    async def _add_address_records(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
+    async def _add_address_records(self, instances: Iterable[CheckServiceNode], datacenter: str, ttl: int) -> None:
         """Add an address record for each instance; a CNAME record only if no instance has an address."""
-        limit = min(self.settings.a_record_limit or self.answers_max, self.answers_max)
-        seen: set[Record] = set()
-        alias: Record | None = None
+        settings, question = self.settings, self.question
+        limit = min(settings.a_record_limit or self.room.answers, self.room.answers)
+        addresses: dict[bytes, None] = {}
+        alias: Name = ()
         for instance in instances:
-            records, _ = await self._instance_records(instance, datacenter, ttl)
-            if not records or records[0] in seen:
-                continue
-            seen.add(records[0])
-            if records[0].type == CNAME:
-                alias = alias or records[0]
-                continue
-            self.answer.extend(records)
-            if len(self.answer) >= limit:
-                return
-        if alias is not None and not self.answer:
-            self.answer += [alias, *await self._resolve_alias(alias.data[0], self.kind)]  # type: ignore[arg-type]
+            host, _ = rr.instance_host(settings, instance, datacenter, question)
+            if isinstance(host, str):
+                alias = alias or rr.host_name(host)
+            elif rr.has_type(host, question.type):
+                addresses[host] = None
+                if len(addresses) >= limit:
+                    break
+        self.answer += [rr.address_record(question.name, address, ttl) for address in addresses]
+        if alias and not addresses:
+            self.answer += [Record(question.name, CNAME, ttl, (alias,)), *await self._resolve_alias(alias, self.kind)]
 
-    async def _add_srv_records(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
-        """Add an SRV record for each instance, with its additional records."""
+    async def _add_srv_records(self, instances: Iterable[CheckServiceNode], datacenter: str, ttl: int) -> None:
+        """Add an SRV record for each instance, with its additional records; none if its names are not valid in DNS."""
+        settings, question, domain = self.settings, self.question, self.domain
+        answers_max, bytes_left = self.room
         seen: set[tuple[str, str, int]] = set()
         for instance in instances:
             node, service = instance.node, instance.service
             assert node is not None and service is not None
-            place = (
-                node.node,
-                rr.service_address(self.settings, service, datacenter, SRV),
-                rr.service_port(self.settings, service, datacenter),
-            )
+            port = rr.service_port(settings, service, datacenter)
+            place = node.node, rr.service_address(settings, service, datacenter, SRV), port
             if place in seen:
                 continue
             seen.add(place)
-            records, additional = await self._instance_records(instance, datacenter, ttl)
-            self.answer.extend(records)
-            self.additional.extend(additional)
-            if self.settings.node_meta_txt and node.meta:
-                try:
-                    name = rr.node_name(node, self.domain)
-                except BadName:
-                    continue
-                self.additional.extend(rr.metadata_records(name, node, ttl))
-            if len(self.answer) >= self.answers_max:
+            host, is_of_node = rr.instance_host(settings, instance, datacenter, question)
+            node_name = rr.node_name(node, domain)
+            if isinstance(host, str):
+                target = rr.host_name(host)
+                if target:
+                    self.additional += await self._resolve_alias(target, SRV)
+            else:
+                target = node_name if is_of_node else rr.address_name(host, node, domain)
+                if target:
+                    self.additional.append(rr.address_record(target, host, ttl))
+            if target:
+                self.answer.append(rr.srv_record(question.name, ttl, instance, port, target))
+                bytes_left -= _SRV_BYTES + len(target) + sum(map(len, target))
+            if settings.node_meta_txt and node.meta and node_name:
+                self.additional += rr.metadata_records(node_name, node, ttl)
+            if len(self.answer) >= answers_max or bytes_left < 0:
                 return
-
-    async def _instance_records(
-        self, instance: CheckServiceNode, datacenter: str, ttl: int
-    ) -> tuple[list[Record], list[Record]]:
-        """The answer and additional records of an instance; none if its names are not valid in DNS."""
-        node, service = instance.node, instance.service
-        assert node is not None and service is not None
-        kind = self.kind
-        service_host = rr.service_address(self.settings, service, datacenter, kind)
-        host = rr.node_address(self.settings, node, kind)
-        address = rr.parse_address(host)
-        try:
-            if service_host:
-                service_ip = rr.parse_address(service_host)
-                if service_ip is not None:
-                    name = rr.address_name(service_ip, node, self.domain) if kind == SRV else ()
-                    return self._records_for_address(instance, datacenter, ttl, service_ip, name)
-                alias = make_name(service_host)
-                if address is None or lower_name(alias) != lower_name(self.question.name):
-                    return await self._records_for_host_name(instance, datacenter, ttl, alias)
-            elif address is None:
-                return (
-                    await self._records_for_host_name(instance, datacenter, ttl, make_name(host)) if host else ([], [])
-                )
-            elif host != node.address:
-                name = rr.address_name(address, node, self.domain) if kind == SRV else ()
-                return self._records_for_address(instance, datacenter, ttl, address, name)
-            assert address is not None
-            return self._records_for_address(
-                instance, datacenter, ttl, address, rr.node_name(node, self.domain) if kind == SRV else ()
-            )
-        except BadName as error:
-            _log.debug("not a valid DNS name: {name}", name=error)
-            return [], []
-
-    def _records_for_address(
-        self, instance: CheckServiceNode, datacenter: str, ttl: int, address: object, target: Name
-    ) -> tuple[list[Record], list[Record]]:
-        """
-        The records of an instance with an address.
-
-        @param target: of its SRV record.
-        """
-        question = self.question
-        record = rr.address_record(target or question.name, address, ttl, question.type)  # type: ignore[arg-type]
-        if record is None:
-            return [], []
-        if question.type != SRV:
-            return [record], []
-        assert instance.service is not None
-        port = rr.service_port(self.settings, instance.service, datacenter)
-        return [rr.srv_record(question.name, ttl, instance, port, target)], [record]
-
-    async def _records_for_host_name(
-        self, instance: CheckServiceNode, datacenter: str, ttl: int, target: Name
-    ) -> tuple[list[Record], list[Record]]:
-        """The records of an instance with a host name. A CNAME record is not followed yet."""
-        question = self.question
-        if question.type != SRV:
-            return [Record(question.name, CNAME, ttl, (target,))], []
-        assert instance.service is not None
-        port = rr.service_port(self.settings, instance.service, datacenter)
-        return [rr.srv_record(question.name, ttl, instance, port, target)], await self._resolve_alias(target, SRV)
 
     async def _resolve_alias(self, target: Name, kind: int) -> list[Record]:
         """
@@ -389,9 +326,14 @@ class AnswerRecords(msgspec.Struct):
             _log.error("CNAME chain is a loop or too long: last={name}", name=format_name(target))
             return []
         question = Question(target, ANY if kind in _BOTH_FAMILIES else kind)
-        inner = AnswerRecords(self.context, question, split[1], self.lookups, self.answers_max, aliases=aliases)
-        await inner.find(split[0])
+        inner = AnswerRecords(self.context, question, split[1], self.lookups, self.room, aliases=aliases)
+        await inner.find(split[0], parse(split[0], False))
         return [record for record in inner.answer if record.type == CNAME or record.type in kinds]
+
+
+def datacenter_of(settings: DNSSettings, lookup: ParsedName) -> str:
+    """The datacenter of the instances of a lookup; empty for a peer's, which may have the same name as this one."""
+    return "" if lookup.kind == "service" and lookup.peer else lookup.datacenter or settings.datacenter
 
 
 def _parse_ttl(duration: str) -> int:

@@ -8,18 +8,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from random import Random
 from struct import pack
 
 import msgspec
 from twisted.logger import Logger
 
-from txconsul.dns.answer_records import AnswerContext, AnswerRecords, Resolve
-from txconsul.dns.catalog_lookups import IDoor, Lookups, MissingMethods, read_options
+from txconsul.dns import resource_records as rr
+from txconsul.dns.address_answers import ADDRESS_BYTES, AddressAnswers, Layout
+from txconsul.dns.answer_records import SERVICE_KINDS, AnswerContext, AnswerRecords, Resolve, datacenter_of
+from txconsul.dns.catalog_lookups import Instances, Lookups, Reader
 from txconsul.dns.message import (
     ANY,
     AXFR,
-    CLIENT_SUBNET,
     EDNS,
     NOERROR,
     NOTIMP,
@@ -31,23 +33,27 @@ from txconsul.dns.message import (
     SOA,
     SRV,
     BadName,
-    Malformed,
     Message,
     Name,
+    Question,
     Record,
     format_name,
     lower_name,
     make_name,
 )
+from txconsul.dns.queries import Form
 from txconsul.dns.query_names import ParsedName, is_arpa, is_reversed_network, parse, reversed_address
-from txconsul.dns.resource_records import node_name
-from txconsul.dns.settings import DNSSettings, ServiceTTLs
+from txconsul.dns.settings import ServiceTTLs
+from txconsul.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, encode_for_udp, room_for_answers
 from txconsul.errors import TxconsulError
+from txconsul.records.catalog.requests import ServiceSpecificRequest
 
 #: Name servers in one response.
 NAME_SERVERS_MAX = 3
 #: The service of Consul's servers.
 SERVERS = "consul"
+#: Layouts of responses that are remembered.
+LAYOUTS_MAX = 4096
 
 _NOT_A_LABEL = re.compile(r"[^A-Za-z0-9\-]")
 _log = Logger()
@@ -67,104 +73,123 @@ class Reply(msgspec.Struct):
     name_exists: bool = False
 
 
-def has_one_question(message: Message) -> bool:
-    """Whether a message has exactly one question."""
-    return len(message.questions) == 1
+class Subject(msgspec.Struct, frozen=True, gc=False):
+    """
+    What a question is about, whatever its letter case.
+
+    @ivar domain_labels: the number of labels of the domain in the name; 0 if the name is outside.
+    @ivar lookup: what the labels before them stand for; None if they are invalid, or do not matter.
+    @ivar request: for the instances of a service, if the lookup is for these.
+    """
+
+    domain_labels: int = 0
+    lookup: ParsedName | None = None
+    request: ServiceSpecificRequest | None = None
 
 
-def empty_response(query: Message, rcode: int = NOERROR) -> Message:
-    """A response without records."""
-    is_query = query.opcode == 0
-    return Message(
-        id=query.id,
-        response=True,
-        opcode=query.opcode,
-        recursion_desired=is_query and query.recursion_desired,
-        checking_disabled=is_query and query.checking_disabled,
-        rcode=rcode,
-        questions=query.questions[:1],
-    )
-
-
-def refusal(query: Message, rcode: int, recursion_available: bool = False) -> Message:
+def refusal(question: Question, form: Form, rcode: int, recursion_available: bool = False) -> Message:
     """A response with an error code and without records."""
-    message = empty_response(query, rcode)
-    message.recursion_available = recursion_available
-    add_edns(query, message)
+    message = _empty_response(question, form, recursion_available)
+    message.rcode = rcode
+    _add_edns(form, message)
     return message
 
 
-def add_edns(query: Message, message: Message, is_global: bool = True) -> None:
+def _empty_response(question: Question, form: Form, recursion_available: bool) -> Message:
+    return Message(
+        response=True,
+        recursion_desired=form.recursion_desired,
+        recursion_available=recursion_available,
+        checking_disabled=form.checking_disabled,
+        questions=[question],
+    )
+
+
+def _add_edns(form: Form, message: Message, is_global: bool = True) -> None:
     """
     Add an OPT record, if the query has one.
 
     @param is_global: the response does not depend on the client's subnet.
     """
-    edns = query.edns()
-    if edns is None:
+    if form.edns is None:
         return
-    options = []
-    for code, data in edns.options:
-        if code == CLIENT_SUBNET:
-            if len(data) < 4:
-                raise Malformed("a client subnet is cut off")
-            scope_is_global = is_global or message.rcode != NOERROR
-            options.append((code, data[:3] + (b"\0" if scope_is_global else data[2:3]) + data[4:]))
-            break
-    message.additional.append(EDNS(edns.size, tuple(options)).record(message.rcode))
+    is_global = is_global or message.rcode != NOERROR
+    options = [(code, data[:3] + (b"\0" if is_global else data[2:3]) + data[4:]) for code, data in form.edns.options]
+    message.additional.append(EDNS(form.edns.size, tuple(options)).record(message.rcode))
 
 
 class Responder:
     """
-    Makes the responses for the names of the domain and for reverse lookups.
+    Makes the responses for the names of the domain and for reverse lookups. Their ID is 0.
 
     @param resolve: resolves names of other domains; None without recursors.
     @param now_utc: seconds since 1970, for serial numbers.
     """
 
-    def __init__(
-        self, door: IDoor, settings: DNSSettings, rng: Random, now_utc: Callable[[], float], resolve: Resolve | None
-    ) -> None:
-        self._door = door
-        self._settings = settings
-        self._options = read_options(settings)
+    def __init__(self, reader: Reader, rng: Random, now_utc: Callable[[], float], resolve: Resolve | None) -> None:
+        self._reader = reader
+        self._settings = settings = reader.settings
         self._now_utc = now_utc
-        self._missing = MissingMethods(now_utc)
         self._resolve = resolve
         self._zone = settings.zone()
         self._context = AnswerContext(settings, self._zone, ServiceTTLs(settings.service_ttl), rng, resolve)
+        self._random = rng.random
+        self._cached_layout = lru_cache(LAYOUTS_MAX)(self._layout)
 
-    def lookups(self, client_address: str) -> Lookups:
-        """
-        Create the object that reads the catalog for one response.
-
-        @param client_address: the address of the client.
-        """
-        return Lookups(self._door, self._settings, self._options, self._missing, client_address)
-
-    async def answer(self, query: Message, lookups: Lookups, answers_max: int) -> Reply:
-        """
-        Make the response to a query.
-
-        @param query: a message with one question.
-        @param answers_max: more answers would not fit into the response.
-        @raise Malformed: its EDNS options are invalid.
-        """
-        question = query.questions[0]
-        edns = query.edns()  # invalid EDNS is refused before any lookup
-        if edns is not None and edns.options:
-            lookups.client_address = edns.subnet() or lookups.client_address
-        if is_arpa(question.name):
-            return await self._reverse_reply(query, lookups)
-        split = self._zone.split(question.name)
+    def subject(self, question: Question) -> Subject:
+        """What a question is about."""
+        split = None if is_arpa(question.name) else self._zone.split(question.name)
         if split is None:
+            return Subject()
+        lookup = None if question.type in (SOA, NS, AXFR) else parse(split[0], question.type == SRV)
+        is_service = lookup is not None and lookup.kind in SERVICE_KINDS and lookup.name
+        request = self._reader.instances_request(lookup) if lookup is not None and is_service else None
+        return Subject(len(split[1]), lookup, request)
+
+    def addresses(self, question: Question, lookup: ParsedName, instances: Instances) -> AddressAnswers | None:
+        """The answers to a question about a service, if they are addresses of one family; else use L{answer}."""
+        if question.type not in ADDRESS_BYTES:
+            return None
+        settings = self._settings
+        usable = rr.usable(instances, lookup.port)
+        addresses = rr.instance_addresses(settings, usable, datacenter_of(settings, lookup), question)
+        if not addresses:
+            return None
+        ttl, limit = self._context.ttl_of(lookup.name), settings.a_record_limit or TCP_ANSWERS_MAX + 1
+        return AddressAnswers(addresses, question.type, ttl, limit, self._cached_layout, self._random)
+
+    def _layout(self, form: Form, question_bytes: int, kind: int, count: int) -> Layout:
+        """The layout of responses with this many addresses, for any name of this length."""
+        name = (b"x" * (question_bytes - 6),)
+        message = self._authoritative_response(Question(name, kind), form)
+        record = rr.address_record(name, bytes(ADDRESS_BYTES[kind]), 0)
+        message.answer = [record] * min(count, self._room(form, kind).answers)
+        _add_edns(form, message)
+        return Layout.of(self.encode(message, form), question_bytes, kind)
+
+    def _room(self, form: Form, kind: int) -> Room:
+        return room_for_answers(form.udp, form.size, self._settings.udp_answer_limit, kind)
+
+    def encode(self, message: Message, form: Form) -> bytes:
+        """Truncate and encode a response."""
+        settings = self._settings
+        compress = not settings.disable_compression
+        if form.udp:
+            return encode_for_udp(message, compress, form.size, settings.udp_answer_limit, settings.enable_truncate)
+        return encode_for_tcp(message, compress, settings.enable_truncate)
+
+    async def answer(self, question: Question, form: Form, subject: Subject, lookups: Lookups) -> Reply:
+        """Make the response to a query."""
+        if is_arpa(question.name):
+            return await self._reverse_reply(question, form, lookups)
+        if not subject.domain_labels:
             if self._resolve is not None:
-                return Reply(refusal(query, SERVFAIL, True), forward=True)
-            return Reply(refusal(query, REFUSED))
-        records = AnswerRecords(self._context, question, split[1], lookups, answers_max)
-        message = self._authoritative_response(query)
+                return Reply(refusal(question, form, SERVFAIL, True), forward=True)
+            return Reply(refusal(question, form, REFUSED))
+        name, domain = question.name[: -subject.domain_labels], question.name[-subject.domain_labels :]
+        records = AnswerRecords(self._context, question, domain, lookups, self._room(form, question.type))
+        message = self._authoritative_response(question, form)
         message.answer, message.additional = records.answer, records.additional
-        is_global = True
         if question.type == SOA:
             await self._add_name_servers(records, message.authority)
             records.answer.append(self._soa_record(question.name))
@@ -173,21 +198,17 @@ class Responder:
         elif question.type == AXFR:
             message.rcode = NOTIMP
         else:
-            if edns is not None and edns.options:
-                lookup = parse(split[0], question.type == SRV)
-                is_global = lookup is None or lookup.kind != "query"
-            message.rcode = await records.find(split[0])
+            message.rcode = await records.find(name, subject.lookup)
             if message.rcode in (NOERROR, NXDOMAIN) and not records.answer:
                 # Resolvers cache negative responses only with an SOA record (RFC 2308 5).
                 message.authority.append(self._soa_record(question.name))
-        add_edns(query, message, is_global)
+        _add_edns(form, message, subject.lookup is None or subject.lookup.kind != "query")
         return Reply(message)
 
-    def _authoritative_response(self, query: Message) -> Message:
+    def _authoritative_response(self, question: Question, form: Form) -> Message:
         """An authoritative response without records."""
-        message = empty_response(query)
+        message = _empty_response(question, form, self._resolve is not None)
         message.authoritative = True
-        message.recursion_available = self._resolve is not None
         return message
 
     # ---- the zone ----
@@ -206,18 +227,16 @@ class Responder:
         """Add NS records for up to three servers to a section, and their addresses as additional records."""
         settings = self._settings
         try:
-            instances = await records.lookups.instances(ParsedName("service", SERVERS), settings.datacenter)
+            instances = await records.lookups.instances(ParsedName("service", SERVERS))
         except TxconsulError as error:
             _log.warn("cannot find the name servers of the zone: {error}", error=error)
             return
-        records.shuffle(instances)
-        for instance in instances:
+        for instance in rr.healthy(records.shuffled(instances)):
             node = instance.node
             if node is None or _NOT_A_LABEL.search(node.node):
                 continue
-            try:
-                host = lower_name(node_name(node, records.domain))
-            except BadName:
+            host = lower_name(rr.node_name(node, records.domain))
+            if not host:
                 continue
             section.append(Record(records.domain, NS, settings.node_ttl, (host,)))
             records.additional.extend(await records.node_records(node, ANY, host))
@@ -226,25 +245,26 @@ class Responder:
 
     # ---- reverse lookups ----
 
-    async def _reverse_reply(self, query: Message, lookups: Lookups) -> Reply:
-        question = query.questions[0]
-        message = self._authoritative_response(query)
+    async def _reverse_reply(self, question: Question, form: Form, lookups: Lookups) -> Reply:
+        message = self._authoritative_response(question, form)
         is_network = is_reversed_network(question.name)
         try:
             record = await self._ptr_record(question.name, lookups)
         except TxconsulError as error:
             _log.warn("DNS lookup of {name} failed: {error}", name=format_name(question.name), error=error)
-            return Reply(refusal(query, SERVFAIL, self._resolve is not None), forward=self._resolve is not None)
+            return Reply(
+                refusal(question, form, SERVFAIL, self._resolve is not None), forward=self._resolve is not None
+            )
         if question.type == SOA:
             message.authority.append(self._soa_record(question.name))
         if record is not None:
             message.answer.append(record)
         elif self._resolve is not None and not is_network:
-            return Reply(refusal(query, SERVFAIL, True), forward=True)
+            return Reply(refusal(question, form, SERVFAIL, True), forward=True)
         else:
             message.rcode = NOERROR if is_network else NXDOMAIN
             message.authority.append(self._soa_record(question.name))
-        add_edns(query, message)
+        _add_edns(form, message)
         return Reply(message, forward=is_network and self._resolve is not None, name_exists=is_network)
 
     async def _ptr_record(self, name: Name, lookups: Lookups) -> Record | None:

@@ -1,112 +1,252 @@
 """
-A cache of encoded responses by the bytes of their queries. An entry is valid until the data from which it was made
-changes.
+What is known about each recent question, whatever its letter case and the form of its query.
 
-Responses have their records in random order, which spreads the load. So the cache holds several responses for a query,
-returns them in turn, and lets one be made again from time to time. In the long run, each instance appears as often as
-without a cache.
+An entry is either watched or not. A watched entry is dropped when the data from which it was made changes, so it
+answers without a read. Any other entry answers only after a read has returned the same result again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from weakref import ref
 
-#: Cached queries; the oldest is evicted.
-QUERIES_MAX = 4096
-#: Bytes of all cached responses; the oldest queries are evicted. A response can have 64 KiB.
-BYTES_MAX = 16 << 20
-#: Responses that are cached for one query.
+from txconsul.dns.address_answers import AddressAnswers
+from txconsul.dns.authoritative_responses import Subject
+from txconsul.dns.catalog_lookups import IDoor, Instances, Read
+from txconsul.dns.message import HEADER_BYTES, QUESTION_POINTER, RECORD_FIELDS, SRV
+from txconsul.dns.queries import Form, Query, lower_question
+from txconsul.door.cached_reads import View
+
+#: Bytes of all entries, about; the oldest are evicted. This is enough for 50,000 small services.
+BYTES_MAX = 96 << 20
+#: Responses in random order that are kept for one question and form.
 VARIANTS = 16
-#: Uses of an entry until one of its responses is made again.
+#: Uses of these responses until one of them is made again.
 REFRESH_TURNS = 64
+#: Forms for which an entry keeps responses.
+FORMS_MAX = 8
+
+#: Bytes in memory, beside those of the content: of an entry with its watch, of a response, of bytes in a list, and
+#: of a reference to an instance.
+_ENTRY_BYTES, _RESPONSE_BYTES, _ITEM_BYTES, _ROW_BYTES = 1350, 230, 45, 8
+#: Bytes of a header without the ID.
+_HEADER_BYTES = HEADER_BYTES - 2
+#: The start of an SRV record in the answer to a question.
+_SRV_START = QUESTION_POINTER + SRV.to_bytes(2, "big")
 
 
-class _Entry:
-    __slots__ = ("is_random", "next", "responses", "turns", "unwatch")
+class _Responses:
+    """
+    The encoded responses to one question in one form.
 
-    def __init__(self, is_random: bool, unwatch: Callable[[], None]) -> None:
-        self.responses: list[bytes] = []
-        self.is_random = is_random
-        self.turns = 0
-        self.next = 0
-        self.unwatch = unwatch
+    If their records are in random order, there are several, which are used in turn, and one is made again from time to
+    time. In the long run, each instance appears as often as without a cache.
+
+    @param domain_bytes: those of the encoded domain at the end of the question's name.
+    """
+
+    __slots__ = ("_domain", "_is_random", "_turns", "_variants", "size")
+
+    def __init__(self, is_random: bool, domain_bytes: int) -> None:
+        self._is_random = is_random
+        self._domain = slice(-4 - domain_bytes, -4)
+        self._variants: list[tuple[bytes, list[bytes], int]] = []
+        self._turns = 0
+        self.size = _RESPONSE_BYTES
+
+    def get(self, question: bytes) -> bytes | None:
+        """The next response, without its ID; None if the caller has to make one."""
+        if self._is_random:
+            if not self._turns:
+                return None
+            self._turns -= 1
+        header, pieces, _ = self._variants[self._turns % len(self._variants)]
+        return header + question + question[self._domain].join(pieces)
+
+    def add(self, header: bytes, pieces: list[bytes]) -> None:
+        """
+        Add a response, in place of the oldest if there are enough.
+
+        @param pieces: its records, split where they repeat the domain as it is written in the question.
+        """
+        variants = self._variants
+        size = _RESPONSE_BYTES + len(pieces) * _ITEM_BYTES + sum(map(len, pieces))
+        variants.append((header, pieces, size))
+        self.size += size - (variants.pop(0)[2] if len(variants) > VARIANTS else 0)
+        self._turns = REFRESH_TURNS if len(variants) == VARIANTS else 0
+
+
+def _split_at_domain(records: bytes, domain: bytes) -> list[bytes] | None:
+    """
+    Prepare encoded records for questions in any letter case. Compressed names are pointers to the question, and follow
+    it by themselves. The targets of SRV records are never compressed, so the domain is cut out of them.
+
+    @return: None if the bytes of the domain are anywhere else.
+    """
+    pieces = records.split(domain)
+    for piece in pieces[:-1]:
+        data_bytes = len(piece) + len(domain) - len(QUESTION_POINTER) - RECORD_FIELDS.size
+        if not piece.startswith(_SRV_START) or int.from_bytes(piece[10:12], "big") != data_bytes:
+            return None
+    return pieces
+
+
+class Entry:
+    """
+    What is known about one question. If it is about the instances of a service, the entry is for one result of their
+    read.
+
+    @ivar key: the question in lower case.
+    @ivar addresses: if they are all that the response has; else it is made from records and kept in C{responses}.
+    @ivar responses: by their form, and by whether the question is in lower case.
+    @ivar instances: the result, if the entry is watched and needs it. Only then does something else keep it in memory.
+    @ivar watches: each read that is watched, and the function that ends this; None if the entry is not watched.
+    @ivar generation: see L{AnswerCache.clear}.
+    """
+
+    __slots__ = ("_view", "addresses", "generation", "instances", "key", "responses", "size", "subject", "watches")
+
+    def __init__(
+        self, question: bytes, subject: Subject, view: View | None = None, addresses: AddressAnswers | None = None
+    ) -> None:
+        """@param view: identifies the result."""
+        self.key = lower_question(question)
+        self.subject = subject
+        self._view = None if view is None else ref(view)
+        self.addresses = addresses
+        self.responses: dict[tuple[Form, bool], _Responses] | None = None
+        self.instances: Instances | None = None
+        self.watches: tuple[tuple[Sequence[Read], Callable[[], None]], ...] | None = None
+        self.generation = 0
+        self.size = _ENTRY_BYTES + 2 * len(question) + (0 if addresses is None else len(addresses) * _ITEM_BYTES)
+
+    def is_for(self, view: View | None) -> bool:
+        """Whether the entry was made from the result with this view."""
+        return view is not None and self._view is not None and self._view() is view
+
+    def response(self, question: bytes, form: Form) -> bytes | None:
+        """A response without its ID; None if the caller has to make one."""
+        if self.addresses is not None:
+            return self.addresses.encode(question, form)
+        responses = self.responses and self.responses.get((form, question == self.key))
+        return responses.get(question) if responses else None
 
 
 class AnswerCache:
     """
-    Queries and responses without their IDs.
+    The entries, by their questions.
 
-    @ivar size: bytes of all cached responses.
+    @ivar size: about how many bytes they take.
     """
 
-    def __init__(self, queries_max: int = QUERIES_MAX, bytes_max: int = BYTES_MAX) -> None:
-        self._entries: dict[bytes, _Entry] = {}
-        self._queries_max = queries_max
+    def __init__(self, door: IDoor, bytes_max: int = BYTES_MAX) -> None:
+        self._door = door
+        self._entries: OrderedDict[bytes, Entry] = OrderedDict()
         self._bytes_max = bytes_max
+        self._generation = 0
+        self._unwatch_permissions: Callable[[], None] | None = None
         self.size = 0
 
-    def __len__(self) -> int:
-        return len(self._entries)
+    def watched(self) -> int:
+        """The number of entries that answer without a read."""
+        return sum(
+            entry.watches is not None and entry.generation == self._generation for entry in self._entries.values()
+        )
 
-    def get(self, query: bytes) -> bytes | None:
-        """A cached response; None if the caller has to make one and L{put} it."""
-        entry = self._entries.get(query)
-        if entry is None:
-            return None
-        if not entry.is_random:
-            return entry.responses[0]
-        turn = entry.turns
-        if not turn:
-            return None
-        entry.turns = turn - 1
-        responses = entry.responses
-        return responses[turn % len(responses)]
+    def get(self, question: bytes) -> Entry | None:
+        """The entry of a question in any letter case."""
+        entry = self._entries.get(question) or self._entries.get(lower_question(question))
+        return entry if entry is not None and entry.generation == self._generation else None
 
-    def put(
-        self,
-        query: bytes,
-        response: bytes,
-        is_random: bool,
-        watch: Callable[[Callable[[], object]], Callable[[], None] | None],
-    ) -> None:
+    def put(self, entry: Entry) -> None:
+        """Add an entry, in place of any other for its question."""
+        self._remove(entry.key)
+        self._entries[entry.key] = entry
+        entry.generation = self._generation
+        self.size += entry.size
+        self._evict()
+
+    def watch(self, entry: Entry, reads: Sequence[Read], instances: Instances | None = None) -> bool:
         """
-        Cache a response.
+        Drop an entry when the result of one of some reads changes. They must have been made in this turn.
 
-        @param is_random: whether another response to the same query may differ.
-        @param watch: calls its argument once when the response becomes invalid. It returns a function that ends this,
-            or None if changes cannot be watched; then nothing is cached.
+        @param instances: keep these with the entry.
+        @return: whether the changes can be watched.
         """
-        entry = self._entries.get(query)
-        if entry is None:
-            if len(self._entries) >= self._queries_max:
-                self._evict_oldest()
-            unwatch = watch(lambda: self._remove(query))
+        key = entry.key
+        if self.get(key) is not entry:
+            return False
+        watches = entry.watches or ()
+        for watched, _ in watches:
+            reads = [read for read in reads if read not in watched]
+        if reads:
+            if self._unwatch_permissions is None:
+                self._unwatch_permissions = self._door.watch((), self._on_permissions_changed)
+            unwatch = self._door.watch(reads, lambda: self._remove(key))
             if unwatch is None:
-                return
-            entry = self._entries[query] = _Entry(is_random, unwatch)
-        if len(entry.responses) < VARIANTS:
-            entry.responses.append(response)
-            entry.turns = REFRESH_TURNS if len(entry.responses) == VARIANTS else 0
-        else:
-            self.size -= len(entry.responses[entry.next])
-            entry.responses[entry.next] = response
-            entry.next = (entry.next + 1) % VARIANTS
-            entry.turns = REFRESH_TURNS
-        self.size += len(response)
+                return False
+            watches += ((reads, unwatch),)
+        entry.watches = watches
+        if instances is not None:
+            entry.instances = instances
+            self._grow(entry, len(instances) * _ROW_BYTES)
+        return True
+
+    def _on_permissions_changed(self) -> None:
+        """The watches of the entries are called too, but so many take several turns."""
+        self._unwatch_permissions = None
+        self.clear()
+
+    def add_response(self, entry: Entry, query: Query, response: bytes, is_random: bool) -> None:
+        """
+        Keep a response with an entry.
+
+        @param response: without its ID.
+        @param is_random: whether another response to the same query may differ.
+        """
+        question = query.question
+        is_lowercase = question == entry.key
+        labels = query.decoded.name[-entry.subject.domain_labels :]  # all of them for a name outside the domain
+        domain_bytes = sum(map(len, labels)) + len(labels) + 1
+        records = response[_HEADER_BYTES + len(question) :]
+        pieces = [records] if is_lowercase else _split_at_domain(records, question[-4 - domain_bytes : -4])
+        if pieces is None or self.get(entry.key) is not entry:
+            return
+        kept = entry.responses = entry.responses or {}
+        responses = kept.get((query.form, is_lowercase))
+        freed = 0 if responses is None else responses.size
+        if responses is None:
+            if len(kept) >= FORMS_MAX:
+                freed = kept.pop(next(iter(kept))).size
+            responses = kept[query.form, is_lowercase] = _Responses(is_random, domain_bytes)
+        responses.add(response[:_HEADER_BYTES], pieces)
+        self._grow(entry, responses.size - freed)
+
+    def _grow(self, entry: Entry, size: int) -> None:
+        entry.size += size
+        self.size += size
+        self._evict()
+
+    def _evict(self) -> None:
         while self.size > self._bytes_max:
-            self._evict_oldest()
+            self._remove(next(iter(self._entries)))
 
-    def _evict_oldest(self) -> None:
-        oldest = next(iter(self._entries))
-        self._entries[oldest].unwatch()
-        self._remove(oldest)
-
-    def _remove(self, query: bytes) -> None:
-        entry = self._entries.pop(query, None)
+    def _remove(self, key: bytes) -> None:
+        entry = self._entries.pop(key, None)
         if entry is not None:
-            self.size -= sum(map(len, entry.responses))
+            self.size -= entry.size
+            for _, unwatch in entry.watches or ():
+                unwatch()
 
     def clear(self) -> None:
-        """Remove all entries."""
-        while self._entries:
-            self._evict_oldest()
+        """Use none of the present entries any more. They are replaced or evicted later, so this takes no time."""
+        self._generation += 1
+
+    def close(self) -> None:
+        """Remove all entries, and end all watches."""
+        for key in list(self._entries):
+            self._remove(key)
+        if self._unwatch_permissions is not None:
+            self._unwatch_permissions()
+            self._unwatch_permissions = None

@@ -4,27 +4,28 @@ The catalog reads of one response, and whether the response can be cached.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from ipaddress import IPv4Address, IPv6Address
 from typing import Any, Protocol, TypeVar
 
 import msgspec
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.python.failure import Failure
 
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
-from txconsul.door.method_registry import Method, ReadResponse, call_method
+from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.catalog import dns_lookups, query_execution, reads
 from txconsul.endpoints.mesh import gateways
 from txconsul.errors import TxconsulError, UnknownMethod
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
+from txconsul.metrics.instruments import Counter
 from txconsul.records.base import Record
 from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
-from txconsul.records.health import CRITICAL
 from txconsul.records.query import DEFAULT, NOWHERE, Context, QueryOptions, QuerySource
 
 Value = TypeVar("Value")
@@ -37,6 +38,13 @@ Request = TypeVar(
     ReverseLookupRequest,
     ServiceSpecificRequest,
 )
+
+#: A method and its request.
+Read = tuple[str, Record]
+#: The instances of a service, healthy or not. They are shared, and nobody may change them.
+Instances = Sequence[CheckServiceNode]
+
+_CONTEXT = Context(source="dns")
 
 #: A read that is further behind the leader than this is counted as stale, as in Consul.
 STALE_SECONDS = 5.0
@@ -51,8 +59,11 @@ class IDoor(Protocol):
     def call(self, method: str, request: Record, context: Context) -> Any:
         """Send a request. The result is the response, or a Deferred of it."""
 
-    def watch(self, asked: Iterable[tuple[str, Record]], callback: Callable[[], object]) -> Callable[[], None] | None:
-        """Call back once when the result of any of these reads may have changed; None if changes cannot be watched."""
+    def watch(self, asked: Iterable[Read], callback: Callable[[], object]) -> Callable[[], None] | None:
+        """
+        Call back once when the result of any of these reads may have changed, or any permission; None if changes
+        cannot be watched.
+        """
 
 
 class MissingMethods:
@@ -76,6 +87,67 @@ class MissingMethods:
         return noticed_at is not None and 0 <= self._seconds() - noticed_at < MISSING_METHOD_SECONDS
 
 
+class Reader:
+    """
+    Reads the catalog as the settings say.
+
+    @ivar options: of all reads.
+    """
+
+    def __init__(self, door: IDoor, settings: DNSSettings, stale_reads: Counter, seconds: Callable[[], float]) -> None:
+        """
+        @param stale_reads: counts those that are behind the leader, as far as the settings allow.
+        @param seconds: returns the time.
+        """
+        self.door = door
+        self.settings = settings
+        self.options = _read_options(settings)
+        self.missing = MissingMethods(seconds)
+        self._stale_reads = stale_reads
+
+    def read(
+        self, method: Method[Request, ReadResponse[Value]], request: Request
+    ) -> ReadResponse[Value] | Deferred[ReadResponse[Value]]:
+        """
+        Read. If the response is too far behind the leader, read again there.
+
+        @return: the response if it is of this agent's present state or cache; else a Deferred.
+        @raise TxconsulError: see L{ICaller}.
+        """
+        result = self.door.call(method.name, request, _CONTEXT)
+        if isinstance(result, Deferred):
+            return result.addCallback(self._check_age, method, request)
+        return self._check_age(result, method, request)
+
+    def _check_age(
+        self, response: ReadResponse[Value], method: Method[Request, ReadResponse[Value]], request: Request
+    ) -> ReadResponse[Value] | Deferred[ReadResponse[Value]]:
+        if response.last_contact > self.settings.max_stale and self.settings.allow_stale:
+            request = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
+            return maybeDeferred(self.door.call, method.name, request, _CONTEXT)
+        if response.last_contact > STALE_SECONDS:
+            self._stale_reads.add()
+        return response
+
+    def instances_request(self, lookup: ParsedName) -> ServiceSpecificRequest:
+        """
+        The request for the instances of a service; with C{only_passing}, for those with passing checks only.
+
+        @param lookup: its kind is C{service}, C{connect} for mesh-capable instances, or C{ingress} for its ingress
+            gateways.
+        """
+        return ServiceSpecificRequest(
+            datacenter=lookup.datacenter or self.settings.datacenter,
+            options=self.options,
+            peer_name=lookup.peer if lookup.kind == "service" else "",
+            service_name=lookup.name,
+            service_tags=(lookup.tag,) if lookup.tag else (),
+            must_be_passing=self.settings.only_passing,
+            connect=lookup.kind == "connect",
+            ingress=lookup.kind == "ingress",
+        )
+
+
 class Lookups:
     """
     The reads for one response.
@@ -84,48 +156,38 @@ class Lookups:
     @ivar reads: the reads so far, for L{IDoor.watch}.
     @ivar is_cacheable: whether the response stays valid until the result of one of C{reads} changes. It does not if a
         read failed, another DNS server was asked, or the changes cannot be watched.
-    @ivar is_stale: whether a read was behind the leader, as far as the settings allow.
     @ivar is_random: whether records were shuffled or chosen at random, so that another response may differ.
     """
 
     def __init__(
-        self, door: IDoor, settings: DNSSettings, options: QueryOptions, missing: MissingMethods, client_address: str
+        self, reader: Reader, client_address: str, known: tuple[ParsedName, Instances | Failure] | None = None
     ) -> None:
-        """@param options: those of the settings; see L{read_options}."""
-        self._door = door
-        self._settings = settings
-        self._options = options
-        self._missing = missing
+        """@param known: a lookup of instances that the caller has made already, and its result."""
+        self._reader = reader
+        self._settings = reader.settings
+        self._known = known
         self.client_address = client_address
-        self.reads: list[tuple[str, Record]] = []
+        self.reads: list[Read] = []
         self.is_cacheable = True
-        self.is_stale = False
         self.is_random = False
 
     async def _read(
         self, method: Method[Request, ReadResponse[Value]], request: Request, expression: str = ""
     ) -> Value:
         """
-        The value of a read. If it is too far behind the leader, it is read again there.
+        The value of a read.
 
         @param expression: a filter. Such a read is not cached, since the agent would keep a blocking query for each.
         @raise TxconsulError: see L{ICaller}.
         """
         is_cacheable, self.is_cacheable = self.is_cacheable and request.datacenter == self._settings.datacenter, False
         stale = self._settings.allow_stale
-        options = QueryOptions(allow_stale=stale, filter=expression) if expression else self._options
-        if options is not DEFAULT:
-            request = msgspec.structs.replace(request, options=options)
+        options = QueryOptions(allow_stale=stale, filter=expression) if expression else self._reader.options
+        request = msgspec.structs.replace(request, options=options)
         self.reads.append((method.name, request))
-        # not call_method: a response that is there at once needs no Deferred
-        result = self._door.call(method.name, request, Context(source="dns"))
-        response: ReadResponse[Value] = await result if isinstance(result, Deferred) else result
-        if stale and response.last_contact > self._settings.max_stale:
-            is_cacheable = False
-            request = msgspec.structs.replace(request, options=QueryOptions(filter=expression))
-            response = await call_method(self._door.call, method, request, Context(source="dns"))
-        elif response.last_contact > STALE_SECONDS:
-            self.is_stale = True
+        response = self._reader.read(method, request)
+        if isinstance(response, Deferred):
+            return (await response).value
         self.is_cacheable = is_cacheable  # stays False if a read fails
         return response.value
 
@@ -137,40 +199,25 @@ class Lookups:
 
         @raise UnknownMethod: a server does not have it.
         """
-        if not self._missing.is_missing(request.datacenter, method.name):
+        if not self._reader.missing.is_missing(request.datacenter, method.name):
             try:
                 return await self._read(method, request)
             except TxconsulError as error:
                 if not str(error).endswith(str(UnknownMethod(method.name))):
                     raise
-                self._missing.add(request.datacenter, method.name)
+                self._reader.missing.add(request.datacenter, method.name)
         self.is_cacheable = False
         raise UnknownMethod(method.name)
 
-    async def instances(self, lookup: ParsedName, datacenter: str) -> list[CheckServiceNode]:
-        """
-        The healthy instances of a service: those without a critical check or, with C{only_passing}, with passing checks
-        only.
-
-        @param lookup: its kind is C{service}, C{connect} for mesh-capable instances, or C{ingress} for its ingress
-            gateways.
-        """
-        only_passing = self._settings.only_passing
-        request = ServiceSpecificRequest(
-            datacenter=datacenter,
-            peer_name=lookup.peer if lookup.kind == "service" else "",
-            service_name=lookup.name,
-            service_tags=(lookup.tag,) if lookup.tag else (),
-            must_be_passing=only_passing,
-            connect=lookup.kind == "connect",
-            ingress=lookup.kind == "ingress",
-        )
-        instances: list[CheckServiceNode] = await self._read(reads.health_service_nodes, request)
-        if only_passing:
-            return [*instances]
-        return [
-            instance for instance in instances if not any(check.status == CRITICAL for check in instance.checks or ())
-        ]
+    async def instances(self, lookup: ParsedName) -> Instances:
+        """The instances of a service; see L{Reader.instances_request}."""
+        if self._known is None or lookup != self._known[0]:
+            return await self._read(reads.health_service_nodes, self._reader.instances_request(lookup))
+        result = self._known[1]
+        if isinstance(result, Failure):
+            self.is_cacheable = False
+            result.raiseException()
+        return result
 
     async def query(self, name: str, datacenter: str) -> PreparedQueryExecuteResponse:
         """
@@ -184,7 +231,7 @@ class Lookups:
             datacenter=datacenter,
             query_id_or_name=name,
             # a cached result is shared by clients in different places
-            source=NOWHERE if self._options.use_cache else QuerySource(ip=self.client_address),
+            source=NOWHERE if settings.use_cache else QuerySource(ip=self.client_address),
         )
         response: PreparedQueryExecuteResponse = await self._read(query_execution.execute, request)
         if response.failovers:
@@ -218,7 +265,7 @@ class Lookups:
         if name == self._settings.datacenter:
             return True
         self.is_cacheable = False
-        names = self._door.call(reads.datacenters.name, DCSpecificRequest(), Context(source="dns"))
+        names = self._reader.door.call(reads.datacenters.name, DCSpecificRequest(), _CONTEXT)
         return name in (await names if isinstance(names, Deferred) else names)
 
     async def has_names_below(self, lookup: ParsedName, datacenter: str) -> bool:
@@ -260,8 +307,7 @@ def _node_filter(address: str) -> str:
     return f'Address matches "(?i)^[0:]*{groups}[0:]*$"'
 
 
-def read_options(settings: DNSSettings) -> QueryOptions:
-    """The options of all reads."""
+def _read_options(settings: DNSSettings) -> QueryOptions:
     if not (settings.allow_stale or settings.use_cache):
         return DEFAULT
     return QueryOptions(

@@ -11,7 +11,7 @@ Source: RFC 1035 sections 3 and 4 (messages, compression), RFC 3596 (AAAA), RFC 
 from __future__ import annotations
 
 from ipaddress import ip_address
-from struct import Struct, error, pack
+from struct import Struct, error
 from typing import NamedTuple
 
 import msgspec
@@ -41,9 +41,15 @@ _POINTER_MAX = 0x3FFF
 #: Minimum sizes of a question and a record, to check the header's counts.
 _QUESTION_MIN, _RECORD_MIN = 5, 11
 
+#: Bytes of the header, and of an OPT record without options.
+HEADER_BYTES, OPT_BYTES = 12, 11
+#: The name of the first question, compressed.
+QUESTION_POINTER = b"\xc0\x0c"
+#: What follows the name of a record: type, class, TTL, and the size of its data.
+RECORD_FIELDS = Struct("!HHIH")
+
 _HEADER = Struct("!6H")
-_TWO = Struct("!HH")
-_FIXED = Struct("!HHIH")
+_ONE, _TWO = Struct("!H"), Struct("!HH")
 
 _QR, _AA, _TC, _RD, _RA, _CD = 0x8000, 0x0400, 0x0200, 0x0100, 0x0080, 0x0010
 
@@ -56,7 +62,7 @@ class BadName(ValueError):
     """A name with an empty or long label, or with too many bytes."""
 
 
-class Question(NamedTuple):
+class Question(msgspec.Struct, frozen=True, gc=False):
     """A question: name, type and class."""
 
     name: Name
@@ -64,7 +70,7 @@ class Question(NamedTuple):
     class_: int = IN
 
 
-class Record(NamedTuple):
+class Record(msgspec.Struct, frozen=True, gc=False):
     """
     A resource record.
 
@@ -145,12 +151,17 @@ class Message(msgspec.Struct):
         for record in self.additional:
             if record.type == OPT:
                 version = record.ttl >> 16 & 0xFF
-                options = () if version else _options(record.data[0])  # type: ignore[arg-type]
+                options = () if version else read_options(record.data[0])  # type: ignore[arg-type]
                 return EDNS(record.class_, options, version)
         return None
 
 
-def _options(data: bytes) -> tuple[tuple[int, bytes], ...]:
+def read_options(data: bytes) -> tuple[tuple[int, bytes], ...]:
+    """
+    The options in the data of an OPT record.
+
+    @raise Malformed: they are invalid.
+    """
     options = []
     offset = 0
     while offset < len(data):
@@ -177,8 +188,9 @@ def make_name(string: str) -> Name:
     string = string.removesuffix(".")
     if not string:
         return ROOT
-    labels = tuple(string.encode("utf-8", "surrogateescape").split(b"."))
-    if not all(1 <= len(label) <= LABEL_MAX for label in labels) or sum(map(len, labels)) + len(labels) + 1 > NAME_MAX:
+    encoded = string.encode("utf-8", "surrogateescape")
+    labels = tuple(encoded.split(b"."))
+    if b"" in labels or (len(encoded) > LABEL_MAX and max(map(len, labels)) > LABEL_MAX) or len(encoded) + 2 > NAME_MAX:
         raise BadName(string)
     return labels
 
@@ -190,7 +202,7 @@ def format_name(name: Name) -> str:
 
 def lower_name(name: Name) -> Name:
     """A name in lower case, since names are compared without regard to it."""
-    return tuple([label.lower() for label in name])
+    return tuple(map(bytes.lower, name))
 
 
 def txt_data(string: bytes) -> bytes:
@@ -222,6 +234,15 @@ def decode(packet: bytes) -> Message:
         return _decode(packet)
     except (error, IndexError) as reason:
         raise Malformed("the message is cut off") from reason
+
+
+def decode_question(encoded: bytes) -> Question | None:
+    """Decode a question by itself; None if it is invalid, or compressed."""
+    try:
+        name, end = _read_name(encoded, 0)
+        return Question(name, *_TWO.unpack(encoded[end:]))
+    except (error, IndexError, Malformed):
+        return None
 
 
 def _decode(packet: bytes) -> Message:
@@ -298,8 +319,8 @@ _WITH_NAMES = {NS: (0, 1, 0), CNAME: (0, 1, 0), PTR: (0, 1, 0), MX: (2, 1, 0), S
 
 def _read_record(packet: bytes, offset: int) -> tuple[Record, int]:
     name, offset = _read_name(packet, offset)
-    kind, class_, ttl, size = _FIXED.unpack_from(packet, offset)
-    offset += _FIXED.size
+    kind, class_, ttl, size = RECORD_FIELDS.unpack_from(packet, offset)
+    offset += RECORD_FIELDS.size
     end = offset + size
     if end > len(packet):
         raise Malformed("a record is cut off")
@@ -339,48 +360,64 @@ def encode(message: Message, compress: bool = True) -> bytes:
         | (_CD if message.checking_disabled else 0)
         | message.rcode & 15
     )
-    sections = (message.answer, message.authority, message.additional)
-    out = bytearray(_HEADER.pack(message.id, flags, len(message.questions), *map(len, sections)))
-    offsets: dict[Name, int] | None = {} if compress else None
-    for name, kind, class_ in message.questions:
-        _write_name(out, name, offsets, True)
-        out += _TWO.pack(kind, class_)
-    for section in sections:
-        for record in section:
-            _write_record(out, record, offsets)
+    answer, authority, additional = message.answer, message.authority, message.additional
+    out = bytearray(
+        _HEADER.pack(message.id, flags, len(message.questions), len(answer), len(authority), len(additional))
+    )
+    #: The pointer to each name that was written.
+    pointers: dict[Name, bytes] = {}
+    write_name = _write_name if compress else _write_whole_name
+    for question in message.questions:
+        write_name(out, question.name, pointers)
+        out += _TWO.pack(question.type, question.class_)
+    for record in answer + authority + additional:
+        pointer = pointers.get(record.name)
+        if pointer is None:
+            write_name(out, record.name, pointers)
+        else:
+            out += pointer
+        data = record.data
+        if len(data) == 1 and type(data[0]) is bytes:
+            out += RECORD_FIELDS.pack(record.type, record.class_, record.ttl, len(data[0]))
+            out += data[0]
+            continue
+        out += RECORD_FIELDS.pack(record.type, record.class_, record.ttl, 0)
+        start = len(out)
+        for part in data:
+            if isinstance(part, bytes):
+                out += part
+            else:
+                # RFC 2782 forbids a compressed target, but pointers to it are allowed.
+                write_name(out, part, pointers, record.type == SRV)
+        _ONE.pack_into(out, start - 2, len(out) - start)
     return bytes(out)
 
 
-def _write_record(out: bytearray, record: Record, offsets: dict[Name, int] | None) -> None:
-    _write_name(out, record.name, offsets, True)
-    start = len(out) + _FIXED.size
-    out += _FIXED.pack(record.type, record.class_, record.ttl, 0)
-    for part in record.data:
-        if type(part) is tuple:
-            # RFC 2782 forbids a compressed target, but pointers to it are allowed.
-            _write_name(out, part, offsets, record.type != SRV)
-        else:
-            out += part  # type: ignore[arg-type]
-    out[start - 2 : start] = pack("!H", len(out) - start)
+def encode_question(question: Question) -> bytes:
+    """Encode a question by itself."""
+    return encode(Message(questions=[question]))[HEADER_BYTES:]
 
 
-def _write_name(out: bytearray, name: Name, offsets: dict[Name, int] | None, compress: bool) -> None:
-    if offsets is None:
-        for label in name:
-            out.append(len(label))
-            out += label
-        out.append(0)
-        return
-    for number in range(len(name)):
-        rest = name[number:] if number else name
-        place = offsets.get(rest)
-        if place is None:
-            if len(out) <= _POINTER_MAX:
-                offsets[rest] = len(out)
-        elif compress:
-            out += pack("!H", 0xC000 | place)
+def _write_name(out: bytearray, name: Name, pointers: dict[Name, bytes], whole: bool = False) -> None:
+    """@param whole: write no pointer."""
+    while name:
+        pointer = pointers.get(name)
+        if pointer is not None:
+            if whole:
+                break
+            out += pointer
             return
-        label = name[number]
+        if len(out) <= _POINTER_MAX:
+            pointers[name] = _ONE.pack(0xC000 | len(out))
+        out.append(len(name[0]))
+        out += name[0]
+        name = name[1:]
+    _write_whole_name(out, name, pointers)
+
+
+def _write_whole_name(out: bytearray, name: Name, pointers: dict[Name, bytes], whole: bool = True) -> None:
+    """L{_write_name} without compression."""
+    for label in name:
         out.append(len(label))
         out += label
     out.append(0)

@@ -26,8 +26,6 @@ _TYPES = {
     65: "HTTPS",
     255: "ANY",
 }
-#: The size of a message's header (RFC 1035 4.1.1).
-_HEADER_BYTES = 12
 _PTR = b"\x00\x0c"
 
 
@@ -54,13 +52,12 @@ class QueryMetrics:
         metrics.together("dns.domain_query", forward, node=node)
         metrics.together("dns.ptr_query", [reverse], node=node)
 
-    def measure(self, packet: bytes, started: float) -> None:
+    def measure(self, question: bytes, started: float) -> None:
         """
         Measure an answered query.
 
-        @param packet: the received message.
+        @param question: encoded.
         @param started: when it was received, by C{seconds}.
         """
-        end = packet.find(0, _HEADER_BYTES)
-        sample: Sample = self._by_type.get(packet[end + 1 : end + 3], self._other)
+        sample: Sample = self._by_type.get(question[-4:-2], self._other)
         sample.add((self.seconds() - started) * 1000)

@@ -14,6 +14,8 @@ from collections.abc import Sequence
 from ipaddress import IPv4Address, IPv6Address
 from typing import NamedTuple
 
+import msgspec
+
 from txconsul.dns.message import Name, lower_name
 
 Address = IPv4Address | IPv6Address
@@ -26,7 +28,7 @@ _IPV4_DIGITS, _IPV6_DIGITS = 8, 32
 _DIGITS = re.compile(r"[0-9a-f]+")
 
 
-class ParsedName(NamedTuple):
+class ParsedName(msgspec.Struct, frozen=True, gc=False):
     """
     The lookup that a name stands for.
 
@@ -64,7 +66,8 @@ class Zone(NamedTuple):
         Split a name into the part before the domain, and the domain; None if it is not in one of the domains. If both
         match, the longer one is used.
         """
-        for zone in sorted((self.domain, self.alternative), key=len, reverse=True):
+        domain, alternative = self
+        for zone in (alternative, domain) if len(alternative) > len(domain) else self:
             size = len(zone)
             if size and len(name) >= size and lower_name(name[-size:]) == zone:
                 return name[:-size], name[-size:]
@@ -100,7 +103,7 @@ def parse(name: Name, for_srv: bool) -> ParsedName | None:
         if labels[number] == "service" and labels[number + 2] == "port" and _KINDS.isdisjoint(labels[number + 3 :]):
             lookup = _parse_lookup("service", labels[:number], labels[number + 3 :])
             if lookup is not None:
-                return lookup._replace(port=labels[number + 1])
+                return msgspec.structs.replace(lookup, port=labels[number + 1])
     for number in range(len(labels) - 1, -1, -1):
         if labels[number] in _KINDS:
             return _parse_lookup(labels[number], labels[:number], labels[number + 1 :])

@@ -7,12 +7,30 @@ Source: Consul's page on DNS; RFC 1464 for metadata in TXT; RFC 2782 for SRV.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from functools import lru_cache
+from socket import AF_INET, AF_INET6, inet_pton
 from struct import Struct
 
 from msgspec.structs import replace
+from twisted.logger import Logger
 
-from txconsul.dns.message import AAAA, ANY, NS, SRV, TXT, A, BadName, Name, Record, make_name, txt_data
+from txconsul.dns.message import (
+    AAAA,
+    ANY,
+    NAME_MAX,
+    NS,
+    ROOT,
+    SRV,
+    TXT,
+    A,
+    BadName,
+    Name,
+    Question,
+    Record,
+    lower_name,
+    make_name,
+    txt_data,
+)
 from txconsul.dns.settings import DNSSettings
 from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_port
 from txconsul.language.host_port import PORT_MAX
@@ -20,30 +38,33 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService, Weights
 from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING
 
-Address = IPv4Address | IPv6Address
-
 _SRV = Struct("!3H")
 _PRIORITY = 1
+#: Names and metadata that are remembered in their encoded form. Many services share a node.
+_RECENT_MAX = 4096
+#: The start of an IPv4-mapped IPv6 address.
+_MAPPED = bytes(10) + b"\xff\xff"
+_DEFAULT_WEIGHTS = Weights(passing=1, warning=1)
 #: For metadata keys with this prefix, the TXT record has the value only.
 _BARE = "rfc1035-"
 _STATUSES = frozenset({PASSING, WARNING, CRITICAL, MAINTENANCE})
 #: IDs of the checks of maintenance mode.
 _NODE_MAINTENANCE, _SERVICE_MAINTENANCE = "_node_maintenance", "_service_maintenance:"
-#: Query types that match addresses of both families.
-_ANY_ADDRESS = frozenset({SRV, ANY, NS, TXT})
+#: The sizes of the addresses that match a query type.
+_ADDRESS_SIZES = {A: (4,), AAAA: (16,)} | dict.fromkeys((SRV, ANY, NS, TXT), (4, 16))
+
+_log = Logger()
 
 
-def parse_address(string: str) -> Address | None:
-    """Parse an address; None for a host name. IPv4-mapped addresses become IPv4."""
-    if "%" in string:
-        return None
+def parse_address(string: str) -> bytes | None:
+    """The bytes of an address; None for a host name. IPv4-mapped addresses become IPv4."""
     try:
-        address = ip_address(string)
-    except ValueError:
+        if ":" not in string:
+            return inet_pton(AF_INET, string)
+        address = None if "%" in string else inet_pton(AF_INET6, string)
+    except (OSError, ValueError):
         return None
-    if isinstance(address, IPv6Address):
-        return address.ipv4_mapped or address
-    return address
+    return address[len(_MAPPED) :] if address is not None and address.startswith(_MAPPED) else address
 
 
 def _uses_wan(settings: DNSSettings, datacenter: str) -> bool:
@@ -53,6 +74,8 @@ def _uses_wan(settings: DNSSettings, datacenter: str) -> bool:
 
 def node_address(settings: DNSSettings, node: Node, kind: int) -> str:
     """The address of a node for a query type."""
+    if not node.tagged_addresses:
+        return node.address
     wan = _uses_wan(settings, node.datacenter)
     return reachable_address(node.address, node.tagged_addresses, wan, kind != AAAA, kind != A)
 
@@ -66,9 +89,74 @@ def service_address(settings: DNSSettings, service: NodeService, datacenter: str
     return reachable_address(service.address, addresses, _uses_wan(settings, datacenter), kind != AAAA, kind != A)
 
 
+def instance_host(
+    settings: DNSSettings, instance: CheckServiceNode, datacenter: str, question: Question
+) -> tuple[bytes | str, bool]:
+    """
+    Where an instance is reached: at its own address or host name, else at its node's. A host name that is the name in
+    the question does not count, if the node has an address.
+
+    @return: an address, or a host name, which may be invalid or empty; and whether it is the plain address of the node.
+    """
+    node, service = instance.node, instance.service
+    assert node is not None and service is not None
+    own_host = service_address(settings, service, datacenter, question.type)
+    if own_host and (address := parse_address(own_host)):
+        return address, False
+    host = node_address(settings, node, question.type)
+    address = parse_address(host)
+    if not own_host:
+        return address or host, host == node.address
+    if address and lower_name(host_name(own_host)) == lower_name(question.name):
+        return address, True
+    return own_host, False
+
+
+@lru_cache(_RECENT_MAX)
+def host_name(host: str) -> Name:
+    """Parse a host name; empty if it is not valid in DNS."""
+    try:
+        return make_name(host)
+    except BadName:
+        _log.debug("not a valid DNS name: {name}", name=host)
+        return ROOT
+
+
+def instance_addresses(
+    settings: DNSSettings, instances: Iterable[CheckServiceNode], datacenter: str, question: Question
+) -> list[bytes]:
+    """The addresses of those instances that have one for the query type."""
+    sizes = _ADDRESS_SIZES.get(question.type, ())
+    addresses = []
+    for instance in instances:
+        host, _ = instance_host(settings, instance, datacenter, question)
+        if type(host) is bytes and len(host) in sizes:
+            addresses.append(host)
+    return addresses
+
+
 def service_port(settings: DNSSettings, service: NodeService, datacenter: str) -> int:
     """The port of an instance, which can differ for other datacenters."""
     return reachable_port(service.port, service.tagged_addresses, _uses_wan(settings, datacenter))
+
+
+def healthy(instances: Iterable[CheckServiceNode]) -> Iterator[CheckServiceNode]:
+    """The instances without a critical check."""
+    for instance in instances:
+        for check in instance.checks or ():
+            if check.status == CRITICAL:
+                break
+        else:
+            yield instance
+
+
+def usable(instances: Iterable[CheckServiceNode], port: str) -> Iterator[CheckServiceNode]:
+    """
+    The healthy instances.
+
+    @param port: only those with a port of this name; see L{at_port}. It may be empty.
+    """
+    return at_port(healthy(instances), port) if port else healthy(instances)
 
 
 def at_port(instances: Iterable[CheckServiceNode], name: str) -> Iterator[CheckServiceNode]:
@@ -101,7 +189,7 @@ def weight_of(instance: CheckServiceNode) -> int:
     """
     service = instance.service
     assert service is not None
-    weights = service.weights or Weights(passing=1, warning=1)
+    weights = service.weights or _DEFAULT_WEIGHTS
     statuses = {PASSING}
     for check in instance.checks or ():
         if check.service_name in ("", service.service):
@@ -117,12 +205,14 @@ def _is_maintenance(check_id: str) -> bool:
     return check_id == _NODE_MAINTENANCE or check_id.startswith(_SERVICE_MAINTENANCE)
 
 
-def address_record(name: Name, address: Address, ttl: int, kind: int) -> Record | None:
-    """The record of an address; None if it does not match the query type."""
-    record_type = A if isinstance(address, IPv4Address) else AAAA
-    if kind != record_type and kind not in _ANY_ADDRESS:
-        return None
-    return Record(name, record_type, ttl, (address.packed,))
+def has_type(address: bytes, kind: int) -> bool:
+    """Whether an address matches a query type."""
+    return len(address) in _ADDRESS_SIZES.get(kind, ())
+
+
+def address_record(name: Name, address: bytes, ttl: int) -> Record:
+    """The A or AAAA record of an address."""
+    return Record(name, A if len(address) == 4 else AAAA, ttl, (address,))
 
 
 def srv_record(name: Name, ttl: int, instance: CheckServiceNode, port: int, target: Name) -> Record:
@@ -131,32 +221,31 @@ def srv_record(name: Name, ttl: int, instance: CheckServiceNode, port: int, targ
 
 
 def node_name(node: Node, domain: Name) -> Name:
-    """
-    The DNS name of a node, with its datacenter or cluster peer.
-
-    @raise BadName: the node's name is not valid in DNS.
-    """
-    location = (*make_name(node.peer_name), b"peer") if node.peer_name else make_name(node.datacenter)
-    return _check_length((*make_name(node.node), b"node", *location, *domain))
+    """The DNS name of a node, with its datacenter or cluster peer; empty if it is not valid in DNS."""
+    location = f"{node.peer_name}.peer" if node.peer_name else node.datacenter
+    return _name_in(domain, f"{node.node.removesuffix('.')}.node.{location}")
 
 
-def address_name(address: Address, node: Node, domain: Name) -> Name:
-    """The C{addr} name of an address, with the node's datacenter unless it is of a cluster peer."""
-    location = () if node.peer_name else make_name(node.datacenter)
-    return _check_length((address.packed.hex().encode(), b"addr", *location, *domain))
+def address_name(address: bytes, node: Node, domain: Name) -> Name:
+    """The C{addr} name of an address, with the node's datacenter unless it is of a cluster peer; see L{node_name}."""
+    return _name_in(domain, f"{address.hex()}.addr.{'' if node.peer_name else node.datacenter}")
 
 
-def _check_length(name: Name) -> Name:
-    if sum(map(len, name)) + len(name) >= 255:
-        raise BadName(b".".join(name))
-    return name
+def _name_in(domain: Name, dotted: str) -> Name:
+    labels = host_name(dotted)
+    name = labels + domain
+    return name if labels and len(b".".join(name)) + 2 <= NAME_MAX else ROOT
 
 
-def metadata_records(name: Name, node: Node, ttl: int) -> Iterator[Record]:
+def metadata_records(name: Name, node: Node, ttl: int) -> list[Record]:
     """TXT records with a node's metadata."""
-    for key, value in (node.meta or {}).items():
-        string = value if key.lower().startswith(_BARE) else _attribute(key, value)
-        yield Record(name, TXT, ttl, (txt_data(string.encode("utf-8", "surrogateescape")),))
+    return [Record(name, TXT, ttl, _metadata(key, value)) for key, value in (node.meta or {}).items()]
+
+
+@lru_cache(_RECENT_MAX)
+def _metadata(key: str, value: str) -> tuple[bytes]:
+    string = value if key.lower().startswith(_BARE) else _attribute(key, value)
+    return (txt_data(string.encode("utf-8", "surrogateescape")),)
 
 
 def _attribute(key: str, value: str) -> str:

@@ -1,15 +1,15 @@
 """
 The DNS server over UDP and TCP.
 
-The response to a repeated query comes from the cache, with the new ID. Other queries are decoded and answered from the
-catalog, or forwarded to a recursor.
+A query is answered from the cached entry of its question, from the catalog, or by a recursor. A response that is
+available at once is never a Deferred.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from random import Random
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -21,9 +21,9 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.dns.authoritative_responses import Reply, Responder, has_one_question, refusal
-from txconsul.dns.cache import AnswerCache
-from txconsul.dns.catalog_lookups import IDoor, Lookups
+from txconsul.dns.authoritative_responses import Responder, Subject, refusal
+from txconsul.dns.cache import AnswerCache, Entry
+from txconsul.dns.catalog_lookups import IDoor, Instances, Lookups, Reader
 from txconsul.dns.message import (
     BADVERS,
     FORMERR,
@@ -33,29 +33,37 @@ from txconsul.dns.message import (
     Malformed,
     Message,
     decode,
+    decode_question,
     encode,
+    encode_question,
     read_id,
     read_rcode,
 )
+from txconsul.dns.queries import Query, form_of, is_supported, split_query
 from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.recursor import Recursor
 from txconsul.dns.settings import DNSSettings
-from txconsul.dns.truncation import answers_to_collect, encode_for_tcp, encode_for_udp
+from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.catalog.reads import health_service_nodes
+from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
+from txconsul.records.catalog.nodes import CheckServiceNode
 
 #: Open TCP connections: each needs a file descriptor.
 CONNECTIONS_MAX = 1024
 #: Seconds until an idle TCP connection is closed (RFC 7766 6.2.3 asks for "a few seconds").
 IDLE_SECONDS = 10.0
-#: With a smaller C{max_stale}, responses are not cached, since the age of cached ones is not checked.
+#: With a smaller C{max_stale}, each query makes a read, since the age of cached responses is not checked.
 MAX_STALE_FOR_CACHING_SECONDS = 3600.0
 
 _QR = 0x80
 
 _log = Logger()
 
-Send = Callable[[bytes], object]
+T = TypeVar("T")
+#: A response without its ID, now or later.
+_Response = bytes | Deferred[bytes]
 
 
 class DNSServer:
@@ -88,8 +96,7 @@ class DNSServer:
         self._rng = rng
         self._secret_rng = secret_rng
         self._now_utc = now_utc
-        self.udp_cache = AnswerCache()
-        self.tcp_cache = AnswerCache()
+        self.cache = AnswerCache(door)
         self.streams = _TCPFactory(self, network.clock)
         self._configure(settings)
 
@@ -101,15 +108,15 @@ class DNSServer:
 
     def forget(self) -> None:
         """Clear the cache."""
-        self.udp_cache.clear()
-        self.tcp_cache.clear()
+        self.cache.clear()
 
     def _configure(self, settings: DNSSettings) -> None:
         self._settings = settings
         self._recursor = Recursor(self._network, settings, self._secret_rng) if settings.recursors else None
         resolve = None if self._recursor is None else self._recursor.resolve
-        self._responder = Responder(self._door, settings, self._rng, self._now_utc, resolve)
-        self._caches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
+        self._reader = Reader(self._door, settings, self.times.stale, self._now_utc)
+        self._responder = Responder(self._reader, self._rng, self._now_utc, resolve)
+        self._watches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
 
     def datagrams(self) -> DatagramProtocol:
         """A protocol for UDP; each address needs its own."""
@@ -117,101 +124,179 @@ class DNSServer:
 
     def stop(self) -> None:
         """Clear the cache and close the connections. The ports must be closed before."""
-        self.forget()
+        self.cache.close()
         for stream in list(self.streams.open):
             stream.close()
 
-    def answer(self, packet: bytes, udp: bool, send: Send, client_address: str = "") -> None:
+    def respond(self, packet: bytes, udp: bool, client_address: str = "") -> bytes | Deferred[bytes] | None:
         """
-        Respond to a message that is not in the cache.
+        Respond to a message.
 
-        @param send: called with the response, now or later; not called if the message gets none.
         @param client_address: empty if it is unknown.
+        @return: the response, or a Deferred of it that does not fail; None if the message gets none.
         """
-        try:
-            question = decode(packet)
-        except Malformed as error:
-            self._refuse_malformed(packet, error, send)
-            return
-        if question.response:
-            return
-        if question.opcode or not has_one_question(question):
-            question.additional = []
-            send(encode(refusal(question, NOTIMP if question.opcode else FORMERR)))
-            return
         started = self.times.seconds()
-        lookups = self._responder.lookups(client_address)
-        deferred = Deferred.fromCoroutine(self._answer(packet, question, udp, lookups))
-        at_once = deferred.called
-        deferred.addCallbacks(
-            self._send_and_cache,
-            self._on_failure,
-            callbackArgs=(packet, question, udp, lookups, at_once, started, send),
-            errbackArgs=(packet, question, send),
-        )
+        question, form = split_query(packet, udp)
+        entry = None if form is None else self.cache.get(question)
+        if form is not None and entry is not None and entry.watches is not None:
+            cached = entry.response(question, form)
+            if cached is not None:
+                self.times.measure(question, started)
+                return packet[:2] + cached
+        decoded = decode_question(question)
+        if form is not None and decoded is not None:
+            return self._respond_to(Query(packet, question, decoded, form, client_address, started), entry)
+        try:
+            return self._respond_to_unusual(packet, udp, client_address, started)
+        except Malformed as error:
+            return _refuse_malformed(packet, error)
 
-    async def _answer(
-        self, packet: bytes, question: Message, udp: bool, lookups: Lookups
-    ) -> tuple[bytes | None, Reply | None]:
-        edns = question.edns()
-        if edns is not None and edns.version:
-            return encode(refusal(question, BADVERS)), None
-        size = None if edns is None else edns.size
-        reply = await self._responder.answer(question, lookups, answers_to_collect(udp, size))
-        if reply.forward and self._recursor is not None:
-            forwarded = await self._recursor.forward(packet, question.questions[0], udp)
-            if forwarded is not None and not (reply.name_exists and read_rcode(forwarded) == NXDOMAIN):
-                return forwarded, None
-        settings = self._settings
-        compress = not settings.disable_compression
-        if udp:
-            encoded = encode_for_udp(reply.message, compress, size, settings.udp_answer_limit, settings.enable_truncate)
-        else:
-            encoded = encode_for_tcp(reply.message, compress, settings.enable_truncate)
-        return encoded, reply
+    def _respond_to_unusual(
+        self, packet: bytes, udp: bool, client_address: str, started: float
+    ) -> bytes | Deferred[bytes] | None:
+        """Respond to a message that L{split_query} does not understand. Most of these are refused."""
+        message = decode(packet)
+        if message.response:
+            return None
+        if not is_supported(message):
+            return _refuse_unsupported(message)
+        decoded, form = message.questions[0], form_of(message, udp)
+        if form.edns is not None and form.edns.version:
+            return packet[:2] + encode(refusal(decoded, form, BADVERS))[2:]
+        question = encode_question(decoded)
+        query = Query(packet, question, decoded, form, client_address, started)
+        return self._respond_to(query, self.cache.get(question))
 
-    def _send_and_cache(
-        self,
-        result: tuple[bytes, Reply | None],
-        packet: bytes,
-        question: Message,
-        udp: bool,
-        lookups: Lookups,
-        at_once: bool,
-        started: float,
-        send: Send,
-    ) -> None:
-        encoded, reply = result
-        send(encoded)
-        self.times.measure(packet, started)
-        if lookups.is_stale:
-            self.times.stale.add()
-        # A slow lookup may be outdated already, and responses of recursors are not ours to cache. Queries with EDNS
-        # options are rarely repeated.
-        if not (self._caches and at_once and lookups.is_cacheable) or reply is None or reply.forward:
-            return
-        edns = question.edns()
-        if edns is not None and edns.options:
-            return
-        cache = self.udp_cache if udp else self.tcp_cache
-        cache.put(
-            packet[2:], encoded[2:], lookups.is_random, lambda invalidate: self._door.watch(lookups.reads, invalidate)
-        )
+    def _respond_to(self, query: Query, entry: Entry | None) -> bytes | Deferred[bytes]:
+        try:
+            response = self._look_up(query, entry)
+        except Exception:
+            return self._on_failure(Failure(), query)
+        if isinstance(response, Deferred):
+            return response.addCallbacks(self._finish, self._on_failure, (query,), {}, (query,))
+        return self._finish(response, query)
 
-    def _refuse_malformed(self, packet: bytes, error: Malformed, send: Send) -> None:
-        id = read_id(packet)
-        if id is None or packet[2] & _QR:
-            return
-        _log.debug("malformed DNS query: {error}", error=error)
-        send(encode(Message(id=id, response=True, rcode=FORMERR)))
+    def _finish(self, response: bytes, query: Query) -> bytes:
+        self.times.measure(query.question, query.started)
+        return query.packet[:2] + response
 
-    def _on_failure(self, failure: Failure, packet: bytes, question: Message, send: Send) -> None:
-        if failure.check(Malformed):
-            self._refuse_malformed(packet, failure.value, send)  # type: ignore[arg-type]
-            return
+    def _on_failure(self, failure: Failure, query: Query) -> bytes:
         _log.failure("unhandled error while answering a DNS query", failure)
-        question.additional = []
-        send(encode(refusal(question, SERVFAIL)))
+        return query.packet[:2] + encode(refusal(query.decoded, query.form, SERVFAIL))[2:]
+
+    def _look_up(self, query: Query, entry: Entry | None) -> _Response:
+        """Read the instances that a query is about, unless they are known, and make its response."""
+        subject = self._responder.subject(query.decoded) if entry is None else entry.subject
+        if subject.request is None:
+            return self._make_response(query, subject, None, entry)
+        if entry is not None and entry.instances is not None:
+            return self._make_response(query, subject, entry.instances, entry)
+        try:
+            result = self._reader.read(health_service_nodes, subject.request)
+        except TxconsulError:
+            return self._make_response(query, subject, Failure(), None)
+        if isinstance(result, Deferred):
+            return result.addBoth(self._on_instances, query, subject, self._reader)
+        may_watch = self._watches and subject.request.datacenter == self._settings.datacenter
+        return self._on_instances(result, query, subject, self._reader, may_watch)
+
+    def _on_instances(
+        self,
+        result: ReadResponse[list[CheckServiceNode]] | Failure,
+        query: Query,
+        subject: Subject,
+        reader: Reader,
+        may_watch: bool = False,
+    ) -> _Response:
+        """
+        Make the response from the result of a read, with the entry that was made from the same result if there is one.
+
+        @param may_watch: the result is of this agent's present state or cache.
+        """
+        if isinstance(result, Failure):
+            return self._make_response(query, subject, result, None)
+        if reader is not self._reader:  # the settings have changed meanwhile, and so may the request
+            return self._make_response(query, subject, result.value, None)
+        assert subject.lookup is not None and subject.request is not None
+        entry = self.cache.get(query.question)
+        if entry is None or not entry.is_for(result.view):
+            addresses = self._responder.addresses(query.decoded, subject.lookup, result.value)
+            entry = Entry(query.question, subject, result.view, addresses)
+            self.cache.put(entry)
+        if may_watch:
+            needed = result.value if entry.addresses is None else None
+            self.cache.watch(entry, ((health_service_nodes.name, subject.request),), needed)
+        return entry.response(query.question, query.form) or self._make_response(query, subject, result.value, entry)
+
+    def _make_response(
+        self, query: Query, subject: Subject, instances: Instances | Failure | None, entry: Entry | None
+    ) -> _Response:
+        """
+        Make a response from records, and keep it if that is possible.
+
+        @param instances: the result of the subject's request, if it has one.
+        """
+        edns = query.form.edns
+        subnet = edns.subnet() if edns is not None and edns.options else ""
+        known = None if instances is None or subject.lookup is None else (subject.lookup, instances)
+        lookups = Lookups(self._reader, subnet or query.client_address, known)
+        response = _result_of(self._answer(query, subject, lookups))
+        if isinstance(response, Deferred) or not lookups.is_cacheable:
+            return response
+        if subject.request is None and self._watches:
+            if entry is None:
+                entry = Entry(query.question, subject)
+                self.cache.put(entry)
+            is_valid = self.cache.watch(entry, lookups.reads)
+        elif entry is not None and entry.watches is not None:
+            is_valid = self.cache.watch(entry, lookups.reads)
+        else:  # each query repeats the read of the instances, but no other; and it may as well shuffle them
+            is_valid = not lookups.reads and not lookups.is_random
+        if is_valid and entry is not None:
+            self.cache.add_response(entry, query, response, lookups.is_random)
+        return response
+
+    async def _answer(self, query: Query, subject: Subject, lookups: Lookups) -> bytes:
+        responder, recursor = self._responder, self._recursor
+        reply = await responder.answer(query.decoded, query.form, subject, lookups)
+        if reply.forward and recursor is not None:
+            lookups.is_cacheable = False
+            forwarded = await recursor.forward(query.packet, query.decoded, query.form.udp)
+            if forwarded is not None and not (reply.name_exists and read_rcode(forwarded) == NXDOMAIN):
+                return forwarded[2:]
+        return responder.encode(reply.message, query.form)[2:]
+
+
+def _result_of(coroutine: Coroutine[Deferred[Any], Any, T]) -> T | Deferred[T]:
+    """Run a coroutine. The result is a Deferred only if it has to wait."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    return Deferred.fromCoroutine(coroutine)  # resumed too early, it waits for the same Deferred again
+
+
+def _refuse_unsupported(query: Message) -> bytes:
+    is_query = query.opcode == 0
+    response = Message(
+        id=query.id,
+        response=True,
+        opcode=query.opcode,
+        recursion_desired=is_query and query.recursion_desired,
+        checking_disabled=is_query and query.checking_disabled,
+        rcode=FORMERR if is_query else NOTIMP,
+        questions=query.questions[:1],
+    )
+    return encode(response)
+
+
+def _refuse_malformed(packet: bytes, error: Malformed) -> bytes | None:
+    id = read_id(packet)
+    if id is None or packet[2] & _QR:
+        return None
+    _log.debug("malformed DNS query: {error}", error=error)
+    return encode(Message(id=id, response=True, rcode=FORMERR))
 
 
 class _UDPProtocol(DatagramProtocol):
@@ -220,23 +305,18 @@ class _UDPProtocol(DatagramProtocol):
     noisy = False
 
     def __init__(self, server: DNSServer) -> None:
-        self._server = server
-        self._get_cached = server.udp_cache.get
-        self._seconds = server.times.seconds
-        self._measure = server.times.measure
+        self._respond = server.respond
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
-        started = self._seconds()
-        cached = self._get_cached(datagram[2:])
-        if cached is not None:
-            self.transport.write(datagram[:2] + cached, addr)  # type: ignore[union-attr]
-            self._measure(datagram, started)
-            return
-        self._server.answer(datagram, True, lambda answer: self._send(answer, addr), addr[0])
+        response = self._respond(datagram, True, addr[0])
+        if isinstance(response, bytes):
+            self.transport.write(response, addr)  # type: ignore[union-attr]
+        elif response is not None:
+            response.addCallback(self._send, addr)
 
-    def _send(self, answer: bytes, addr: tuple[str, int]) -> None:
+    def _send(self, response: bytes, addr: tuple[str, int]) -> None:
         if self.transport is not None:
-            self.transport.write(answer, addr)
+            self.transport.write(response, addr)
 
 
 @implementer(IPushProducer)
@@ -272,14 +352,11 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         if not self._is_open:
             return
         self.resetTimeout()
-        server = self._factory.server
-        started = server.times.seconds()
-        cached = server.tcp_cache.get(string[2:])
-        if cached is not None:
-            self.sendString(string[:2] + cached)
-            server.times.measure(string, started)
-        else:
-            server.answer(string, False, self._send, self._client_address)
+        response = self._factory.server.respond(string, False, self._client_address)
+        if isinstance(response, bytes):
+            self.sendString(response)
+        elif response is not None:
+            response.addCallback(self._send)
 
     def _send(self, answer: bytes) -> None:
         if self._is_open:

@@ -80,4 +80,7 @@ class ServiceTTLs:
         exact = self._exact.get(service)
         if exact is not None:
             return exact
-        return next((ttl for prefix, ttl in self._prefixes if service.startswith(prefix)), default)
+        for prefix, ttl in self._prefixes:
+            if service.startswith(prefix):
+                return ttl
+        return default

@@ -11,7 +11,9 @@ and the TC flag is always set if the chain with one record at its end does not f
 
 from __future__ import annotations
 
-from txconsul.dns.message import CNAME, OPT, SRV, Message, Name, Record, encode, lower_name
+from typing import NamedTuple
+
+from txconsul.dns.message import CNAME, OPT, OPT_BYTES, SRV, Message, Name, Record, encode, lower_name
 
 #: The size limit of UDP without EDNS.
 SMALL_UDP_BYTES = 512
@@ -24,10 +26,22 @@ SMALL_UDP_ANSWERS_MAX = 8
 #: More records do not fit into 64 KiB.
 TCP_ANSWERS_MAX, TCP_SRV_ANSWERS_MAX = 4096, 1024
 _UDP_HEADER = 8
-#: An OPT record without options.
-_OPT_BYTES = 11
 #: The size of an A record with a compressed name.
 _RECORD_BYTES_MIN = 16
+#: Tries to find the number of answers that fit from their average size.
+_ESTIMATES_MAX = 6
+
+
+class Room(NamedTuple):
+    """
+    When to stop collecting answers. There must be more than fit, so that truncation is noticed.
+
+    @ivar answers: this many are enough.
+    @ivar size: so are answers with more bytes than this.
+    """
+
+    answers: int
+    size: int
 
 
 def udp_size(size: int | None) -> int:
@@ -39,9 +53,24 @@ def udp_size(size: int | None) -> int:
     return min(max(size or 0, SMALL_UDP_BYTES), UDP_BYTES_MAX)
 
 
-def answers_to_collect(udp: bool, size: int | None) -> int:
-    """The most answer records to collect: one more than can fit, so that truncation is noticed."""
-    return 1 + (udp_size(size) // _RECORD_BYTES_MIN if udp else TCP_ANSWERS_MAX)
+def room_for_answers(udp: bool, size: int | None, answer_limit: int, kind: int) -> Room:
+    """
+    How many answers are worth collecting.
+
+    @param size: the client's limit from EDNS; None without EDNS.
+    @param answer_limit: the number of records in a response without EDNS.
+    @param kind: the query type.
+    """
+    if not udp:
+        return Room(1 + _tcp_answers_max(kind), TCP_BYTES_MAX)
+    bytes_max = udp_size(size)
+    if bytes_max == SMALL_UDP_BYTES:
+        return Room(1 + min(SMALL_UDP_ANSWERS_MAX, answer_limit), TCP_BYTES_MAX)
+    return Room(1 + bytes_max // _RECORD_BYTES_MIN, bytes_max)
+
+
+def _tcp_answers_max(kind: int) -> int:
+    return TCP_SRV_ANSWERS_MAX if kind == SRV else TCP_ANSWERS_MAX
 
 
 class _Trimmer:
@@ -79,29 +108,32 @@ class _Trimmer:
                         target = lower_name(glue.data[0])  # type: ignore[arg-type]
         return records
 
-    def fit(self, size: int, bytes_max: int) -> None:
+    def fit(self, size: int, bytes_max: int) -> bytes:
         """
-        Keep as many answers as fit, but at least one.
+        Keep as many answers as fit, but at least one, and encode the message.
 
         @param size: the limit without the OPT record.
         @param bytes_max: the limit with it; the OPT record is dropped if it does not fit.
         """
-        opt_bytes = sum([_OPT_BYTES + len(record.data[0]) for record in self._opt])
+        size += sum([OPT_BYTES + len(record.data[0]) for record in self._opt])
         low, high = 1, len(self._message.answer)
+        count, encodings = high, {}
         while low < high:
-            middle = (low + high + 1) // 2
-            self.keep(middle)
-            if self._size() - opt_bytes <= size:
-                low = middle
-            else:
-                high = middle - 1
+            encoded = encodings[count] = self._encode(count)
+            low, high = (count, high) if len(encoded) <= size else (low, count - 1)
+            # Answers mostly have similar sizes, so an estimate is near. If they do not, bisect.
+            estimate = count * size // len(encoded) if len(encodings) < _ESTIMATES_MAX else (low + high + 1) // 2
+            count = min(max(estimate, low + 1), high)
         self.keep(low)
-        if self._size() > bytes_max:
+        encoded = encodings.get(low) or self._encode(low)
+        if len(encoded) > bytes_max:
             self._opt = []
-            self.keep(low)
+            return self._encode(low)
+        return encoded
 
-    def _size(self) -> int:
-        return len(encode(self._message, self._compress))
+    def _encode(self, count: int) -> bytes:
+        self.keep(count)
+        return encode(self._message, self._compress)
 
 
 def encode_for_udp(message: Message, compress: bool, size: int | None, answer_limit: int, truncate: bool) -> bytes:
@@ -118,17 +150,14 @@ def encode_for_udp(message: Message, compress: bool, size: int | None, answer_li
     count = len(message.answer)
     chain = sum([record.type == CNAME for record in message.answer])
     limit = min(SMALL_UDP_ANSWERS_MAX, answer_limit) + chain
-    trimmer = _Trimmer(message, compress)
     if bytes_max == SMALL_UDP_BYTES and count > limit:
-        trimmer.keep(limit)
+        _Trimmer(message, compress).keep(limit)
         measure_compressed = compress and chain > 0
     encoded = encode(message, measure_compressed)
     room = bytes_max - _UDP_HEADER
     if len(message.answer) > 1 and len(encoded) > room:
         message.authority = []
-        trimmer = _Trimmer(message, measure_compressed)
-        trimmer.fit(room, bytes_max)
-        encoded = encode(message, measure_compressed)
+        encoded = _Trimmer(message, measure_compressed).fit(room, bytes_max)
     message.truncated = len(message.answer) < count and (truncate or 0 < len(message.answer) <= chain)
     if measure_compressed is not compress or message.truncated:
         encoded = encode(message, compress)
@@ -138,14 +167,14 @@ def encode_for_udp(message: Message, compress: bool, size: int | None, answer_li
 def encode_for_tcp(message: Message, compress: bool, truncate: bool) -> bytes:
     """Encode a response for TCP, without the length before it; see L{encode_for_udp}."""
     count = len(message.answer)
-    limit = TCP_SRV_ANSWERS_MAX if message.questions and message.questions[0].type == SRV else TCP_ANSWERS_MAX
-    del message.answer[limit:]
+    del message.answer[_tcp_answers_max(message.questions[0].type) :]
     encoded = encode(message, compress)
     if len(message.answer) > 1 and len(encoded) > TCP_BYTES_MAX:
         message.authority = []
-        _Trimmer(message, compress).fit(TCP_BYTES_MAX, TCP_BYTES_MAX)
-        message.truncated = truncate and len(message.answer) < count
-        encoded = encode(message, compress)
+        encoded = _Trimmer(message, compress).fit(TCP_BYTES_MAX, TCP_BYTES_MAX)
+        if truncate and len(message.answer) < count:
+            message.truncated = True
+            encoded = encode(message, compress)
     return encoded if len(encoded) <= TCP_BYTES_MAX else _encode_oversized(message, compress, TCP_BYTES_MAX)
 
 

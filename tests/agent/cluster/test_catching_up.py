@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import UnknownCommand
@@ -79,7 +79,7 @@ class StartingTests(SynchronousTestCase):
         while cluster.clock.now < end:
             asked += [ask(*one) for one in ASKED]
             if server.agent is not None and server.agent.listeners.dns is not None:
-                server.agent.listeners.dns.answer(QUERY, True, self.take_answer)
+                maybeDeferred(server.agent.listeners.dns.respond, QUERY, True).addCallback(self.take_answer)
             cluster.advance(0.03)
         cluster.advance(10.0)
         for one in asked:
