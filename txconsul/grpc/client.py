@@ -24,24 +24,14 @@ from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import CallLost, TxconsulError
-from txconsul.grpc.framing import Conversation, Incoming, frame_message, status_and_message
+from txconsul.errors import CallLost
+from txconsul.grpc.framing import CallFailed, Conversation, Incoming, frame_message, status_and_message
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Status
 from txconsul.net.http.http2 import HTTP2Connection
 from txconsul.net.http.http2_state import GoingAway
 from txconsul.net.interfaces import IStreamTransport
 
-
-class CallFailed(TxconsulError):
-    """
-    The server ended a call with an error.
-
-    @ivar status: the gRPC status code.
-    """
-
-    def __init__(self, status: int, text: str) -> None:
-        super().__init__(text)
-        self.status = status
+__all__ = ["Call", "CallFailed", "UnaryConversation"]
 
 
 @implementer(IPushProducer)

@@ -14,12 +14,24 @@ from urllib.parse import unquote_to_bytes
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.errors import BadRequest, TooLarge
+from txconsul.errors import BadRequest, TooLarge, TxconsulError
 
 #: The prefix of each message: the compression flag, and the length.
 PREFIX_BYTES = 5
 #: gRPC's status for an error without a status of its own.
 UNKNOWN = 2
+
+
+class CallFailed(TxconsulError):
+    """
+    The server ended a call with an error.
+
+    @ivar status: the gRPC status code.
+    """
+
+    def __init__(self, status: int, text: str) -> None:
+        super().__init__(text)
+        self.status = status
 
 
 def frame_message(message: bytes) -> bytes:
@@ -38,15 +50,12 @@ def status_and_message(headers: Mapping[bytes, bytes]) -> tuple[int, str]:
     return int(status) if status.isdigit() else UNKNOWN, text
 
 
-class Conversation(Protocol):
-    """One side of a call with streams in both directions."""
+class Receiver(Protocol):
+    """Handles the messages of one direction of a call."""
 
     @property
     def message_bytes_max(self) -> int:
         """The maximum size of received messages."""
-
-    def next(self) -> bytes | None:
-        """Return the next message to send, or None if there is none yet."""
 
     def received(self, message: bytes) -> Deferred[None] | None:
         """
@@ -54,6 +63,13 @@ class Conversation(Protocol):
 
         @return: a Deferred that fires when the next one can be handled; None if it can be handled immediately.
         """
+
+
+class Conversation(Receiver, Protocol):
+    """One side of a call with streams in both directions."""
+
+    def next(self) -> bytes | None:
+        """Return the next message to send, or None if there is none yet."""
 
     def finished(self) -> None:
         """The other side has ended its stream."""
@@ -63,11 +79,11 @@ class Conversation(Protocol):
 
 
 class Incoming:
-    """Passes received messages to a conversation."""
+    """Passes received messages to a receiver."""
 
     def __init__(
         self,
-        conversation: Conversation,
+        receiver: Receiver,
         taken: Callable[[int], object],
         failed: Callable[[BaseException], object],
         finished: Callable[[], object],
@@ -77,7 +93,7 @@ class Incoming:
         @param failed: called with an error in or during a message. Later messages are ignored.
         @param finished: called when the stream has ended and all messages were handled.
         """
-        self._conversation = conversation
+        self._receiver = receiver
         self._taken = taken
         self._failed = failed
         self._finished = finished
@@ -115,8 +131,8 @@ class Incoming:
             return
         self._is_processing = True
         try:
-            while not self._is_busy and (message := self._next_message()) is not None:
-                waiting = self._conversation.received(message)
+            while not (self._is_busy or self._is_over) and (message := self._next_message()) is not None:
+                waiting = self._receiver.received(message)
                 if waiting is not None:
                     self._is_busy = True
                     waiting.addCallbacks(self._resume, self._on_error)
@@ -125,7 +141,7 @@ class Incoming:
             return
         finally:
             self._is_processing = False
-        if self._is_busy:
+        if self._is_busy or self._is_over:
             return
         if self._owed:
             owed, self._owed = self._owed, 0
@@ -152,7 +168,7 @@ class Incoming:
         if len(data) < PREFIX_BYTES:
             return None
         end = PREFIX_BYTES + int.from_bytes(data[1:PREFIX_BYTES])
-        most = self._conversation.message_bytes_max
+        most = self._receiver.message_bytes_max
         if data[0]:
             raise BadRequest("a message is compressed")
         if end - PREFIX_BYTES > most:

@@ -44,21 +44,33 @@ class GRPCMetrics:
 
 
 class GRPCClientMetrics:
-    """The metrics of all calls to gRPC servers of one type. Each call has its own connection."""
+    """The metrics of all calls to gRPC servers of one type."""
 
     def __init__(self, metrics: Metrics, server_type: str) -> None:
-        """@param server_type: C{external} for cluster peers."""
+        """@param server_type: C{internal} for the server port, C{external} for cluster peers."""
         self._connections = metrics.level("grpc.client.connections", server_type=server_type)
         self._opened = metrics.counter("grpc.client.connection.count", server_type=server_type)
         self._requests = metrics.counter("grpc.client.request.count", server_type=server_type)
 
-    def connected(self, call: Call) -> None:
-        """Count a call and its new connection, which counts as open until the call has ended."""
+    def opened(self) -> None:
+        """Count a new connection."""
         self._opened.add()
-        self._requests.add()
         self._connections.value += 1
+
+    def closed(self) -> None:
+        """A connection has ended."""
+        self._connections.value -= 1
+
+    def requested(self) -> None:
+        """Count a new call."""
+        self._requests.add()
+
+    def connected(self, call: Call) -> None:
+        """Count a call with its own connection, which counts as open until the call has ended."""
+        self.opened()
+        self.requested()
         call.ended.addBoth(self._on_call_ended)
 
     def _on_call_ended(self, result: Failure | None) -> Failure | None:
-        self._connections.value -= 1
+        self.closed()
         return result

@@ -3,7 +3,7 @@ A gRPC server: calls with one request and a stream of responses, and calls with 
 
 A response is produced only when the client can receive it, so nothing is buffered for slow clients.
 
-Source: gRPC's "gRPC over HTTP2"; RFC 9113, which the h2 library implements.
+Source: gRPC's "gRPC over HTTP2"; RFC 9113.
 """
 
 from __future__ import annotations
@@ -13,20 +13,6 @@ from enum import IntEnum
 from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
-from h2.config import H2Configuration
-from h2.errors import ErrorCodes
-from h2.events import (
-    ConnectionTerminated,
-    DataReceived,
-    Event,
-    RemoteSettingsChanged,
-    RequestReceived,
-    StreamEnded,
-    StreamReset,
-    WindowUpdated,
-)
-from h2.exceptions import ProtocolError
-from h2.settings import SettingCodes, Settings
 from twisted.internet.interfaces import IAddress, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
 from twisted.internet.protocol import connectionDone
@@ -35,7 +21,9 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.driver import FairQueue
 from txconsul.errors import (
+    PeerMisbehaved,
     PermissionDenied,
     RequestRefused,
     TooManyRequests,
@@ -43,12 +31,12 @@ from txconsul.errors import (
     Unavailable,
     UnknownMethod,
 )
+from txconsul.grpc import http2
 from txconsul.grpc.framing import PREFIX_BYTES, Conversation, Incoming, frame_message
+from txconsul.grpc.http2 import HTTP2Protocol, HTTP2Stream, encode_headers
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
-from txconsul.net.http.http2_state import GoingAway, HTTP2State
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 
@@ -64,6 +52,10 @@ SILENCE_SECONDS = 40.0
 
 #: Seconds after which a connection is closed if no data could be sent.
 WRITE_TIMEOUT = 10.0
+#: Seconds for starting calls and continuing long responses, in one turn of the reactor.
+TURN_SECONDS = 0.004
+#: A stream sends this many frames at once. Then other work has its turn.
+FRAMES_AT_ONCE = 16
 
 
 class Keepalive(NamedTuple):
@@ -82,7 +74,8 @@ DEFAULT_KEEPALIVE = Keepalive()
 
 #: The characters that are not escaped in the text of a status.
 _PRINTABLE = " !\"#$&'()*+,/:;<=>?@[\\]^`{|}"
-_HEADERS = [(":status", "200"), ("content-type", "application/grpc")]
+_HEADERS = encode_headers([(":status", "200"), ("content-type", "application/grpc")])
+_NO_METADATA: Mapping[str, str] = {}
 
 _log = Logger("txconsul.rpc")
 
@@ -145,6 +138,7 @@ class GRPCServer:
     @param methods: by their paths, C{/package.Service/Method}; C{conversations} likewise.
     @ivar held: the size of all incomplete requests, in bytes.
     @ivar connections: the open connections.
+    @ivar jobs: limits the time for calls in one turn, since thousands of clients may come at once.
     """
 
     def __init__(
@@ -164,6 +158,7 @@ class GRPCServer:
         self.keepalive = keepalive
         self.held = FairQuota(HELD_BYTES_MAX)
         self.connections: set[_Connection] = set()
+        self.jobs = FairQueue(clock, TURN_SECONDS)
 
     def protocol(self, address: IAddress) -> BaseProtocol:
         """
@@ -179,19 +174,33 @@ class GRPCServer:
             connection.close()
 
 
-class Stream:
+class Stream(HTTP2Stream):
     """
     One call.
 
-    @ivar metadata: the request's headers.
+    @ivar metadata: the request's headers. A call with one request has them only until its L{Serve} returns.
     @ivar headers: additional response headers, which are sent before the first message.
     """
 
-    def __init__(self, connection: _Connection, number: int, path: str, metadata: dict[str, str]) -> None:
-        self.number = number
-        self.path = path
+    __slots__ = (
+        "_connection",
+        "ending",
+        "has_sent_headers",
+        "headers",
+        "incoming",
+        "is_whole",
+        "metadata",
+        "path",
+        "request",
+        "responses",
+        "unsent",
+    )
+
+    def __init__(self, connection: _Connection, number: int, metadata: Mapping[str, str]) -> None:
+        super().__init__(number)
+        self.path = metadata.get(":path", "")
         self.metadata = metadata
-        self.headers: list[tuple[str, str]] = []
+        self.headers: tuple[tuple[str, str], ...] = ()
         self.request = bytearray()
         self.responses: ResponseSource | None = None
         #: Only for calls with streams in both directions.
@@ -199,7 +208,7 @@ class Stream:
         #: The client has ended its stream.
         self.is_whole = False
         #: The rest of a partly sent message.
-        self.unsent = memoryview(b"")
+        self.unsent = bytearray()
         self.has_sent_headers = False
         self.ending: tuple[Status, str] | None = None
         self._connection = connection
@@ -232,28 +241,21 @@ class Stream:
 
 
 @implementer(IPushProducer)
-class _Connection(TimeoutMixin, BaseProtocol):
+class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
     """One connection with its streams."""
 
-    transport: IStreamTransport
-
     def __init__(self, server: GRPCServer, peer: IAddress) -> None:
+        super().__init__(is_client=False)
         self._server = server
         self._peer = peer
         self._host = host_of(peer)
-        self._streams: dict[int, Stream] = {}
+        self._last_number = 0
+        #: The streams that may have more to send when the connection accepts it, in the order of their turns.
+        self._blocked: dict[Stream, None] = {}
         self._is_congested = False
         self._ping_sent = False
         self._is_going_away = False
         self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
-        self._http = HTTP2State(H2Configuration(client_side=False, header_encoding="utf-8"))
-        self._http.local_settings = Settings(
-            client=False,
-            initial_values={
-                SettingCodes.MAX_CONCURRENT_STREAMS: STREAMS_MAX,
-                SettingCodes.MAX_HEADER_LIST_SIZE: REQUEST_BYTES_MAX,
-            },
-        )
 
     # ---- the connection ----
 
@@ -261,36 +263,23 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._server.connections.add(self)
         self._server.metrics.connected()
         self.transport.registerProducer(self, True)
-        self._http.initiate_connection()
-        self._flush()
+        self.send_greeting({http2.MAX_CONCURRENT_STREAMS: STREAMS_MAX})
+        self.flush()
         self.setTimeout(self._server.keepalive.interval)
 
     def dataReceived(self, data: bytes) -> None:
         self._ping_sent = False
         if not self._is_congested:
             self.setTimeout(self._server.keepalive.interval)
-        try:
-            events = self._http.receive_data(data)
-            for event in events:
-                self._dispatch(event)
-            self._flush()
-        except (ProtocolError, UnicodeDecodeError) as error:
-            self._server.warnings.warn(
-                (self._host, "gRPC"),
-                "gRPC with {peer}: {what}",
-                peer=format_address(self._peer),
-                what=str(error) or type(error).__name__,
-            )
-            self._flush()
-            self.close()
+        super().dataReceived(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._server.connections.discard(self)
         self._server.metrics.connections.value -= 1
         self.setTimeout(None)
         self._is_going_away = False
-        for number in list(self._streams):
-            self._remove_stream(number)
+        for stream in list(self.streams.values()):
+            self._remove_stream(stream)
 
     def pauseProducing(self) -> None:
         """
@@ -304,7 +293,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._is_congested = False
         self.transport.resumeProducing()
         self.setTimeout(self._server.keepalive.interval)
-        self._send_all()
+        self.on_window(None)
 
     def stopProducing(self) -> None:
         """See L{IPushProducer}."""
@@ -316,67 +305,71 @@ class _Connection(TimeoutMixin, BaseProtocol):
             return
         self._ping_sent = True
         self.setTimeout(self._server.keepalive.timeout)
-        self._http.ping(b"txconsul")
-        self._flush()
+        self.send_ping()
+        self.flush()
 
     def close(self) -> None:
-        """Close the connection."""
         self.transport.unregisterProducer()
-        self.transport.loseConnection()
+        super().close()
 
-    def _flush(self) -> None:
-        data = self._http.data_to_send()
-        if data:
-            self.transport.write(data)
+    def on_violation(self, error: PeerMisbehaved) -> None:
+        self._server.warnings.warn(
+            (self._host, "gRPC"), "gRPC with {peer}: {what}", peer=format_address(self._peer), what=str(error)
+        )
+
+    def on_going_away(self, code: int) -> None:
+        self._is_going_away = True
+        if code != http2.NO_ERROR or not self.streams:
+            self.close()
 
     # ---- receiving ----
 
-    def _dispatch(self, event: Event) -> None:
-        match event:
-            case RequestReceived():
-                metadata: dict[str, str] = dict(event.headers)  # type: ignore[arg-type]  # h2 has decoded them
-                path = metadata.get(":path", "")
-                self._server.metrics.requested()
-                stream = self._streams[event.stream_id] = Stream(self, event.stream_id, path, metadata)
-                if path in self._server.conversations:
-                    self._start_conversation(stream, self._server.conversations[path])
-                elif path not in self._server.methods:
-                    stream.end(Status.UNIMPLEMENTED, f"unknown method {path}")
-            case DataReceived():
-                self._on_data(event)
-            case StreamEnded():
-                self._on_request_end(event.stream_id)
-            case StreamReset():
-                self._remove_stream(event.stream_id)
-            case WindowUpdated() if event.stream_id:
-                if event.stream_id in self._streams:
-                    self.send(self._streams[event.stream_id])
-            case WindowUpdated() | RemoteSettingsChanged():
-                self._send_all()
-            case GoingAway():
-                self._is_going_away = True
-                self._close_if_drained()
-            case ConnectionTerminated():
-                self.close()
-
-    def _on_data(self, event: DataReceived) -> None:
-        stream = self._streams.get(event.stream_id)
-        if stream is not None and stream.incoming is not None and stream.ending is None:
-            stream.incoming.feed(event.data, event.flow_controlled_length)
+    def on_headers(self, number: int, headers: dict[str, str]) -> None:
+        if not number % 2:
+            raise PeerMisbehaved(f"a client cannot open stream {number}")
+        if number <= self._last_number:  # trailers
             return
-        self._http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
-        if stream is not None and stream.ending is None and event.data:
-            stream.request += event.data
-            if not self._server.held.take(self._host, len(event.data)):
+        self._last_number = number
+        if len(self.streams) >= STREAMS_MAX:
+            self.send_reset(number, http2.REFUSED_STREAM)
+            return
+        self._server.metrics.requested()
+        stream = self.streams[number] = Stream(self, number, headers)
+        if stream.path in self._server.conversations:
+            self._start_conversation(stream, self._server.conversations[stream.path])
+        elif stream.path not in self._server.methods:
+            stream.end(Status.UNIMPLEMENTED, f"unknown method {stream.path}")
+
+    def on_data(self, stream: Stream, data: bytes, size: int) -> None:
+        if stream.is_whole:
+            raise PeerMisbehaved(f"stream {stream.number} has data after its end")
+        if stream.incoming is not None and stream.ending is None:
+            stream.incoming.feed(data, size)
+            return
+        self.acknowledge(stream, size)
+        if stream.ending is None and data:
+            stream.request += data
+            if not self._server.held.take(self._host, len(data)):
                 stream.end(Status.RESOURCE_EXHAUSTED, "too many incomplete requests")
             elif len(stream.request) > REQUEST_BYTES_MAX:
                 stream.end(Status.RESOURCE_EXHAUSTED, f"the request has more than {REQUEST_BYTES_MAX} bytes")
 
+    def on_end(self, stream: Stream) -> None:
+        if stream.is_whole:
+            raise PeerMisbehaved(f"stream {stream.number} has two ends")
+        stream.is_whole = True
+        if stream.incoming is not None:
+            stream.incoming.end()
+        elif stream.ending is None:
+            self._server.jobs.run(self, self._start_call, stream)
+
+    def on_reset(self, stream: Stream) -> None:
+        self._remove_stream(stream)
+
     def _start_conversation(self, stream: Stream, converse: Converse) -> None:
         def acknowledge(size: int) -> None:
-            if stream.number in self._streams:
-                self._http.acknowledge_received_data(size, stream.number)
-                self._flush()
+            self.acknowledge(self.streams.get(stream.number), size)
+            self.flush()
 
         try:
             stream.responses = conversation = converse(stream)
@@ -386,25 +379,19 @@ class _Connection(TimeoutMixin, BaseProtocol):
         stream.incoming = Incoming(conversation, acknowledge, stream.fail, conversation.finished)
         self.send(stream)
 
-    def _on_request_end(self, number: int) -> None:
-        stream = self._streams.get(number)
-        if stream is None:
-            return
-        stream.is_whole = True
-        if stream.incoming is not None:
-            stream.incoming.end()
-        if stream.incoming is not None or stream.ending is not None:
+    def _start_call(self, stream: Stream) -> None:
+        if stream.number not in self.streams:
             return
         request = self._take_request(stream)
-        serve = self._server.methods[stream.path]
         if len(request) < PREFIX_BYTES or request[0] or int.from_bytes(request[1:5]) != len(request) - PREFIX_BYTES:
             stream.end(Status.INTERNAL, "expected one message without compression")
-        else:
-            try:
-                stream.responses = serve(request[PREFIX_BYTES:], stream)
-            except Exception as error:
-                stream.fail(error)
-            self.send(stream)
+            return
+        try:
+            stream.responses = self._server.methods[stream.path](request[PREFIX_BYTES:], stream)
+        except Exception as error:
+            stream.fail(error)
+        stream.metadata = _NO_METADATA
+        self.send(stream)
 
     def _take_request(self, stream: Stream) -> bytes:
         """Return the received bytes of a request, and release them from the count."""
@@ -414,75 +401,86 @@ class _Connection(TimeoutMixin, BaseProtocol):
             self._server.held.give(self._host, len(request))
         return request
 
-    def _remove_stream(self, number: int) -> None:
-        stream = self._streams.pop(number, None)
-        if stream is None:
+    def _remove_stream(self, stream: Stream) -> None:
+        if self.streams.pop(stream.number, None) is None:
             return
+        self._blocked.pop(stream, None)
         self._server.metrics.streams.value -= 1
         self._take_request(stream)
-        if stream.incoming is not None:
-            self._http.acknowledge_received_data(stream.incoming.stop(), number)
-        if stream.responses is not None:
-            stream.responses.stop()
-        self._close_if_drained()
-
-    def _close_if_drained(self) -> None:
-        """After a graceful GOAWAY, close the connection when its last call has ended."""
-        if self._is_going_away and not self._streams:
+        incoming, responses = stream.incoming, stream.responses
+        stream.incoming = stream.responses = None  # they refer to the stream
+        if incoming is not None:
+            self.acknowledge(None, incoming.stop())
+        if responses is not None:
+            responses.stop()
+        if self._is_going_away and not self.streams:
             self._is_going_away = False
-            self._flush()
             self.close()
 
     # ---- sending ----
 
-    def _send_all(self) -> None:
-        for stream in list(self._streams.values()):
-            if self._is_congested:
-                return
-            self.send(stream)
+    def on_window(self, stream: Stream | None) -> None:
+        for blocked in [*self._blocked] if stream is None else [stream]:
+            if blocked in self._blocked:
+                del self._blocked[blocked]
+                self._server.jobs.run(self, self.send, blocked)
 
     def send(self, stream: Stream) -> None:
         """Send the available messages of a stream, as far as flow control allows."""
-        if self._streams.get(stream.number) is not stream:
-            return
-        try:
-            self._send_messages(stream)
-            if stream.ending is not None and not stream.unsent:
-                self._send_trailers(stream, *stream.ending)
-        except ProtocolError:  # the client has closed the stream; its event follows
-            self._remove_stream(stream.number)
-        self._flush()
+        for count in range(FRAMES_AT_ONCE):
+            if not self._send_next_frame(stream):
+                break
+            if count:  # the transport may ask for a pause
+                self.write_frames()
+        else:
+            self._server.jobs.run_later(self, self.send, stream)
+        if stream.ending is not None and not stream.unsent and stream.number in self.streams:
+            self._send_trailers(stream, *stream.ending)
+        self.flush()
 
-    def _send_messages(self, stream: Stream) -> None:
-        http, number, responses = self._http, stream.number, stream.responses
-        while not self._is_congested:
-            if not stream.unsent:
-                if stream.ending is not None or responses is None:
-                    return
-                try:
-                    message = responses.next()
-                except Exception as error:
-                    stream.fail(error)
-                    return
-                if message is None:
-                    return
-                stream.unsent = memoryview(frame_message(message))
-            room = min(http.local_flow_control_window(number), http.max_outbound_frame_size)
-            if room <= 0:
-                return
-            if not stream.has_sent_headers:
-                stream.has_sent_headers = True
-                http.send_headers(number, [*_HEADERS, *stream.headers])
-            http.send_data(number, bytes(stream.unsent[:room]))
-            stream.unsent = stream.unsent[room:]
-            self._flush()
+    def _send_next_frame(self, stream: Stream) -> bool:
+        """Send one frame with as many messages as fit. Return whether more may follow."""
+        if stream.number not in self.streams:
+            return False
+        if self._is_congested:
+            self._blocked[stream] = None
+            return False
+        unsent, is_drained = stream.unsent, False
+        while not is_drained and (not unsent or len(unsent) < self.room(stream)):
+            message = self._next_message(stream)
+            if message is None:
+                is_drained = True
+            else:
+                unsent += frame_message(message)
+        if not unsent or stream.number not in self.streams:
+            return False
+        room = self.room(stream)
+        if room <= 0:
+            self._blocked[stream] = None
+            return False
+        if not stream.has_sent_headers:
+            stream.has_sent_headers = True
+            self.send_headers(stream, _HEADERS + encode_headers(stream.headers))
+        self.send_data(stream, unsent[:room])
+        del unsent[:room]
+        return bool(unsent) or not is_drained
+
+    def _next_message(self, stream: Stream) -> bytes | None:
+        if stream.ending is not None or stream.responses is None:
+            return None
+        try:
+            return stream.responses.next()
+        except Exception as error:
+            stream.fail(error)
+            return None
 
     def _send_trailers(self, stream: Stream, status: Status, text: str) -> None:
-        headers = [] if stream.has_sent_headers else list(_HEADERS)
-        headers.append(("grpc-status", str(int(status))))
+        trailers = [("grpc-status", str(int(status)))]
         if text:
-            headers.append(("grpc-message", quote(text, safe=_PRINTABLE)))
-        self._http.send_headers(stream.number, headers, end_stream=True)
+            trailers.append(("grpc-message", quote(text, safe=_PRINTABLE)))
+        self.send_headers(
+            stream, (b"" if stream.has_sent_headers else _HEADERS) + encode_headers(trailers), is_last=True
+        )
         if not stream.is_whole:
-            self._http.reset_stream(stream.number, ErrorCodes.NO_ERROR)
-        self._remove_stream(stream.number)
+            self.send_reset(stream.number, http2.NO_ERROR)
+        self._remove_stream(stream)

@@ -6,7 +6,7 @@ Source: Consul's C{PeeringService} and C{ConfigEntryService}. The metadata of a 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -119,7 +119,7 @@ class GRPCMethods:
         return row.write(response)
 
 
-def _options(metadata: dict[str, str]) -> QueryOptions:
+def _options(metadata: Mapping[str, str]) -> QueryOptions:
     """Return the query options from the headers."""
     try:
         return QueryOptions(
@@ -131,15 +131,15 @@ def _options(metadata: dict[str, str]) -> QueryOptions:
         raise BadRequest(str(error)) from None
 
 
-def _metadata_headers(response: ReadResponse) -> list[tuple[str, str]]:
+def _metadata_headers(response: ReadResponse) -> tuple[tuple[str, str], ...]:
     """Return the metadata of a response as headers."""
-    return [
+    return (
         ("index", str(response.index)),
         ("knownleader", str(response.known_leader).lower()),
         ("lastcontact", format_duration(int(response.last_contact * 1e9))),
         ("backend", "blocking-query"),
         ("resultsfilteredbyacls", str(response.hidden).lower()),
-    ]
+    )
 
 
 class UnaryResponse:

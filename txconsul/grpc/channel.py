@@ -1,0 +1,204 @@
+"""
+A gRPC client for many calls on one connection, each with one request and a stream of responses.
+
+Source: gRPC's "gRPC over HTTP2".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.protocol import connectionDone
+from twisted.protocols.policies import TimeoutMixin
+from twisted.python.failure import Failure
+
+from txconsul.errors import CallLost, PeerMisbehaved
+from txconsul.grpc import http2
+from txconsul.grpc.framing import CallFailed, Incoming, Receiver, frame_message, status_and_message
+from txconsul.grpc.http2 import HTTP2Protocol, HTTP2Stream, encode_headers
+from txconsul.grpc.metrics import GRPCClientMetrics
+
+#: Seconds without data after which a ping is sent, and seconds for its response, as in Consul. A connection without
+#: calls is closed instead: Consul's servers accept no pings on it.
+SILENCE_SECONDS = 30.0
+PING_SECONDS = 10.0
+#: The most received bytes that are not handled yet.
+WINDOW = 1 << 18
+
+
+class Listener(Receiver, Protocol):
+    """Handles the responses of one call."""
+
+    def ended(self, error: BaseException) -> None:
+        """
+        The call has ended, and was not cancelled. No other method is called after this.
+
+        @param error: L{CallFailed} with the server's status, which may be C{OK}; L{CallLost}; or a local error.
+        """
+
+
+class StreamingCall(HTTP2Stream):
+    """One call of a L{Channel}."""
+
+    __slots__ = ("channel", "headers", "incoming", "listener", "unsent")
+
+    incoming: Incoming
+
+    def __init__(self, channel: Channel, number: int, request: bytes, listener: Listener) -> None:
+        super().__init__(number)
+        self.channel = channel
+        self.listener = listener
+        self.unsent = frame_message(request)
+        self.headers: dict[bytes, bytes] = {}
+
+    def cancel(self) -> None:
+        """End the call. Its listener is not called any more."""
+        self.channel.cancel(self)
+
+
+class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
+    """
+    One connection to a server. Calls may start before it is established.
+
+    @ivar accepts_calls: false once the connection has ended, or will end after its present calls.
+    """
+
+    def __init__(self, clock: IReactorTime, metrics: GRPCClientMetrics, closed: Callable[[Channel], object]) -> None:
+        """@param closed: called once when the connection has ended, before its calls fail."""
+        super().__init__(is_client=True, window=WINDOW)
+        self.accepts_calls = True
+        self._metrics = metrics
+        self._closed: Callable[[Channel], object] | None = closed
+        self._next_number = 1
+        self._ping_sent = False
+        self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
+        self.send_greeting({http2.ENABLE_PUSH: 0})
+
+    def call(self, path: str, authority: str, request: bytes, listener: Listener) -> StreamingCall:
+        """
+        Call a method.
+
+        @param path: C{/package.Service/Method}.
+        @param authority: the name of the server.
+        """
+        call = self.streams[self._next_number] = StreamingCall(self, self._next_number, request, listener)
+        call.incoming = Incoming(
+            listener, partial(self._on_handled, call), partial(self._fail, call), partial(self._on_status, call)
+        )
+        self._next_number += 2
+        if self._next_number > http2.NUMBER_MAX:
+            self.accepts_calls = False
+        self._metrics.requested()
+        headers = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", authority)]
+        self.send_headers(call, encode_headers([*headers, ("content-type", "application/grpc"), ("te", "trailers")]))
+        self.on_window(call)
+        self.flush()
+        return call
+
+    def cancel(self, call: StreamingCall) -> None:
+        """End a call, if it is not over."""
+        if self._remove(call):
+            self.send_reset(call.number, http2.CANCEL)
+            self.flush()
+
+    def abort(self, error: BaseException) -> None:
+        """End the connection and all its calls now."""
+        closed, self._closed = self._closed, None
+        if closed is None:
+            return
+        self.accepts_calls = False
+        self.setTimeout(None)
+        closed(self)
+        if self.connected:
+            self.connected = False
+            self._metrics.closed()
+            self.transport.abortConnection()
+        for call in list(self.streams.values()):
+            self._fail(call, error)
+
+    # ---- the connection ----
+
+    def connectionMade(self) -> None:
+        if self._closed is None:
+            self.connected = False
+            self.transport.abortConnection()
+            return
+        self._metrics.opened()
+        self.setTimeout(SILENCE_SECONDS)
+        self.flush()
+
+    def write_frames(self) -> None:
+        if self.connected:
+            super().write_frames()
+
+    def dataReceived(self, data: bytes) -> None:
+        if self.connected:
+            self._ping_sent = False
+            self.setTimeout(SILENCE_SECONDS)
+            super().dataReceived(data)
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self.abort(CallLost(f"the connection was lost: {reason.getErrorMessage()}"))
+
+    def timeoutConnection(self) -> None:
+        """See L{TimeoutMixin}."""
+        if self._ping_sent or not self.streams:
+            self.abort(CallLost("the server does not respond"))
+            return
+        self._ping_sent = True
+        self.setTimeout(PING_SECONDS)
+        self.send_ping()
+        self.flush()
+
+    def on_violation(self, error: PeerMisbehaved) -> None:
+        self.abort(CallLost(str(error)))
+
+    def on_going_away(self, code: int) -> None:
+        """The calls do not end by themselves, so there is no reason to wait for them."""
+        self.abort(CallLost("the server closes the connection"))
+
+    # ---- calls ----
+
+    def on_window(self, stream: StreamingCall | None) -> None:
+        for call in self.streams.values() if stream is None else [stream]:
+            while call.unsent and (room := self.room(call)) > 0:
+                data, call.unsent = call.unsent[:room], call.unsent[room:]
+                self.send_data(call, data, is_last=not call.unsent)
+
+    def on_headers(self, number: int, headers: dict[str, str]) -> None:
+        if number in self.streams:
+            self.streams[number].headers = {name.encode(): value.encode() for name, value in headers.items()}
+
+    def on_data(self, stream: StreamingCall, data: bytes, size: int) -> None:
+        stream.incoming.feed(data, size)
+
+    def on_end(self, stream: StreamingCall) -> None:
+        stream.incoming.end()
+
+    def on_reset(self, stream: StreamingCall) -> None:
+        if self._remove(stream):
+            stream.listener.ended(CallLost("the server reset the call"))
+
+    def _on_handled(self, call: StreamingCall, size: int) -> None:
+        self.acknowledge(self.streams.get(call.number), size)
+        self.flush()
+
+    def _on_status(self, call: StreamingCall) -> None:
+        if self._remove(call):
+            call.listener.ended(CallFailed(*status_and_message(call.headers)))
+
+    def _fail(self, call: StreamingCall, error: BaseException) -> None:
+        if call.number in self.streams:
+            self.cancel(call)
+            call.listener.ended(error)
+
+    def _remove(self, call: StreamingCall) -> bool:
+        """Return false if the call was over."""
+        if self.streams.pop(call.number, None) is None:
+            return False
+        self.acknowledge(None, call.incoming.stop())
+        del call.incoming  # it refers to the call
+        return True
