@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+from types import SimpleNamespace
 from typing import Any
 
 from google.protobuf.json_format import MessageToDict
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.internet.defer import Deferred
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from tests.rpc.grpc_client import Client, framed
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.method_registry import ReadResponse
+from txconsul.door.request_routing import AgentStatus
 from txconsul.errors import NoLeader
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import (
@@ -28,7 +32,7 @@ from txconsul.records.catalog.services import (
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.rpc_api import subscribe_events
 from txconsul.rpc_api.health_subscriptions import HealthSubscriptions, Reset
-from txconsul.rpc_api.subscribe_events import MESSAGES, change_events, decode_request, register_event
+from txconsul.rpc_api.subscribe_events import MESSAGES, decode_request, encode_update, update_events
 
 PATH = "/subscribe.StateChangeSubscription/Subscribe"
 
@@ -73,6 +77,9 @@ class Door:
         self.waiting.append(Deferred(self._cancel))
         return self.waiting[-1]
 
+    def watch(self, calls: object, callback: object) -> None:
+        """Permissions do not change."""
+
     def _cancel(self, _: object) -> None:
         self.cancelled += 1
 
@@ -91,18 +98,30 @@ class SubscribingTests(SynchronousTestCase):
         """Create two instances."""
         self.door = Door()
         self.door.change(5, instance("a"), instance("b"))
-        self.subscribing = HealthSubscriptions(self.door)  # type: ignore[arg-type]
+        self.clock = Clock()
+        self.server: Any = SimpleNamespace(
+            clock=self.clock,
+            status=AgentStatus("dc1", True, True, True, True),
+            authorizer=lambda token: ALLOW_ALL,
+            hold_timeout=7.0,
+            closing=False,
+        )
+        self.subscribing = HealthSubscriptions(self.door, self.server)
         self.client = Client(self.subscribing.methods)
 
     def subscribe(self, **more: Any) -> int:
         """Subscribe to the service, and return the stream's number."""
         fields = {"Topic": 1, "NamedSubject": {"Key": "web"}, **more}
         request: Any = MESSAGES["SubscribeRequest"]
-        return self.client.ask(PATH, framed(request(**fields).SerializeToString()))
+        number = self.client.ask(PATH, framed(request(**fields).SerializeToString()))
+        self.clock.advance(0)
+        return number
 
     def news(self, number: int) -> list[Any]:
         """Return the new events of a stream."""
-        self.client.exchange()
+        for _ in range(2):  # the next change follows when the client has taken the last one
+            self.clock.advance(0)
+            self.client.exchange()
         return [summary(one) for one in self.client.messages(number)]
 
     def test_changes(self) -> None:
@@ -171,11 +190,40 @@ class SubscribingTests(SynchronousTestCase):
         self.assertEqual(self.client.ended[number]["grpc-status"], "14")
         self.assertEqual(len(self.subscribing), 0)
 
+    def test_notCaughtUp(self) -> None:
+        """A server that has just started reads nothing until its state is current."""
+        self.server.status = self.server.status._replace(caught_up=False)
+        number = self.subscribe()
+        self.clock.advance(1)
+        self.assertEqual((self.news(number), self.door.asked), ([], []))
+        self.server.status = self.server.status._replace(caught_up=True)
+        self.clock.advance(1)
+        self.assertEqual(self.news(number), ["a:80", "b:80", ("EndOfSnapshot", 5)])
+
+    def test_notEncodable(self) -> None:
+        """An instance that protobuf cannot represent ends the subscription, so that the client does not miss it."""
+        number = self.subscribe()
+        self.door.change(6, instance("a", 1 << 40))
+        self.news(number)
+        self.assertEqual((self.client.ended[number]["grpc-status"], len(self.subscribing)), ("13", 0))
+
+    def test_largeChange(self) -> None:
+        """A change that is too large for one message is split."""
+        self.patch(subscribe_events, "BATCH_BYTES_MAX", 200)
+        number = self.subscribe()
+        self.news(number)
+        self.door.change(6, instance("a"), *(instance(f"n{count}") for count in range(20)))
+        messages = self.news(number)
+        self.assertGreater(len(messages), 3)
+        flat = [one for message in messages for one in (message if isinstance(message, list) else [message])]
+        self.assertEqual(flat, ["-b", *(f"n{count}:80" for count in range(20))])
+
     def test_whatIsAsked(self) -> None:
         """Each kind of subscription has its own query, also in the format of older clients."""
         self.subscribe(Topic=2, Datacenter="dc2")
         request: Any = MESSAGES["SubscribeRequest"]
         self.client.ask(PATH, framed(request(Topic=1, Key="old").SerializeToString()))
+        self.clock.advance(0)
         mesh, old = self.door.asked[0], self.door.asked[-1]
         self.assertEqual((mesh.service_name, mesh.connect, mesh.datacenter), ("web", True, "dc2"))
         self.assertEqual((old.service_name, old.connect, old.options.allow_stale), ("old", False, True))
@@ -217,7 +265,7 @@ class EventTests(SynchronousTestCase):
             ),
             checks=(HealthCheck(name="c", definition=definition),),
         )
-        shown = MessageToDict(MESSAGES["Event"].FromString(register_event(9, row)))
+        shown = MessageToDict(MESSAGES["Event"].FromString(update_events(9, [encode_update(row)])[0]))
         found = shown["ServiceHealth"]["CheckServiceNode"]
         self.assertEqual(found["Node"]["RaftIndex"], {"CreateIndex": "3", "ModifyIndex": "4"})
         self.assertEqual(found["Service"]["TaggedAddresses"], {"wan": {"Address": "1.2.3.4", "Port": 5}})
@@ -229,16 +277,6 @@ class EventTests(SynchronousTestCase):
         its_definition = found["Checks"][0]["Definition"]
         self.assertEqual(its_definition["Header"], {"a": {"Value": ["b", "c"]}, "d": {}})
         self.assertEqual((its_definition["Interval"], its_definition["TTL"]), ("1.500s", "0s"))
-
-    def test_largeChange(self) -> None:
-        """A change that is too large for one message is split."""
-        self.patch(subscribe_events, "BATCH_BYTES_MAX", 200)
-        messages = change_events(5, [instance(f"n{number}") for number in range(20)], [instance("gone")])
-        self.assertGreater(len(messages), 3)
-        flat = [
-            one for message in map(summary, messages) for one in (message if isinstance(message, list) else [message])
-        ]
-        self.assertEqual(flat, ["-gone", *(f"n{number}:80" for number in range(20))])
 
     @given(st.binary(max_size=100))
     def test_anyRequest(self, data: bytes) -> None:

@@ -67,6 +67,7 @@ from txconsul.agent.server.delegate import ServerDelegate
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
 from txconsul.agent.server.server import Server
 from txconsul.agent.server.stores import Stores
+from txconsul.agent.streaming.health_streams import HealthStreams
 from txconsul.agent.tokens import AgentTokens, token_file
 from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.last_reported_state import Cursors
@@ -384,7 +385,7 @@ class AgentParts(MultiService, ABC):
                 self._environment,
                 pools=self.pools,
                 routing=self.routing,
-                forwarder=self._coalescer,
+                forwarder=self._make_streams() if self._configuration.use_streaming_backend else self._coalescer,
                 introspection=self._introspection,
                 metrics=metrics,
                 get_agent=lambda: self._agent_context,
@@ -408,6 +409,21 @@ class AgentParts(MultiService, ABC):
             failed=self._failed,
             get_agent=lambda: self._agent_context,
         )
+
+    def _make_streams(self) -> HealthStreams:
+        streams = HealthStreams(
+            self._configuration,
+            self._coalescer,
+            self.routing.router,
+            self._dialer,
+            self._clock,
+            rng=self._rng,
+            metrics=self._telemetry.metrics,
+            importer=self._stores.configuration,
+        )
+        streams.setServiceParent(self)
+        self.pools.listen(streams.on_event)
+        return streams
 
     @property
     def server(self) -> Server:

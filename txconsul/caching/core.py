@@ -178,13 +178,16 @@ class Cache:
 
     # ---- responses ----
 
-    def on_fetched(self, entry: Entry, number: int, index: int, value: object, size: int, now: float) -> None:
+    def on_fetched(
+        self, entry: Entry, number: int, index: int, value: object, size: int, now: float, is_changed: bool = False
+    ) -> None:
         """
         Store the response to a fetch, and deliver it to the requests that wait for it.
 
         @param index: that of the value; 0 if the source has none. Such a source, and one that did not wait although
             requested, is retried with pauses like a failing one, so that there is no busy loop.
         @param size: the approximate size of the value in bytes.
+        @param is_changed: the value is new, even if its index is not.
         """
         if entry.fetch != number:
             return
@@ -192,15 +195,16 @@ class Cache:
         kind = entry.kind
         self.counts["fetch_success", kind.name] += 1
         before, entry.index = entry.index, index or 1
-        waited = entry.index != before or now - entry.started_at >= QUICK_SECONDS
+        is_amended = is_changed and entry.index == before
+        waited = entry.index != before or is_amended or now - entry.started_at >= QUICK_SECONDS
         entry.failures = 0 if index and waited else entry.failures + 1
         entry.value = value
         self._set_size(entry, size)
         entry.fetched_at = now
         entry.lost_at = None
-        if entry.index != before:
+        if entry.index != before or is_amended:
             self._notify_watchers(entry)
-        if kind.blocks and entry.index >= before:
+        if kind.blocks and entry.index >= before and not is_amended:
             served = [waiter for waiter in entry.waiters if waiter.options.min_index < entry.index]
         else:
             served = list(entry.waiters)

@@ -292,39 +292,48 @@ def _timestamp_fields(time: bytes) -> dict[str, int]:
 # ---- to records ----
 
 
-def _reader(message: _Descriptor, record: type[R]) -> Callable[[Message], R]:
-    """The function that converts a message to a record. Fields that the record does not have are ignored."""
+def reader(message: type[Message], record: type[R], *, indexes: bool = False) -> Callable[[Message], R]:
+    """
+    The function that converts a message to a record. Fields that the record does not have are ignored.
+
+    @param indexes: whether C{RaftIndex} is read. The indexes of another cluster have no meaning here.
+    """
+    return _reader(message.DESCRIPTOR, record, indexes)
+
+
+def _reader(message: _Descriptor, record: type[R], indexes: bool) -> Callable[[Message], R]:
     record_fields = {field.wire: field for field in fields_of(record)}
-    readers = [
-        (field.name, record_fields[field.name].attribute, _field_reader(field, record_fields[field.name]))
+    readers = {
+        field.number: (declared.attribute, _field_reader(field.message_type, declared.shape, indexes))
         for field in message.fields
-        if field.name in record_fields
-    ]
+        if (declared := record_fields.get(field.name)) is not None
+    }
+    raft_index = message.fields_by_name.get("RaftIndex") if indexes else None
 
     def read(value: Message) -> R:
         fields = {}
-        for name, attribute, make in readers:
-            converted = make(value, name)
-            if converted is not None:
-                fields[attribute] = converted
+        for field, content in value.ListFields():  # only those that are set
+            if field.number in readers:
+                attribute, convert = readers[field.number]
+                fields[attribute] = content if convert is None else convert(content)
+            elif field is raft_index:
+                fields["create_index"], fields["modify_index"] = content.CreateIndex, content.ModifyIndex
         return record(**fields)
 
     return read
 
 
-def _field_reader(message_field: _FieldDescriptor, record_fields: Field) -> Callable[[Message, str], object]:
-    """The function that reads a field's value from a message; it returns None for the default."""
-    shape, message = record_fields.shape, message_field.message_type
-    if shape.kind is Kind.LIST:
-        read_item = _reader(message, shape.of.of) if message is not None else lambda value: value
-        return lambda value, name: tuple([read_item(item) for item in getattr(value, name)]) or None
-    if shape.kind is Kind.MAP and message is not None and message.name != "Struct":
-        item = _map_value_reader(message.fields_by_name["value"].message_type, shape.of)
-        return lambda value, name: {key: item(member) for key, member in getattr(value, name).items()} or None
+def _field_reader(message: _Descriptor | None, shape: Shape, indexes: bool) -> Conversion | None:
+    """The conversion of a field's value; None if it is not changed."""
     if message is None:
-        return lambda value, name: getattr(value, name) or None
-    read = _GOOGLE_READERS.get(message.name) or _reader(message, shape.of)
-    return lambda value, name: read(getattr(value, name)) if value.HasField(name) else None
+        return tuple if shape.kind is Kind.LIST else None
+    if shape.kind is Kind.LIST:
+        read_item = _reader(message, shape.of.of, indexes)
+        return lambda items: tuple([read_item(item) for item in items])
+    if shape.kind is Kind.MAP and message.name != "Struct":
+        read_value = _map_value_reader(message.fields_by_name["value"].message_type, shape.of, indexes)
+        return lambda values: {key: read_value(values[key]) for key in sorted(values)}
+    return _GOOGLE_READERS.get(message.name) or _reader(message, shape.of, indexes)
 
 
 #: The conversions from Google's messages.
@@ -335,12 +344,12 @@ _GOOGLE_READERS: dict[str, Conversion] = {
 }
 
 
-def _map_value_reader(message: _Descriptor | None, record_fields: Shape) -> Conversion:
+def _map_value_reader(message: _Descriptor | None, record_fields: Shape, indexes: bool) -> Conversion:
     """The conversion of a map's value."""
     if message is None:
         return lambda value: value
     if record_fields.kind is Kind.RECORD:
-        return _reader(message, record_fields.of)
+        return _reader(message, record_fields.of, indexes)
     (only,) = message.fields  # see L{_writer_of}
     return lambda value: tuple(getattr(value, only.name))
 
@@ -352,7 +361,7 @@ class Coder(Generic[R]):
         """@raise TypeError: the message has a field that the record does not have."""
         self._message = message
         self._write = writer(message, record)
-        self._read = _reader(message.DESCRIPTOR, record)
+        self._read = reader(message, record)
 
     def encode(self, record: R) -> bytes:
         """Encode a record."""

@@ -1,31 +1,47 @@
 """
-Subscriptions to the health of services, which Consul's client agents use to keep their caches up to date.
+Subscriptions to the health of services, which client agents use to keep their caches up to date.
 
-All subscribers of a service share one blocking query, which may also be forwarded to another datacenter. Each
-subscriber gets the changes since its last message. A slow subscriber gets fewer messages, and nothing is buffered for
-it.
+All subscribers of a service share one blocking query, whatever their tokens. Each gets the changes since its last
+message, filtered by the present permissions of its token. A slow subscriber gets fewer messages, and nothing is
+buffered for it. The query for another datacenter is forwarded with a token, so only its subscribers share it.
 
 Source: docs/internals/wire/rpc.md, section 8.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+from typing import Protocol
 
 import msgspec
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
+from txconsul.door.door_context import SLICE_SECONDS, DoorContext
+from txconsul.door.long_reads import Steps, in_steps
 from txconsul.door.method_registry import ReadResponse
+from txconsul.driver import Alarm, FairQueue
 from txconsul.endpoints.catalog import reads as catalog
-from txconsul.errors import BadRequest, Unavailable
+from txconsul.errors import BadRequest, NoLeader, PermissionDenied, TxconsulError, Unavailable
 from txconsul.grpc.server import Aborted, Serve, Stream
-from txconsul.interfaces import ICaller
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
-from txconsul.records.query import Context, QueryOptions
+from txconsul.records.query import ITSELF, Context, QueryOptions
 from txconsul.rpc_api import subscribe_events as events
+from txconsul.rpc_api.service_versions import Version
+
+#: Seconds between two checks of all tokens, which may expire, and of the leader.
+CHECK_SECONDS = 2.0
+#: After a check of all tokens, the next one waits this long for each token, even if ACLs change.
+PAUSE_SECONDS_PER_TOKEN = 0.0002
+#: Seconds without a leader after which txconsul's agents must use another server.
+LEADERLESS_SECONDS = 5.0
+#: Seconds between two looks whether a server that has just started has caught up.
+CATCH_UP_SECONDS = 0.2
 
 #: The supported topics by number, and whether each is about service mesh instances.
 _HEALTH = {
@@ -33,8 +49,9 @@ _HEALTH = {
     events.TOPICS.values_by_name["ServiceHealthConnect"].number: True,
 }
 
-Rows = Mapping[tuple[str, str], CheckServiceNode]
-SubscriptionKey = tuple[ServiceSpecificRequest, str]
+_Response = ReadResponse[Iterable[CheckServiceNode]]
+#: The request, and its token if it is forwarded.
+_ServiceKey = tuple[ServiceSpecificRequest, str | None]
 
 
 class Reset(Aborted):
@@ -43,24 +60,42 @@ class Reset(Aborted):
     text = "subscription closed by server, client must reset state and resubscribe"
 
 
+class WatchedDoor(Protocol):
+    """The methods of L{txconsul.door.dispatcher.Door} that are needed here."""
+
+    def call(self, method: str, request: object, context: Context) -> _Response | Deferred[_Response]:
+        """Call a method."""
+
+    def watch(self, calls: Iterable[tuple[str, object]], callback: Callable[[], object]) -> Callable[[], None] | None:
+        """Call back when a response may have changed; without calls, when permissions may have."""
+
+
 class HealthSubscriptions:
     """
     The subscriptions at one server.
 
-    @param door: handles the queries.
+    @ivar door: handles the queries.
+    @ivar services: those with subscribers.
     """
 
-    def __init__(self, door: ICaller) -> None:
-        self._door = door
-        self._watched: dict[SubscriptionKey, _WatchedService] = {}
+    def __init__(self, door: WatchedDoor, server: DoorContext) -> None:
+        self.door = door
+        self.server = server
+        self.services: dict[_ServiceKey, _Service] = {}
+        self._tokens: dict[str, _Token] = {}
+        self._jobs = FairQueue(server.clock, SLICE_SECONDS)
+        self._alarm = Alarm(server.clock, lambda: self.run_steps(self._check()))
+        self._stop_watching_acls: Callable[[], None] | None = None
+        self._pause_until = 0.0
+        self._leaderless_since: float | None = None
 
     def __len__(self) -> int:
         """The number of services with subscribers."""
-        return len(self._watched)
+        return len(self.services)
 
     @property
     def methods(self) -> dict[str, Serve]:
-        return {"/subscribe.StateChangeSubscription/Subscribe": self.subscribe}
+        return {events.PATH: self.subscribe}
 
     def subscribe(self, body: bytes, stream: Stream) -> _Subscriber:
         """
@@ -78,157 +113,389 @@ class HealthSubscriptions:
         subject = message.NamedSubject if message.HasField("NamedSubject") else message
         if not subject.Key:
             raise BadRequest("the name of a service is missing")
+        digest = message.Digest if message.HasField("Digest") else None
+        if digest is not None and self._is_leaderless():
+            raise NoLeader()
+        is_local = message.Datacenter in ("", self.server.status.datacenter)
         request = ServiceSpecificRequest(
-            datacenter=message.Datacenter,
+            datacenter="" if is_local else message.Datacenter,
             service_name=subject.Key,
             peer_name=subject.PeerName,
             connect=_HEALTH[message.Topic],
         )
-        key = (request, message.Token)
-        watched = self._watched.get(key)
-        if watched is not None:
-            return _Subscriber(watched, stream, message.Index)
-        watched = self._watched[key] = _WatchedService(self._door, key, self._watched)
-        subscriber = _Subscriber(watched, stream, message.Index)
-        watched.watch()
+        key = (request, None if is_local else message.Token)
+        service = self.services.get(key)
+        if service is None:
+            service = self.services[key] = _Service(self, key)
+        subscriber = _Subscriber(service, self._token(message.Token), stream, message.Index, digest)
+        subscriber.token.subscribers.add(subscriber)
+        service.add(subscriber)
         return subscriber
 
+    def remove(self, subscriber: _Subscriber) -> None:
+        """The call of a subscriber has ended."""
+        subscriber.service.remove(subscriber)
+        subscriber.token.subscribers.remove(subscriber)
+        if not subscriber.token.subscribers:
+            del self._tokens[subscriber.token.secret]
+        if not self._tokens:
+            self._alarm.cancel()
+            self._unwatch_acls()
+            self._leaderless_since = None
 
-class _WatchedService:
+    def run_steps(self, steps: Steps[None]) -> None:
+        """Run steps in later turns, alternately with those of other services."""
+        self._jobs.run_later(None, self._run_step, steps)
+
+    def _run_step(self, steps: Steps[None]) -> None:
+        for _ in steps:
+            self.run_steps(steps)
+            break
+
+    # ---- tokens, and the leader ----
+
+    def _token(self, secret: str) -> _Token:
+        if not self._tokens:
+            self._watch_acls()
+        token = self._tokens.get(secret)
+        if token is None:
+            token = self._tokens[secret] = _Token(secret)
+        return token
+
+    def _watch_acls(self) -> None:
+        self._unwatch_acls()
+        self._stop_watching_acls = self.door.watch((), lambda: self._alarm.set(self._pause_until))
+        self._alarm.start(max(CHECK_SECONDS, self._pause_until - self.server.clock.seconds()))
+
+    def _unwatch_acls(self) -> None:
+        stop, self._stop_watching_acls = self._stop_watching_acls, None
+        if stop is not None:
+            stop()
+
+    def _is_leaderless(self) -> bool:
+        """Whether this server has had no leader for some time, so that its state may be old."""
+        now = self.server.clock.seconds()
+        if self.server.status.leader_known:
+            self._leaderless_since = None
+        elif self._leaderless_since is None:
+            self._leaderless_since = now
+        return self._leaderless_since is not None and now - self._leaderless_since >= LEADERLESS_SECONDS
+
+    def _check(self) -> Steps[None]:
+        """Update the subscribers whose permissions have changed."""
+        if not self._tokens:
+            return
+        self._pause_until = self.server.clock.seconds() + len(self._tokens) * PAUSE_SECONDS_PER_TOKEN
+        self._watch_acls()
+        is_leaderless = self._is_leaderless()
+        for token in [*self._tokens.values()]:
+            if is_leaderless or token.has_changed(self.server):
+                for subscribers in in_steps([*token.subscribers]):
+                    for subscriber in subscribers:
+                        if is_leaderless and subscriber.digest is not None:
+                            subscriber.stream.fail(NoLeader())
+                        else:
+                            subscriber.service.update(subscriber)
+                    yield
+            yield
+
+
+class _Token:
+    """
+    A token with subscribers.
+
+    @ivar reads_nodes: whether it may read all nodes, by its last L{resolve}.
+    """
+
+    __slots__ = ("_authorizer", "_is_outdated", "reads_nodes", "secret", "subscribers")
+
+    def __init__(self, secret: str) -> None:
+        self.secret = secret
+        self.subscribers: set[_Subscriber] = set()
+        self.reads_nodes = False
+        self._authorizer: Authorizer | None = None
+        self._is_outdated = False
+
+    def resolve(self, server: DoorContext) -> Authorizer:
+        """
+        Return the present permissions.
+
+        @raise TxconsulError: see L{txconsul.door.authorizer.TokenResolver}.
+        """
+        authorizer, before = server.authorizer(self.secret), self._authorizer
+        if before is None or before.decision is not authorizer.decision:
+            self._authorizer = authorizer
+            self._is_outdated = before is not None
+            self.reads_nodes = authorizer.decision is None or authorizer.decision.may_every("read", "node")
+        return authorizer
+
+    def has_changed(self, server: DoorContext) -> bool:
+        """Whether the permissions have changed since the last call, or cannot be resolved now."""
+        if self._authorizer is None:  # nothing was sent by them
+            return False
+        try:
+            self.resolve(server)
+        except TxconsulError:
+            return True
+        is_outdated, self._is_outdated = self._is_outdated, False
+        return is_outdated
+
+
+class _Service:
     """
     One service and its subscribers.
 
-    @ivar rows: its instances, which are replaced and never changed; None before the first response.
-    @ivar index: the index of these instances.
+    @ivar is_local: it is of this datacenter, so its instances are filtered here.
     """
 
-    def __init__(
-        self, door: ICaller, key: SubscriptionKey, all_watched: dict[SubscriptionKey, _WatchedService]
-    ) -> None:
-        self.rows: Rows | None = None
-        self.index = 0
-        self.subscribers: set[_Subscriber] = set()
-        self._door = door
-        self._subscription = key
-        self._all_watched = all_watched
-        self._waiting: Deferred[ReadResponse] | None = None
-        #: The last computed difference, with the earlier rows: most subscribers need the same.
-        self._difference: tuple[Rows | None, list[bytes]] = (None, [])
+    def __init__(self, subscriptions: HealthSubscriptions, key: _ServiceKey) -> None:
+        self.subscriptions = subscriptions
+        self.is_local = key[1] is None
+        self._server = subscriptions.server
+        self._key = key
+        self._subscribers: set[_Subscriber] = set()
+        #: The subscribers that may need messages, and a response that is not handled yet.
+        self._due: list[_Subscriber] = []
+        self._response: _Response | None = None
+        self._is_working = False
+        self._waiting: Deferred[_Response] | IDelayedCall | None = None
+        self._index = 0
+        self._version = Version()
+        #: By permissions: the number of a version, and its part that they may read.
+        self._parts: dict[object, tuple[int, Version]] = {}
 
-    def leave(self, subscriber: _Subscriber) -> None:
-        """Remove a subscriber."""
-        self.subscribers.discard(subscriber)
-        if not self.subscribers and self._all_watched.get(self._subscription) is self:
-            del self._all_watched[self._subscription]
-            if self._waiting is not None:
-                self._waiting.cancel()
+    def add(self, subscriber: _Subscriber) -> None:
+        """Add a subscriber. It is first called in a later turn."""
+        self._subscribers.add(subscriber)
+        self.update(subscriber)
 
-    def events_since(self, rows: Rows) -> list[bytes]:
-        """Return the events from these instances to the current ones."""
-        if self._difference[0] is not rows:
-            current = self.rows or {}
-            updated = [row for key, row in current.items() if rows.get(key) != row]
-            removed = [row for key, row in rows.items() if key not in current]
-            self._difference = (rows, events.change_events(self.index, updated, removed))
-        return self._difference[1]
+    def remove(self, subscriber: _Subscriber) -> None:
+        """Remove a subscriber. The query ends with the last one."""
+        self._subscribers.remove(subscriber)
+        if not self._subscribers:
+            self._close()
 
-    def watch(self) -> None:
+    def update(self, subscriber: _Subscriber) -> None:
+        """Send a subscriber what it lacks, soon."""
+        if not subscriber.is_due:
+            subscriber.is_due = True
+            self._due.append(subscriber)
+            self._start_work()
+
+    # ---- the query ----
+
+    @property
+    def _is_open(self) -> bool:
+        return self.subscriptions.services.get(self._key) is self
+
+    def _close(self) -> None:
+        if self._is_open:
+            del self.subscriptions.services[self._key]
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None:
+            waiting.cancel()
+
+    def _watch(self, started: float | None = None) -> None:
         """Query the service, and repeat this for each change."""
-        request, token = self._subscription
-        while self._waiting is None:
-            options = QueryOptions(allow_stale=True, min_query_index=self.index)
+        (request, token), clock = self._key, self._server.clock
+        self._waiting = None
+        if self.is_local and not self._server.status.caught_up:  # the query would be forwarded, without a token
+            started = clock.seconds() if started is None else started
+            if clock.seconds() < started + self._server.hold_timeout and not self._server.closing:
+                self._waiting = clock.callLater(CATCH_UP_SECONDS, self._watch, started)
+            else:
+                self._fail(NoLeader())
+            return
+        context = ITSELF if token is None else Context(token=token, source="subscription")
+        while self._waiting is None and self._is_open:
+            options = QueryOptions(allow_stale=True, min_query_index=self._index)
             query = msgspec.structs.replace(request, options=options)
             try:
-                response = self._door.call(
-                    catalog.health_service_nodes.name, query, Context(token=token, source="subscription")
-                )
+                response = self.subscriptions.door.call(catalog.health_service_nodes.name, query, context)
             except Exception as error:
                 self._fail(error)
                 return
             if isinstance(response, Deferred):
                 self._waiting = response
                 response.addCallbacks(self._on_response, self._on_failure)
-            elif response.index == self.index:  # the query returned without waiting
+                return
+            if response.index == self._index:  # the query returned without waiting
                 self._fail(Unavailable("the server stops"))
                 return
-            elif not self._update(response):
-                return
+            self._take(response)
 
-    def _on_response(self, response: ReadResponse[Iterable[CheckServiceNode]]) -> None:
+    def _on_response(self, response: _Response) -> None:
         self._waiting = None
-        if self._update(response):
-            self.watch()
+        self._take(response)
+        self._watch()
 
-    def _update(self, response: ReadResponse[Iterable[CheckServiceNode]]) -> bool:
-        """Handle a response. Return false if this service has no more subscribers."""
-        if response.index < self.index:
+    def _take(self, response: _Response) -> None:
+        if response.index < self._index:
             self._fail(Reset())
-            return False
-        rows = {_instance_key(row): row for row in response.value}
-        self.index = response.index
-        if rows != self.rows:
-            self.rows = rows
-            self._difference = (None, [])
-            for subscriber in list(self.subscribers):
-                subscriber.stream.wake()
-        return self._all_watched.get(self._subscription) is self
+            return
+        self._index, self._response = response.index, response
+        self._start_work()
 
     def _on_failure(self, reason: Failure) -> None:
-        self._waiting = None
-        self._fail(reason.value or Unavailable())
+        if self._is_open:
+            self._waiting = None
+            self._fail(reason.value or Unavailable())
 
     def _fail(self, error: BaseException) -> None:
         """End all subscriptions. The clients will subscribe again, here or at another server."""
-        if self._all_watched.get(self._subscription) is self:
-            del self._all_watched[self._subscription]
-        for subscriber in list(self.subscribers):
+        self._close()
+        if not isinstance(error, TxconsulError) and self._subscribers:
+            next(iter(self._subscribers)).stream.fail(error)  # this logs it
+            error = TxconsulError()
+        self.subscriptions.run_steps(self._end_calls(error))
+
+    def _end_calls(self, error: BaseException) -> Steps[None]:
+        for subscriber in [*self._subscribers]:
             subscriber.stream.fail(error)
+            yield
+
+    # ---- the subscribers ----
+
+    def _start_work(self) -> None:
+        if not self._is_working:
+            self._is_working = True
+            self.subscriptions.run_steps(self._work())
+
+    def _work(self) -> Steps[None]:
+        """Handle responses and subscribers until none is left. Only this changes the version."""
+        try:
+            if self._is_open and not self._index and self._waiting is None:
+                self._watch()
+            while self._is_open and (self._response is not None or (self._due and self._version.index)):
+                response, self._response = self._response, None
+                if response is not None:
+                    yield from self._change_version(response)
+                due, self._due = self._due, []
+                for subscriber in due:
+                    subscriber.is_due = False
+                    if subscriber.is_idle and subscriber in self._subscribers and self._is_open:
+                        yield from self._send_messages(subscriber)
+                        yield
+        except Exception as error:
+            self._fail(error)
+        self._is_working = False
+
+    def _change_version(self, response: _Response) -> Steps[None]:
+        before = self._version
+        try:
+            version = yield from before.with_instances(response.index, response.value, response.hidden)
+        except ValueError as error:
+            raise TxconsulError(f"an instance cannot be encoded: {error}") from None
+        if version is before:
+            return
+        self._version = version
+        self._parts = {permissions: part for permissions, part in self._parts.items() if part[0] == before.number}
+        for subscribers in in_steps([*self._subscribers]):
+            for subscriber in subscribers:
+                self.update(subscriber)
+            yield
+
+    def _send_messages(self, subscriber: _Subscriber) -> Steps[None]:
+        try:
+            authorizer = subscriber.token.resolve(self._server) if self.is_local else ALLOW_ALL
+            version = yield from self._readable_version(subscriber.token, authorizer)
+        except TokenUnresolved as error:
+            error.known.addCallbacks(
+                lambda _: self.update(subscriber), lambda failure: subscriber.stream.fail(failure.value)
+            )
+        except TxconsulError as error:
+            subscriber.stream.fail(error)
+        else:
+            yield from subscriber.send(
+                version, version.is_filtered and (authorizer.reports_filtered or not self.is_local)
+            )
+
+    def _readable_version(self, token: _Token, authorizer: Authorizer) -> Steps[Version]:
+        """
+        Return the instances that a token may read. Most tokens may read all, and share the version itself.
+
+        @raise PermissionDenied: as for a query of the service.
+        """
+        request, version = self._key[0], self._version
+        if request.peer_name:
+            authorizer = authorizer.for_imported()
+        if authorizer.reads_all:
+            return version
+        if request.connect and not authorizer.may("read", "service", request.service_name):
+            raise PermissionDenied()
+        reads_nodes = token.reads_nodes and not request.peer_name
+        if reads_nodes and all(authorizer.may("read", "service", name) for name in version.names):
+            return version
+        part = self._parts.get(authorizer.decision)
+        if part is None or part[0] != version.number:
+            if len(self._parts) > 2 * len(self._subscribers):  # most are of tokens that have left
+                self._parts.clear()
+            part = (version.number, (yield from version.readable_part(authorizer, part)))
+            self._parts[authorizer.decision] = part
+        return part[1]
 
 
 class _Subscriber:
     """
     One subscriber of a service; see L{txconsul.grpc.server.ResponseSource}.
 
-    @param index: the index of the client's data; 0 if it has none.
+    @ivar digest: from the request; None if the client is not a txconsul agent.
+    @ivar is_due: it waits for its service's work.
     """
 
-    def __init__(self, watched: _WatchedService, stream: Stream, index: int) -> None:
+    __slots__ = ("_index", "_is_behind", "_messages", "_sent", "digest", "is_due", "service", "stream", "token")
+
+    def __init__(self, service: _Service, token: _Token, stream: Stream, index: int, digest: int | None) -> None:
+        """@param index: of the client's data; 0 if it has none."""
+        self.service = service
+        self.token = token
         self.stream = stream
-        self._watched = watched
+        self.digest = digest
+        self.is_due = False
         self._index = index
-        self._sent: Rows | None = None
-        self._messages: Iterator[bytes] = iter(())
-        watched.subscribers.add(self)
+        self._sent: Version | None = None
+        self._messages: Iterator[bytes] | None = None
+        self._is_behind = False
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the connection has taken all messages. If not, the subscriber is updated after the last one."""
+        return self._messages is None
+
+    def send(self, version: Version, is_filtered: bool) -> Steps[None]:
+        """Send the events that lead to a version."""
+        sent, for_txconsul = self._sent, self.digest is not None
+        if sent is version:
+            return
+        summary = b""
+        if for_txconsul:
+            summary = events.summary_event(
+                version.index, events.Summary(version.digest, is_filtered, self.service.is_local)
+            )
+        if sent is not None:
+            changes = yield from version.changes_since(sent, for_txconsul)
+            messages = [*changes[:-1], b"".join(changes[-1:]) + summary] if summary else changes
+            self._messages = iter(messages)
+        elif self.digest == version.digest:
+            self._messages = iter((summary,))
+        elif for_txconsul or self._index != version.index:
+            instances = yield from version.snapshot(for_txconsul)
+            start = [events.NEW_SNAPSHOT] if self._index else []
+            self._messages = chain(start, instances, [events.end_of_snapshot(version.index) + summary])
+        self._sent = version
+        self.stream.wake()
+        self._is_behind = self._messages is not None
 
     def next(self) -> bytes | None:
+        if self._messages is None:
+            return None
         message = next(self._messages, None)
-        rows = self._watched.rows
-        if message is None and rows is not None and self._sent is not rows:
-            self._messages = self._next_events(rows)
-            self._sent = rows
-            message = next(self._messages, None)
+        if message is None:
+            self._messages = None
+            if self._is_behind:
+                self._is_behind = False
+                self.service.update(self)
         return message
 
     def stop(self) -> None:
-        self._watched.leave(self)
-
-    def _next_events(self, rows: Rows) -> Iterator[bytes]:
-        if self._sent is not None:
-            return iter(self._watched.events_since(self._sent))
-        if self._index == self._watched.index:
-            return iter(())
-        return _snapshot(rows, self._watched.index, reset=self._index > 0)
-
-
-def _snapshot(rows: Rows, index: int, reset: bool) -> Iterator[bytes]:
-    if reset:
-        yield events.new_snapshot()
-    for row in rows.values():
-        yield events.register_event(index, row)
-    yield events.end_of_snapshot(index)
-
-
-def _instance_key(row: CheckServiceNode) -> tuple[str, str]:
-    assert row.node is not None
-    assert row.service is not None
-    return row.node.node, row.service.id
+        self.service.subscriptions.remove(self)

@@ -159,7 +159,7 @@ class ClusterTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         """A service that many wait for."""
-        self.cluster = MemoryCluster(servers=3, clients=1).start()
+        self.cluster = MemoryCluster(servers=3, clients=1, configuration={"use_streaming_backend": False}).start()
         (self.client,) = self.cluster.clients
         self.cluster.until(lambda: self.client.ask("GET", "/v1/status/leader").json() != "", 30)
         self.register("a")

@@ -38,7 +38,8 @@ FETCH_SECONDS = 600
 ENTRY_BYTES = 3000
 #: Bytes for each row on a server, beside the records of the state.
 ROW_BYTES = 300
-_SOURCE = "cache"
+#: The source in the context of its fetches.
+CACHE_SOURCE = "cache"
 
 
 class NoCachedResponse(Unavailable):
@@ -123,7 +124,7 @@ class AgentCache:
         cached = self._core.ask(
             self._key(method, request, token),
             kind,
-            (method, request, Context(token=context.token, source=_SOURCE)),
+            (method, request, Context(token=context.token, source=CACHE_SOURCE)),
             _cache_options(options),
             self._clock.seconds(),
         )
@@ -150,6 +151,8 @@ class AgentCache:
                 keys.append(self._key(method, request, ""))
             else:
                 uncached.append((method, request))
+        if not keys:
+            return self._door.watch(uncached, callback)
         watcher = _Watcher(self._core, keys, callback)
         watchable = all(self._core.watch(key, watcher) for key in keys)
         if watchable and uncached:
@@ -245,7 +248,11 @@ class AgentCache:
         else:
             size += ROW_BYTES * len(getattr(response.value, "nodes", None) or ())
         response = msgspec.structs.replace(response, view=view)
-        self._core.on_fetched(fetch.entry, fetch.number, response.index, response, size, self._clock.seconds())
+        entry, now = fetch.entry, self._clock.seconds()
+        # A subscription also responds when permissions change the instances, which leaves the index as it is.
+        before = entry.value
+        is_changed = isinstance(before, ReadResponse) and _is_streamed_change(before, response)
+        self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
         self._driver.drain()
 
     def _on_growth(self, entry: Entry, response: ReadResponse[object], added: int) -> None:
@@ -317,6 +324,10 @@ def _cache_options(options: QueryOptions) -> CacheOptions:
         options.must_revalidate,
         options.stale_if_error / SECOND,
     )
+
+
+def _is_streamed_change(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
+    return response.streamed and (before.value is not response.value or before.hidden != response.hidden)
 
 
 def _cached_response(cached: CachedResponse) -> ReadResponse[object]:

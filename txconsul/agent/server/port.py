@@ -19,11 +19,12 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server.server import Server
 from txconsul.api.body_limits import BODY_BYTES_MAX
+from txconsul.door.rate_limits import RateLimiter
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import GRPCServer
-from txconsul.interfaces import ICaller, INetwork
+from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.timing import Timing
@@ -105,7 +106,7 @@ class OwnPort(Service):
         self._raft_connections = metrics.counter("rpc.raft_handoff")
         self.port.protocols[FirstByte.RAFT] = self._serve_raft
 
-    def serve(self, server: Server, door: ICaller, pools: Pools) -> None:
+    def serve(self, server: Server, door: RateLimiter, pools: Pools) -> None:
         """
         Connect the port with the server.
 
@@ -137,7 +138,7 @@ class OwnPort(Service):
         SnapshotServer(self._network.clock, door, self.port.warnings).register(self.port)
         grpc = GRPCMethods(door).methods
         if self._configuration.enable_streaming:
-            grpc = {**grpc, **HealthSubscriptions(door).methods}
+            grpc = {**grpc, **HealthSubscriptions(door, server.context).methods}
         self.port.protocols[FirstByte.GRPC] = GRPCServer(
             self._network.clock, grpc, self.port.warnings, metrics=GRPCMetrics(self._metrics, "internal")
         ).protocol

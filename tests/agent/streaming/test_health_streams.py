@@ -1,0 +1,407 @@
+"""Client agents read the health of services from subscriptions."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.streaming import health_streams, selection, subscription
+from txconsul.agent.streaming.health_streams import IDLE_SECONDS, HealthStreams
+from txconsul.rpc_api import subscribe_events
+from txconsul.rpc_api.service_versions import Version
+from txconsul.testing import MemoryAgent, MemoryCluster, Response
+
+ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
+ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
+WEB = 'service "web" { policy = "read" } '
+ALL_NODES = 'node_prefix "" { policy = "read" } '
+
+
+def index_of(response: Response) -> int:
+    return int(response.headers["x-consul-index"])
+
+
+def backend(response: Response) -> str:
+    return response.headers["x-consul-query-backend"]
+
+
+def nodes(response: Response) -> list[str]:
+    assert response.status == 200, response.text
+    return [instance["Node"]["Node"] for instance in response.json()]
+
+
+def streams_of(agent: MemoryAgent) -> HealthStreams:
+    assert agent.agent is not None
+    (streams,) = [service for service in agent.agent if isinstance(service, HealthStreams)]
+    return streams
+
+
+class StreamsTestCase(SynchronousTestCase):
+    """Servers and one client agent."""
+
+    def start(self, servers: int = 1, datacenters: tuple[str, ...] = ("dc1",), **configuration: object) -> None:
+        """Start them, with instances of C{web} on the nodes C{a} and C{b}."""
+        self.cluster = MemoryCluster(servers, 1, datacenters=datacenters, configuration=configuration).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(5)
+        self.client = self.cluster["client1"]
+        self.register("a")
+        self.register("b")
+
+    def put(self, path: str, body: Any = b"", method: str = "PUT") -> Response:
+        server = self.cluster.leader()
+        assert server is not None
+        response = server.ask(method, f"/v1/{path}", body, {"X-Consul-Token": ROOT})
+        self.assertEqual(response.status, 200, response.text)
+        return response
+
+    def register(self, node: str, status: str = "passing", service: Any = None, **more: object) -> None:
+        service = {"Service": "web", "Port": 80, **(service or {})}
+        check = {"CheckID": "c", "Name": "c", "Status": status, "ServiceID": service.get("ID", service["Service"])}
+        self.put("catalog/register", {"Node": node, "Address": "10.9.0.1", "Service": service, "Check": check, **more})
+
+    def request(self, query: str, token: str = ROOT, path: str = "service/web") -> Deferred[Response]:
+        return self.client.request("GET", f"/v1/health/{path}?{query}", headers={"X-Consul-Token": token})
+
+    def get(self, query: str, token: str = ROOT, path: str = "service/web") -> Response:
+        return self.cluster.result(self.request(query, token, path), 40)
+
+    def watch(self, query: str = "", token: str = ROOT) -> Deferred[Response]:
+        """Start a blocking query that waits for the next change."""
+        waiting = self.request(f"{query}&index={index_of(self.get(f'{query}&index=1', token))}", token)
+        self.cluster.advance(1)
+        self.assertNoResult(waiting)
+        return waiting
+
+    def outcome(self, waiting: Deferred[Response]) -> tuple[list[str], str]:
+        response = self.cluster.result(waiting, 2)
+        return nodes(response), backend(response)
+
+    def gauge(self, agent: MemoryAgent, name: str) -> float:
+        self.cluster.advance(20)
+        gauges = agent.ask("GET", "/v1/agent/metrics", headers={"X-Consul-Token": ROOT}).json()["Gauges"]
+        return sum(gauge["Value"] for gauge in gauges if gauge["Name"].endswith(name))
+
+    def token(self, rules: str, **more: object) -> dict[str, Any]:
+        """Create a token with a policy of its own."""
+        policy = self.put("acl/policy", {"Name": f"p{abs(hash(rules))}", "Rules": rules}).json()
+        token: dict[str, Any] = self.put("acl/token", {"Policies": [{"ID": policy["ID"]}], **more}).json()
+        return token
+
+    def change_rules(self, token: dict[str, Any], rules: str) -> None:
+        (policy,) = token["Policies"]
+        self.put(f"acl/policy/{policy['ID']}", {"Name": policy["Name"], "Rules": rules})
+
+    def subscribed_server(self) -> MemoryAgent:
+        (server,) = [one for one in self.cluster.servers if one.is_up and self.gauge(one, "grpc.server.streams")]
+        return server
+
+    def count_calls(self, owner: object, name: str) -> list[object]:
+        """Return a list that gets an item for each call of a function."""
+        calls: list[object] = []
+        function = getattr(owner, name)
+        self.patch(owner, name, lambda *arguments: (calls.append(arguments), function(*arguments))[1])
+        return calls
+
+
+class ReadTests(StreamsTestCase):
+    """What is streamed, and with what result."""
+
+    def test_backend(self) -> None:
+        """The header says what was used."""
+        self.start()
+        for query, expected in (
+            ("index=1", "streaming"),
+            ("cached", "streaming"),
+            ("index=1&stale&passing", "streaming"),
+            ("index=999999&wait=1s", "streaming"),
+            ("", "blocking-query"),
+            ("index=1&consistent", "blocking-query"),
+            ("index=1&near=_agent", "blocking-query"),
+            ("cached&merge-central-config", "blocking-query"),
+        ):
+            self.assertEqual(self.outcome(self.request(query)), (["a", "b"], expected), query)
+
+    def test_disabled(self) -> None:
+        """Blocking queries are used if the agent or the servers have streaming disabled."""
+        for configuration in ({"use_streaming_backend": False}, {"rpc": {"enable_streaming": False}}):
+            self.start(**configuration)  # type: ignore[arg-type]
+            waiting = self.watch()
+            self.register("c")
+            self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "blocking-query"))
+            self.assertEqual(backend(self.get("cached")), "blocking-query")
+
+    def test_sameAsServer(self) -> None:
+        """After any changes, each kind of query has the result and the index that the server has."""
+        self.patch(selection, "CHANGES_MAX", 3)
+        self.start()
+        random = Random(1)
+        queries = ["", "passing", "tag=X", "tag=x&tag=y&passing", "node-meta=rack:1", "filter=Service.Port==81"]
+        proxy = {
+            "DestinationServiceName": "web",
+            "Config": {"z": 1, "a": [1.5, None, {"b": "c"}]},
+            "Upstreams": [{"DestinationName": "db", "LocalBindPort": 9}],
+        }
+        for _ in range(40):
+            node, id = random.choice(["a", "B", "c", "D"]), random.choice(["web", "Web2", "web3"])
+            service = {"ID": id, "Port": random.choice([80, 81]), "Tags": random.sample("xyz", random.randrange(3))}
+            if random.random() < 0.3:
+                service |= {
+                    "Service": "web-proxy",
+                    "Kind": "connect-proxy",
+                    "Proxy": proxy,
+                    "Meta": {"b": "", "a": "1"},
+                }
+            if random.random() < 0.2:
+                self.put("catalog/deregister", {"Node": node, "ServiceID": random.choice(["", id])})
+            else:
+                status = random.choice(["passing", "warning", "critical"])
+                self.register(node, status, service, NodeMeta={"rack": random.choice("12")})
+            self.cluster.advance(0.1)
+            for query in random.sample(queries, 2):
+                for path in ("service/web", "connect/web"):
+                    target = f"{query}&index=1&wait=1s"
+                    streamed = self.get(target, path=path)
+                    expected = self.cluster["server1"].ask("GET", f"/v1/health/{path}?{target}")
+                    self.assertEqual((streamed.json(), index_of(streamed)), (expected.json(), index_of(expected)))
+                    self.assertEqual(backend(streamed), "streaming")
+
+    def test_badFilter(self) -> None:
+        """A filter that is not valid gets the server's error, and does not disturb other requests."""
+        self.start()
+        waiting = self.watch()
+        response = self.get("index=1&filter=Nothing==1")
+        expected = self.cluster["server1"].ask("GET", "/v1/health/service/web?index=1&filter=Nothing==1")
+        self.assertEqual((response.status, response.text), (expected.status, expected.text))
+        self.register("c")
+        self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "streaming"))
+
+    def test_otherDatacenter(self) -> None:
+        """Services of another datacenter are streamed; an unknown one gives the usual error."""
+        self.start(datacenters=("dc1", "dc2"))
+        self.register("x", Datacenter="dc2")
+        waiting = self.watch("dc=dc2")
+        self.register("y", Datacenter="dc2")
+        self.assertEqual(self.outcome(waiting), (["x", "y"], "streaming"))
+        self.assertIn("No path to datacenter", self.get("dc=dc9&index=1").text)
+
+    def test_peer(self) -> None:
+        """A peer's service is not the local one with that name."""
+        self.start()
+        self.assertEqual(self.outcome(self.request("peer=other&cached")), ([], "streaming"))
+
+    def test_onlyChanges(self) -> None:
+        """A snapshot of many messages and windows is decoded once; after that, only what changes."""
+        self.start()
+        for start in range(0, 600, 100):
+            services = [{"ID": f"w{n}", "Service": "web", "Meta": {"a": "x" * 500}} for n in range(start, start + 100)]
+            self.put("txn", [{"Service": {"Verb": "set", "Node": "a", "Service": one}} for one in services])
+        waiting = [self.watch(), self.watch("passing")]
+        encoded = self.count_calls(subscribe_events, "encode_update")
+        decoded = self.count_calls(subscribe_events, "_read")
+        self.register("b", "critical")
+        self.assertEqual([len(self.outcome(one)[0]) for one in waiting], [602, 601])
+        self.assertEqual((len(encoded), len(decoded)), (1, 1))
+
+
+class LifetimeTests(StreamsTestCase):
+    """When subscriptions start, move and end."""
+
+    def test_shared(self) -> None:
+        """All watchers of a service share one subscription, which ends some time after the last."""
+        self.start()
+        waiting = [self.watch(query) for query in ("", "", "passing", "tag=x")]
+        self.assertEqual(self.gauge(self.cluster["server1"], "grpc.server.streams"), 1)
+        self.cluster.advance(2 * IDLE_SECONDS)
+        self.assertEqual(len(streams_of(self.client)), 1)
+        waiting.pop().addErrback(lambda _: None).cancel()
+        self.register("c")
+        for one in waiting:
+            self.assertEqual(self.outcome(one), (["a", "b", "c"], "streaming"))
+        self.cluster.advance(2 * IDLE_SECONDS + 30)
+        self.assertEqual((len(streams_of(self.client)), streams_of(self.client).size), (0, 0))
+        self.assertEqual(self.gauge(self.cluster["server1"], "grpc.server.connections"), 0)
+
+    def test_limits(self) -> None:
+        """Beyond a limit, other services are read by blocking queries until a subscription is idle."""
+        for name in ("SUBSCRIPTIONS_MAX", "BYTES_MAX"):
+            patch = self.patch(health_streams, name, 1)
+            self.start()
+            waiting = self.watch()
+            self.assertEqual(backend(self.get("index=1", path="service/consul")), "blocking-query")
+            self.cluster.advance(2)
+            self.register("c")
+            self.assertEqual(self.outcome(waiting)[1], "streaming")
+            self.get("index=1", path="service/consul")
+            self.cluster.advance(2)
+            self.assertEqual(backend(self.get("index=1", path="service/consul")), "streaming")
+            patch.restore()
+
+    def test_lostServer(self) -> None:
+        """Another server continues without a snapshot, and the waiting request does not notice."""
+        for silent in (False, True):
+            self.start(3)
+            waiting = self.watch()
+            server = self.subscribed_server()
+            snapshots = self.count_calls(Version, "snapshot")
+            server.kill(silent)
+            self.cluster.advance(45)
+            self.assertNoResult(waiting)
+            self.register("c")
+            self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "streaming"))
+            self.assertEqual(snapshots, [])
+
+    def test_serverWithoutLeader(self) -> None:
+        """A subscription leaves a server that is cut off from the others."""
+        self.start(3)
+        waiting = self.watch()
+        server = self.subscribed_server()
+        self.cluster.part([server.name], [other.name for other in self.cluster.servers if other is not server])
+        self.cluster.advance(30)
+        self.register("c")
+        self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "streaming"))
+        self.cluster.mend()
+
+    def test_serverBehind(self) -> None:
+        """A client does not get a lower index from a server that is behind."""
+        self.start(3)
+        while (server := (self.watch(), self.subscribed_server())[1]).leads:
+            self.put("operator/raft/transfer-leader", method="POST")
+            self.cluster.advance(5)
+        self.cluster.part([server.name], [other.name for other in self.cluster.servers if other is not server])
+        self.register("c")
+        leader = self.cluster.leader()
+        assert leader is not None
+        index = index_of(leader.ask("GET", "/v1/health/service/web"))
+        waiting = self.request(f"index={index}&wait=100ms")
+        self.cluster.advance(1)
+        self.cluster.mend()
+        response = self.cluster.result(waiting)
+        self.assertEqual((nodes(response), index_of(response)), (["a", "b", "c"], index))
+
+    def test_restore(self) -> None:
+        """Waiting requests get the restored instances, with their lower index."""
+        self.start()
+        archive, index = self.put("snapshot", method="GET").body, index_of(self.get("cached"))
+        self.register("c")
+        waiting = self.watch()
+        self.put("snapshot", archive)
+        self.assertEqual(self.outcome(waiting), (["a", "b"], "streaming"))
+        self.cluster.advance(1)
+        cached = self.get("cached")
+        self.assertEqual((nodes(cached), index_of(cached)), (["a", "b"], index))
+        waiting = self.watch()
+        self.register("d")
+        self.assertEqual(self.outcome(waiting), (["a", "b", "d"], "streaming"))
+
+    def test_noServer(self) -> None:
+        """Without a server, the cache responds with a growing age, and blocking queries fail."""
+        self.start()
+        self.get("cached")
+        self.cluster["server1"].kill()
+        self.cluster.advance(120)
+        cached = self.get("cached")
+        self.assertEqual(nodes(cached), ["a", "b"])
+        self.assertGreater(int(cached.headers["age"]), 30)
+        self.assertEqual(self.get("index=1&wait=1s").status, 500)
+        self.assertEqual(self.get("cached", path="service/other").status, 503)
+        self.cluster["server1"].start()
+        self.cluster.advance(200)
+        self.register("c")
+        cached = self.get("cached&index=" + str(index_of(cached)))
+        self.assertEqual((nodes(cached), cached.headers.get("age", "0")), (["a", "b", "c"], "0"))
+        self.assertEqual(backend(cached), "streaming")
+
+    def test_renewal(self) -> None:
+        """A subscription that is used for long follows the router to other servers."""
+        self.patch(subscription, "RENEWAL_SECONDS", 10.0)
+        self.start(3)
+        self.get("index=1")
+        server = self.subscribed_server()
+        assert self.client.agent is not None
+        router = self.client.agent.routing.router
+        router.failed(next(known for known in router.locals() if known.name == server.name))
+        self.assertEqual(self.outcome(self.request("index=1")), (["a", "b"], "streaming"))
+        self.assertIsNot(self.subscribed_server(), server)
+
+
+class PermissionTests(StreamsTestCase):
+    """A token gets what it may read now."""
+
+    def setUp(self) -> None:
+        self.start(acl=ACL)
+
+    def view(self, query: str, token: dict[str, Any]) -> tuple[list[str], bool]:
+        response = self.get(query, token["SecretID"])
+        self.assertEqual(backend(response), "streaming")
+        return nodes(response), "x-consul-results-filtered-by-acls" in response.headers
+
+    def test_changedPolicy(self) -> None:
+        """Instances and the header for filtered results follow the policy, although the index stays."""
+        token = self.token(WEB + ALL_NODES)
+        for rules, expected in (
+            (WEB + ALL_NODES, (["a", "b"], False)),
+            (WEB + 'node "b" { policy = "read" }', (["b"], True)),
+            (ALL_NODES, ([], True)),
+            (WEB + 'node "a" { policy = "read" } node "b" { policy = "read" }', (["a", "b"], False)),
+        ):
+            self.change_rules(token, rules)
+            self.cluster.advance(0.1)
+            self.assertEqual([self.view(query, token) for query in ("index=1", "cached")], [expected] * 2)
+        self.register("c")
+        self.cluster.advance(0.1)
+        self.assertEqual([self.view(query, token) for query in ("index=1", "cached")], [(["a", "b"], True)] * 2)
+
+    def test_tokensShareEncoding(self) -> None:
+        """A change is encoded once for all tokens, and each gets its part."""
+        tokens = [self.token(WEB + f'node_prefix "{prefix}" {{ policy = "read" }}') for prefix in ("", "a", "c")]
+        waiting = [self.watch(token=token["SecretID"]) for token in tokens]
+        encoded = self.count_calls(subscribe_events, "encode_update")
+        self.register("c")
+        self.assertEqual([self.outcome(one)[0] for one in waiting], [["a", "b", "c"], ["a"], ["c"]])
+        self.assertEqual(len(encoded), 1)
+
+    def test_anonymous(self) -> None:
+        """The anonymous token does not learn that instances are hidden."""
+        self.assertEqual(self.view("index=1", {"SecretID": ""}), ([], False))
+
+    def test_deletedToken(self) -> None:
+        """Waiting, new and cached requests are refused when the token is deleted, or has expired."""
+        deleted, expiring = self.token(WEB + ALL_NODES), self.token(ALL_NODES + WEB, ExpirationTTL="1m")
+        for token, end in (
+            (deleted, lambda: self.put(f"acl/token/{deleted['AccessorID']}", method="DELETE")),
+            (expiring, lambda: self.cluster.advance(60)),
+        ):
+            self.view("cached", token)
+            waiting = self.watch(token=token["SecretID"])
+            end()
+            self.assertEqual(self.cluster.result(waiting, 1).status, 403)
+            self.cluster.advance(0.1)
+            self.assertEqual([self.get(query, token["SecretID"]).status for query in ("index=1", "cached")], [403] * 2)
+
+    def test_mesh(self) -> None:
+        """Instances in the mesh need the permission for the service, and for each proxy."""
+        proxy = {"Service": "web-proxy", "Kind": "connect-proxy", "Proxy": {"DestinationServiceName": "web"}}
+        self.register("a", service=proxy)
+        proxies = 'service "web-proxy" { policy = "read" } '
+        secrets = [self.token(rules + ALL_NODES)["SecretID"] for rules in (proxies, WEB, WEB + proxies)]
+        refused, hidden, allowed = [self.get("index=1", secret, "connect/web") for secret in secrets]
+        self.assertEqual((refused.status, nodes(hidden), nodes(allowed)), (403, [], ["a"]))
+
+    def test_earlierRelease(self) -> None:
+        """A server without summaries checks the token only for events, so only these are trusted."""
+        decode = subscribe_events.decode_request
+
+        def without_digest(body: bytes) -> object:
+            request = decode(body)
+            request.ClearField("Digest")
+            return request
+
+        self.patch(subscribe_events, "decode_request", without_digest)
+        self.assertEqual(self.outcome(self.request("index=1")), (["a", "b"], "blocking-query"))
+        waiting = self.watch()
+        self.register("c")
+        self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "streaming"))

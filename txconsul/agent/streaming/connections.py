@@ -1,0 +1,117 @@
+"""
+The gRPC connections of a client agent to its servers, one for each server that has subscriptions.
+
+This module imports protobuf and hpack, which takes long. So it is imported in a thread, for the first subscription.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from functools import partial
+from typing import cast
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
+
+from txconsul.errors import CallLost, Unreachable
+from txconsul.grpc.channel import Channel, Listener, StreamingCall
+from txconsul.grpc.framing import CallFailed
+from txconsul.grpc.metrics import GRPCClientMetrics
+from txconsul.grpc.server import Status
+from txconsul.metrics.metrics import Metrics
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.router import Router
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc_api import subscribe_events as events
+from txconsul.serf.server_members import ServerParts
+
+#: Seconds for which a server is not used after it has said that it offers no subscriptions.
+UNSUPPORTED_SECONDS = 300.0
+
+
+class Connections:
+    """
+    Starts subscriptions at the servers that the router prefers.
+
+    @cvar decode_event: see L{txconsul.rpc_api.subscribe_events}; C{batch_bytes_max} likewise.
+    """
+
+    decode_event = staticmethod(events.decode_event)
+    batch_bytes_max = events.BATCH_BYTES_MAX
+
+    def __init__(self, router: Router, dialer: Dialer, clock: IReactorTime, metrics: Metrics) -> None:
+        self._router = router
+        self._dialer = dialer
+        self._clock = clock
+        self._metrics = GRPCClientMetrics(metrics, "internal")
+        #: By the address of their server: the channels for new calls.
+        self._current: dict[str, Channel] = {}
+        #: All channels, with their server and the attempt to connect.
+        self._channels: dict[Channel, tuple[ServerParts, Deferred[None]]] = {}
+        self._unsupported_until: dict[str, float] = {}
+
+    def choose_server(self, excluded: Collection[str] = ()) -> ServerParts | None:
+        """
+        Return the server for a new subscription; None if there is none.
+
+        @param excluded: addresses.
+        """
+        now = self._clock.seconds()
+        for server in self._router.locals():
+            if server.address not in excluded and self._unsupported_until.get(server.address, now) <= now:
+                return cast(ServerParts, server)
+        return None
+
+    def subscribe(
+        self, server: ServerParts, request: ServiceSpecificRequest, token: str, digest: int, listener: Listener
+    ) -> StreamingCall:
+        """Subscribe to a service. The listener is first called in a later turn."""
+        message = events.encode_request(request, token, digest)
+        channel = self._current.get(server.address)
+        if channel is None or not channel.accepts_calls:
+            channel = self._current[server.address] = Channel(self._clock, self._metrics, self._on_closed)
+            peer = Peer(server.short_name, server.address, server.datacenter)
+            dialing = self._dialer.dial(peer, FirstByte.GRPC, channel)
+            self._channels[channel] = (server, dialing)
+            dialing.addErrback(partial(self._on_unreachable, channel))
+        return channel.call(events.PATH, server.address, message, listener)
+
+    def note_failure(self, server: ServerParts, error: BaseException) -> bool:
+        """A subscription has ended. Return whether another server may be able to continue it."""
+        if not isinstance(error, CallFailed):
+            return isinstance(error, CallLost | Unreachable)
+        if error.status == Status.UNIMPLEMENTED:
+            self._unsupported_until[server.address] = self._clock.seconds() + UNSUPPORTED_SECONDS
+        return error.status in (Status.OK, Status.UNIMPLEMENTED, Status.UNAVAILABLE, Status.RESOURCE_EXHAUSTED)
+
+    @staticmethod
+    def is_reset(error: BaseException) -> bool:
+        """Whether the server wants a new subscription, after a restore or a change of permissions."""
+        return isinstance(error, CallFailed) and error.status == Status.ABORTED
+
+    def on_servers_changed(self) -> None:
+        """Leave the servers that gossip reports as failed or left. Their connections may be silent for long."""
+        addresses = {server.address for server in self._router.locals()}
+        self._unsupported_until = {key: until for key, until in self._unsupported_until.items() if key in addresses}
+        for channel, (server, _) in [*self._channels.items()]:
+            if server.address not in addresses:
+                channel.abort(CallLost("the server has left or failed"))
+
+    def close(self) -> None:
+        """Close all connections."""
+        for channel in [*self._channels]:
+            channel.abort(CallLost("the agent stops"))
+
+    def _on_unreachable(self, channel: Channel, failure: Failure) -> None:
+        if channel in self._channels and not failure.check(CancelledError):
+            self._router.failed(self._channels[channel][0])
+            self._clock.callLater(0, channel.abort, Unreachable(failure.getErrorMessage()))
+
+    def _on_closed(self, channel: Channel) -> None:
+        server, dialing = self._channels.pop(channel)
+        if self._current.get(server.address) is channel:
+            del self._current[server.address]
+        if not channel.connected:
+            dialing.cancel()

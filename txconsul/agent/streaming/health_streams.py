@@ -1,0 +1,214 @@
+"""
+Serve the blocking and cached health queries of a client agent from subscriptions.
+
+This is between the door and the forwarder, so that the door's rate limits and retries hold for these requests too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from importlib import import_module
+from operator import attrgetter
+from random import Random
+from typing import TYPE_CHECKING, Any
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.requests.agent_cache import CACHE_SOURCE
+from txconsul.agent.streaming.subscription import Shared, Subscription
+from txconsul.door.blocking_query import wait_seconds
+from txconsul.door.door_context import SLICE_SECONDS
+from txconsul.door.request_routing import Destination
+from txconsul.door.retries import RequestForwarder
+from txconsul.driver import Alarm, TimeSlicer
+from txconsul.endpoints.catalog.reads import health_service_nodes
+from txconsul.gossip.pool import GossipPool
+from txconsul.metrics.metrics import Metrics
+from txconsul.records.base import Record
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.query import Context
+from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.router import Router
+from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
+from txconsul.storage.disk_thread import Worker
+
+if TYPE_CHECKING:
+    from txconsul.agent.streaming.connections import Connections
+
+#: A subscription ends after this many seconds without a request, or up to twice as many.
+IDLE_SECONDS = 60.0
+#: The most subscriptions, and about how many bytes they may take. Beyond that, idle ones end, and if that is not
+#: enough, other services are read by blocking queries.
+SUBSCRIPTIONS_MAX = 16384
+BYTES_MAX = 256 << 20
+#: The least seconds between two searches for idle subscriptions.
+SEARCH_SECONDS = 1.0
+
+_HEALTH = health_service_nodes.name
+_GONE = (EventKind.FAILED, EventKind.LEAVE, EventKind.REAP)
+
+_log = Logger("txconsul.cache")
+
+
+def may_stream(request: ServiceSpecificRequest) -> bool:
+    """Whether a subscription has all that a request needs. It has no coordinates and no config entries."""
+    return not (
+        request.options.require_consistent
+        or request.source.node
+        or request.ingress
+        or request.merge_central_config
+        or not request.service_name
+    )
+
+
+class HealthStreams(Service):
+    """
+    A L{RequestForwarder} in front of another one, which gets every request that no subscription serves.
+
+    @ivar size: about how many bytes the subscriptions take.
+    """
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        forwarder: RequestForwarder,
+        router: Router,
+        dialer: Dialer,
+        clock: IReactorTime,
+        *,
+        rng: Random,
+        metrics: Metrics,
+        importer: Worker,
+    ) -> None:
+        """@param importer: imports the modules for gRPC, at the first subscription."""
+        self.size = 0
+        self._configuration = configuration
+        self._forwarder = forwarder
+        self._clock = clock
+        self._importer = importer
+        self._connection_arguments = (router, dialer, clock, metrics)
+        self._connections: Connections | None = None
+        self._is_importing = False
+        self._is_stopped = False
+        self._subscriptions: dict[tuple[ServiceSpecificRequest, str], Subscription] = {}
+        self._alarm = Alarm(clock, self._close_idle)
+        self._searched_at = 0.0
+        self._shared = Shared(
+            clock=clock,
+            rng=rng,
+            slices=TimeSlicer(clock, SLICE_SECONDS),
+            query=partial(forwarder.send, Destination.SERVER, _HEALTH),
+            on_growth=self._on_growth,
+            on_closed=lambda subscription: self._subscriptions.pop(subscription.key),
+        )
+
+    def __len__(self) -> int:
+        """The number of subscriptions."""
+        return len(self._subscriptions)
+
+    def send(self, where: Destination, method: str, request: Record, context: Context) -> Deferred[Any]:
+        """See L{RequestForwarder}."""
+        if method == _HEALTH and isinstance(request, ServiceSpecificRequest):
+            is_cache = context.source == CACHE_SOURCE
+            if (is_cache or request.options.min_query_index > 0) and may_stream(request):
+                subscription = self._subscription(request, context.token)
+                if subscription is not None:
+                    return subscription.ask(request, context, self._wait_seconds(request), is_cache)
+        return self._forwarder.send(where, method, request, context)
+
+    def on_event(self, pool: GossipPool, event: Event) -> None:
+        """Follow the servers. Call this after the router has got the event."""
+        if self._connections is not None and isinstance(event, MemberEvent | MembersChanged) and event.kind in _GONE:
+            self._connections.on_servers_changed()
+
+    def stopService(self) -> None:
+        """End all subscriptions."""
+        super().stopService()
+        self._stop()
+
+    def _stop(self) -> None:
+        self._is_stopped = True
+        self._alarm.cancel()
+        for subscription in [*self._subscriptions.values()]:
+            subscription.close()
+        if self._connections is not None:
+            self._connections.close()
+
+    def _wait_seconds(self, request: ServiceSpecificRequest) -> float:
+        configuration, options = self._configuration, request.options
+        if not options.min_query_index:  # it only waits for the snapshot
+            return configuration.performance.rpc_hold_timeout
+        default, longest = configuration.default_query_time, configuration.max_query_time
+        return wait_seconds(options.max_query_time, default, longest, self._shared.rng)
+
+    # ---- subscriptions ----
+
+    def _subscription(self, request: ServiceSpecificRequest, token: str) -> Subscription | None:
+        """Return the subscription for a request, which may be new; None if there can be none now."""
+        all_instances = ServiceSpecificRequest(
+            datacenter=request.datacenter or self._configuration.datacenter,
+            service_name=request.service_name,
+            peer_name=request.peer_name,
+            connect=request.connect,
+        )
+        key = (all_instances, token)
+        subscription = self._subscriptions.get(key)
+        if subscription is None:
+            if self._is_stopped or self._is_full:
+                self._search_soon()
+                return None
+            if not self._subscriptions:
+                self._alarm.start(IDLE_SECONDS)
+            subscription = self._subscriptions[key] = Subscription(self._shared, key)
+        if self._connections is not None:
+            subscription.connect(self._connections)
+        elif not self._is_importing:
+            self._is_importing = True
+            importing = self._importer.run(import_module, "txconsul.agent.streaming.connections")
+            importing.addCallback(self._on_imported).addErrback(self._on_import_failed)
+        return self._subscriptions.get(key)
+
+    def _on_imported(self, _: object) -> None:
+        from txconsul.agent.streaming.connections import Connections
+
+        self._connections = Connections(*self._connection_arguments)
+        for subscription in [*self._subscriptions.values()]:
+            subscription.connect(self._connections)
+
+    def _on_import_failed(self, failure: Failure) -> None:
+        _log.failure("Streaming cannot start, so blocking queries are used", failure)
+        self._stop()
+
+    @property
+    def _is_full(self) -> bool:
+        return len(self._subscriptions) >= SUBSCRIPTIONS_MAX or self.size > BYTES_MAX
+
+    def _on_growth(self, size: int) -> None:
+        self.size += size
+        if self.size > BYTES_MAX:
+            self._search_soon()
+
+    def _search_soon(self) -> None:
+        if not self._is_stopped:
+            self._alarm.set(self._searched_at + SEARCH_SECONDS)
+
+    def _close_idle(self) -> None:
+        """End the subscriptions that were not used for long, and further idle ones while there are too many."""
+        self._searched_at = now = self._clock.seconds()
+        idle = [subscription for subscription in self._subscriptions.values() if not subscription.waiting]
+
+        def steps() -> Iterator[None]:
+            for subscription in sorted(idle, key=attrgetter("used_at")):
+                if not subscription.waiting and (self._is_full or subscription.used_at + IDLE_SECONDS <= now):
+                    subscription.close()
+                    yield
+
+        if self._subscriptions:
+            self._alarm.start(IDLE_SECONDS)
+        self._shared.slices.run(steps())

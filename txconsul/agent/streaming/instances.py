@@ -1,0 +1,88 @@
+"""
+The instances of a subscription, from the events of servers. No I/O.
+
+A snapshot or a change becomes visible only when it is complete.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from txconsul.agent.streaming.selection import Key, Row
+from txconsul.door.long_reads import Steps, in_steps
+
+if TYPE_CHECKING:
+    from txconsul.rpc_api.subscribe_events import Event, Summary
+
+#: Bytes of an instance's records, beside the length of its encoding.
+ROW_BYTES = 2000
+
+
+class Instances:
+    """
+    All instances of a service that a token may read.
+
+    @ivar index: of the rows; 0 before the first snapshot.
+    @ivar summary: of the rows; None if the server sends none.
+    @ivar size: about how many bytes the rows take.
+    @ivar source: identifies the call whose events are added.
+    @ivar in_snapshot: the present call has not told yet what all instances are.
+    """
+
+    def __init__(self) -> None:
+        self.rows: dict[Key, Row] = {}
+        self.index = 0
+        self.summary: Summary | None = None
+        self.size = 0
+        self.source: object = None
+        self.in_snapshot = True
+        #: The changes that are not visible yet; None for a removed instance.
+        self._changes: dict[Key, Row | None] = {}
+        #: In a snapshot: the keys that it had so far.
+        self._seen: set[Key] = set()
+        self._last: Event | None = None
+
+    def restart(self, source: object) -> None:
+        """A new call starts. The rows stay until its snapshot is complete."""
+        self.source, self.in_snapshot = source, True
+        self._changes, self._seen, self._last = {}, set(), None
+
+    def add(self, event: Event) -> Steps[None]:
+        """
+        Decode the updates of an event. Equal instances stay the same objects, so that their JSON stays cached.
+
+        @raise BadMessage: an update is malformed.
+        """
+        if event.starts_snapshot:
+            self.restart(self.source)
+        for node, id, instance, size in event.updates:
+            key = (node.lower(), id.lower())
+            row = self.rows.get(key)
+            if (None if row is None else row.instance) == instance:
+                self._changes.pop(key, None)
+            else:
+                self._changes[key] = None if instance is None else Row(instance, ROW_BYTES + size)
+            if self.in_snapshot:
+                self._seen.add(key)
+            yield
+        if event.ends_snapshot and self.in_snapshot:
+            for keys in in_steps(self.rows):
+                self._changes.update((key, None) for key in keys if key not in self._seen)
+                yield
+        if event.ends_snapshot or event.summary is not None:  # a summary alone says that no snapshot is needed
+            self.in_snapshot, self._seen = False, set()
+        self._last = event
+
+    def commit(self) -> Steps[list[Key]]:
+        """Make the added events visible, and return the keys that have changed. Do not read the rows meanwhile."""
+        assert self._last is not None
+        changes, self._changes = self._changes, {}
+        self.index, self.summary = self._last.raft_index or 1, self._last.summary
+        for keys in in_steps(changes):
+            for key in keys:
+                before, row = self.rows.pop(key, None), changes[key]
+                self.size += (0 if row is None else row.size) - (0 if before is None else before.size)
+                if row is not None:
+                    self.rows[key] = row
+            yield
+        return [*changes]

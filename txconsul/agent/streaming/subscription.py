@@ -1,0 +1,453 @@
+"""
+One subscription to a service with one token, and the requests that wait for it.
+
+A request gets the subscription's instances only while a server keeps them current. In every other case it is sent to a
+server as a blocking query, which also gives it the usual errors.
+
+Source: Consul's page on blocking queries, "Streaming backend".
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+from random import Random
+from typing import TYPE_CHECKING, cast
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.agent.streaming.instances import Instances
+from txconsul.agent.streaming.selection import Selection, selection_key
+from txconsul.agent.timers import cancel
+from txconsul.door.long_reads import Steps
+from txconsul.door.method_registry import ReadResponse
+from txconsul.driver import TimeSlicer
+from txconsul.errors import TxconsulError
+from txconsul.language.duration import SECOND
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.query import Context
+from txconsul.serf.server_members import ServerParts
+
+if TYPE_CHECKING:
+    from txconsul.agent.streaming.connections import Connections
+    from txconsul.grpc.channel import StreamingCall
+
+#: A call is replaced after this many seconds, or up to twice as many, if the router prefers another server by then.
+#: Without summaries it is replaced anyway, so that the server resolves the token again.
+RENEWAL_SECONDS = 300.0
+#: Seconds that a request whose time is up still waits for a snapshot.
+SNAPSHOT_SECONDS = 3.0
+#: An earlier release splits a large change, and does not say so. Its next part is expected for this many seconds.
+NEXT_PART_SECONDS = 0.5
+#: The most selections without waiting requests. The least recently used ones are removed.
+IDLE_SELECTIONS_MAX = 16
+#: While more received bytes are not decoded, the server must wait.
+INBOX_BYTES_MAX = 1 << 16
+
+_NO_RELEASE = (0, 0, 0)
+#: The shortest wait of a query; zero would mean the default.
+_NANOSECONDS_MIN = 1_000_000
+
+Response = ReadResponse[list[CheckServiceNode]]
+
+_log = Logger("txconsul.cache")
+
+
+@dataclass(kw_only=True, eq=False)
+class Shared:
+    """
+    What all subscriptions of an agent share.
+
+    @ivar query: sends a request to a server as a blocking query.
+    @ivar on_growth: called with the change of a subscription's size in bytes.
+    @ivar on_closed: called when a subscription takes no more requests.
+    """
+
+    clock: IReactorTime
+    rng: Random
+    slices: TimeSlicer
+    query: Callable[[ServiceSpecificRequest, Context], Deferred[Response]]
+    on_growth: Callable[[int], object]
+    on_closed: Callable[[Subscription], object]
+
+
+class _Group:
+    """
+    The requests that select the same instances.
+
+    @ivar is_unseen: the instances may differ from those that clients have got with the same index.
+    """
+
+    __slots__ = ("is_unseen", "selection", "waiters")
+
+    def __init__(self, selection: Selection, is_unseen: bool) -> None:
+        self.selection = selection
+        self.is_unseen = is_unseen
+        self.waiters: dict[_Waiter, None] = {}
+
+
+class _Waiter:
+    """
+    One request.
+
+    @ivar is_late: its time is up.
+    @ivar query: the blocking query that it was sent as.
+    """
+
+    __slots__ = ("context", "group", "is_late", "query", "request", "response", "timer")
+
+    timer: IDelayedCall
+
+    def __init__(self, group: _Group, request: ServiceSpecificRequest, context: Context) -> None:
+        self.group = group
+        self.request = request
+        self.context = context
+        self.is_late = False
+        self.query: Deferred[Response] | None = None
+        self.response: Deferred[Response] = Deferred()
+
+
+class Subscription:
+    """
+    The instances of one service that one token may read; a L{txconsul.grpc.channel.Listener}.
+
+    @ivar key: the request for all instances, and the token.
+    @ivar used_at: when a request last came or went.
+    @ivar waiting: the number of its requests.
+    """
+
+    #: As in Consul.
+    message_bytes_max = 8 << 20
+
+    def __init__(self, shared: Shared, key: tuple[ServiceSpecificRequest, str]) -> None:
+        self.key = key
+        self.used_at = shared.clock.seconds()
+        self.waiting = 0
+        self._shared = shared
+        self._instances = Instances()
+        self._size = 0
+        self._groups: dict[Hashable, _Group] = {}
+        #: The highest index that clients may have got, unless the leader has confirmed a lower one.
+        self._highest_index = 0
+
+        self._connections: Connections | None = None
+        self._server: ServerParts | None = None
+        self._call: StreamingCall | None = None
+        self._renew_at = 0.0
+        #: The addresses of the servers that have failed since the last snapshot.
+        self._failed: set[str] = set()
+        #: The instances are complete, and the present call keeps them current.
+        self._is_current = False
+        self._is_closed = False
+
+        #: Received messages; None ends the wait for the next part of a change.
+        self._inbox: deque[bytes | None] = deque()
+        self._inbox_bytes = 0
+        self._inbox_drained: Deferred[None] | None = None
+        self._next_part: IDelayedCall | None = None
+        #: The requests to respond to, each with whether the server has just sent the instances.
+        self._due: deque[tuple[_Waiter, bool]] = deque()
+        self._is_working = False
+
+    # ---- requests ----
+
+    def ask(self, request: ServiceSpecificRequest, context: Context, seconds: float, keeps: bool) -> Deferred[Response]:
+        """
+        Respond when the index is above that of the request, or after some seconds.
+
+        @param keeps: the caller keeps the result, so it must also learn of changes that leave the index as it is.
+        @raise BadExpression: the request's filter is not valid.
+        """
+        group = self._group(request, keeps)
+        waiter = _Waiter(group, request, context)
+        response = waiter.response = Deferred(lambda _: self._on_cancel(waiter))
+        waiter.timer = self._shared.clock.callLater(seconds, self._on_timeout, waiter)
+        group.waiters[waiter] = None
+        self.waiting += 1
+        self.used_at = self._shared.clock.seconds()
+        if self._is_current and self._is_due(waiter):
+            if group.selection.view is None:
+                self._due.append((waiter, False))
+                self._start_work()
+            else:
+                self._respond(waiter, False)
+        return response
+
+    def _group(self, request: ServiceSpecificRequest, keeps: bool) -> _Group:
+        key = (selection_key(request), keeps)
+        group = self._groups.pop(key, None)
+        if group is None:
+            group = _Group(Selection(request, self._on_growth), keeps)
+            idle = [other for other, known in self._groups.items() if not known.waiters]
+            for other in idle[:-IDLE_SELECTIONS_MAX]:
+                self._groups.pop(other).selection.drop_view()
+        self._groups[key] = group
+        return group
+
+    def _is_due(self, waiter: _Waiter) -> bool:
+        min_index = waiter.request.options.min_query_index
+        return waiter.is_late or waiter.group.is_unseen or max(self._instances.index, self._highest_index) > min_index
+
+    def _on_timeout(self, waiter: _Waiter) -> None:
+        if waiter.is_late:
+            self._fall_back(waiter)
+            return
+        waiter.is_late = True
+        waiter.timer = self._shared.clock.callLater(SNAPSHOT_SECONDS, self._on_timeout, waiter)
+        if self._is_current:
+            self._due.append((waiter, False))
+            self._start_work()
+
+    def _on_cancel(self, waiter: _Waiter) -> None:
+        self._remove(waiter)
+        if waiter.query is not None:
+            waiter.query.cancel()
+
+    def _remove(self, waiter: _Waiter) -> None:
+        if waiter in waiter.group.waiters:
+            del waiter.group.waiters[waiter]
+            cancel(waiter.timer)
+            self.waiting -= 1
+            self.used_at = self._shared.clock.seconds()
+
+    def _respond(self, waiter: _Waiter, is_fresh: bool) -> None:
+        """
+        Respond with the instances of the selection, unless the token may be outdated or the index would go back.
+
+        @param is_fresh: the server has just sent a change, so it has checked the token.
+        """
+        index, options = self._instances.index, waiter.request.options
+        waiter.group.is_unseen = False
+        if not (is_fresh or self._follows_permissions):
+            self._query(waiter, 0.0, options.allow_stale, None)
+        elif index < self._highest_index:
+            self._query(waiter, 0.0, False, self._response(waiter))
+        elif index < options.min_query_index:
+            self._query(waiter, 0.0, options.allow_stale, self._response(waiter))
+        else:
+            self._remove(waiter)
+            waiter.response.callback(self._response(waiter))
+
+    def _response(self, waiter: _Waiter) -> Response:
+        view, summary = waiter.group.selection.view, self._instances.summary
+        assert view is not None
+        instances = cast("list[CheckServiceNode]", view.value)
+        hidden = summary is not None and summary.is_filtered
+        return ReadResponse(self._instances.index, instances, view=view, hidden=hidden, streamed=True)
+
+    @property
+    def _follows_permissions(self) -> bool:
+        """Whether the server reacts to a change of the token. Earlier releases do so only with the next event."""
+        assert self._server is not None
+        summary = self._instances.summary
+        if not self._server.has_acls:
+            return True
+        return self._server.release == _NO_RELEASE if summary is None else summary.follows_permissions
+
+    # ---- blocking queries instead ----
+
+    def _fall_back(self, waiter: _Waiter) -> None:
+        seconds = 0.0 if waiter.is_late else waiter.timer.getTime() - self._shared.clock.seconds()
+        self._query(waiter, seconds, waiter.request.options.allow_stale, None)
+
+    def _query(self, waiter: _Waiter, seconds: float, allow_stale: bool, streamed: Response | None) -> None:
+        """
+        Send a request to a server.
+
+        @param streamed: the response instead of the server's, if that shows that the subscription is not behind.
+        """
+
+        def on_response(response: Response) -> Response:
+            if streamed is None or response.index > streamed.index:
+                return response
+            if self._instances.index == streamed.index:
+                self._highest_index = streamed.index
+            return streamed
+
+        def pass_on(result: Response | Failure) -> None:
+            if not waiter.response.called:
+                waiter.response.callback(result)
+
+        self._remove(waiter)
+        wait = max(int(seconds * SECOND), _NANOSECONDS_MIN) if waiter.request.options.min_query_index else 0
+        options = replace(waiter.request.options, allow_stale=allow_stale, max_query_time=wait)
+        waiter.query = maybeDeferred(self._shared.query, replace(waiter.request, options=options), waiter.context)
+        waiter.query.addCallback(on_response).addBoth(pass_on)
+
+    def close(self) -> None:
+        """End the subscription. Its requests go on as blocking queries."""
+        if self._is_closed:
+            return
+        self._end_call()
+        self._on_growth(-self._size)
+        self._is_closed = True
+        self._shared.on_closed(self)
+        waiters = [waiter for group in self._groups.values() for waiter in group.waiters]
+        self._groups, self._instances = {}, Instances()  # they refer to this object, which would delay their release
+
+        def fall_back() -> Steps[None]:
+            for waiter in waiters:
+                if waiter in waiter.group.waiters:
+                    self._fall_back(waiter)
+                    yield
+
+        self._shared.slices.result(fall_back())
+
+    # ---- the call ----
+
+    def connect(self, connections: Connections) -> None:
+        """Start a call if there is none, or if it is time to replace it."""
+        self._connections = connections
+        if self._call is not None and self._shared.clock.seconds() < self._renew_at:
+            return
+        server = connections.choose_server(self._failed)
+        self._renew_at = self._shared.clock.seconds() + RENEWAL_SECONDS * (1 + self._shared.rng.random())
+        if self._call is not None and (server is None or (server == self._server and self._instances.summary)):
+            return
+        self._end_call()
+        if server is None:
+            self.close()
+            return
+        (request, token), summary = self.key, self._instances.summary
+        if not token and server.has_acls and server.release == _NO_RELEASE:
+            token = ANONYMOUS_SECRET  # by this name, Consul finds the subscription when that token changes
+        self._server = server
+        try:
+            self._call = connections.subscribe(server, request, token, summary.digest if summary else 0, self)
+        except ValueError:  # protobuf needs UTF-8
+            self.close()
+
+    def _end_call(self) -> None:
+        call, self._call = self._call, None
+        if call is not None:
+            call.cancel()
+        cancel(self._next_part)
+        self._is_current = False
+        self._inbox.clear()
+        self._inbox_bytes, self._inbox_drained = 0, None
+
+    def received(self, message: bytes) -> Deferred[None] | None:
+        """See L{txconsul.grpc.framing.Receiver}."""
+        self._inbox.append(message)
+        self._inbox_bytes += len(message)
+        self._start_work()
+        if self._inbox_bytes > INBOX_BYTES_MAX:
+            self._inbox_drained = Deferred()
+        return self._inbox_drained
+
+    def ended(self, error: BaseException) -> None:
+        """Continue at another server, or after a reset at any. Without requests, the next one does that."""
+        assert self._connections is not None
+        assert self._server is not None
+        _log.debug("A subscription to {name} has ended: {why}", name=self.key[0].service_name, why=str(error))
+        was_current = self._is_current
+        self._end_call()
+        if not (was_current and self._connections.is_reset(error)):
+            self._failed.add(self._server.address)
+            if not self._connections.note_failure(self._server, error):
+                self.close()
+                return
+        if self.waiting:
+            self.connect(self._connections)
+        else:
+            self._failed.clear()
+
+    # ---- events ----
+
+    def _start_work(self) -> None:
+        if not self._is_working:
+            self._is_working = True
+            self._shared.slices.queue(self._work())
+
+    def _work(self) -> Steps[None]:
+        """Handle messages and due requests until none is left. Only this changes the instances and the selections."""
+        try:
+            while not self._is_closed and (self._inbox or self._due):
+                yield from self._handle_messages()
+                for _ in range(len(self._due)):
+                    yield from self._handle_request(*self._due.popleft())
+                    yield
+        except Exception as error:
+            if isinstance(error, TxconsulError):
+                _log.warn("A subscription to {name} has failed: {why}", name=self.key[0].service_name, why=str(error))
+            else:
+                _log.failure("A subscription to {name} has failed", name=self.key[0].service_name)
+            self.close()
+        self._is_working = False
+
+    def _handle_messages(self) -> Steps[None]:
+        assert self._connections is not None
+        call, instances = self._call, self._instances
+        if instances.source is not call:
+            instances.restart(call)
+        for _ in range(len(self._inbox)):
+            if call is not self._call:
+                return
+            message = self._inbox.popleft()
+            cancel(self._next_part)
+            if message is not None:
+                self._inbox_bytes -= len(message)
+                event = self._connections.decode_event(message)
+                yield from instances.add(event)
+                if call is not self._call or instances.in_snapshot or (self._has_summaries and event.summary is None):
+                    continue
+                if event.summary is None and len(message) > self._connections.batch_bytes_max // 2:
+                    self._next_part = self._shared.clock.callLater(NEXT_PART_SECONDS, self._on_no_next_part)
+                    continue
+            yield from self._commit()
+        if not self._inbox and self._inbox_drained is not None:
+            drained, self._inbox_drained = self._inbox_drained, None
+            drained.callback(None)
+
+    @property
+    def _has_summaries(self) -> bool:
+        return self._is_current and self._instances.summary is not None
+
+    def _on_no_next_part(self) -> None:
+        self._inbox.append(None)
+        self._start_work()
+
+    def _commit(self) -> Steps[None]:
+        """Make a snapshot or a change visible, and find the requests that have waited for it."""
+        call, instances, was_current = self._call, self._instances, self._is_current
+        index, summary, size = instances.index, instances.summary, instances.size
+        self._is_current = False
+        changed = yield from instances.commit()
+        self._on_growth(instances.size - size)
+        self._highest_index = max(self._highest_index, instances.index)
+        is_amended = bool(changed) or (summary is not None and summary != instances.summary)
+        for group in self._groups.values():
+            if changed:
+                group.selection.note_changes(changed)
+            if instances.index < index or (instances.index == index and is_amended):
+                group.is_unseen = True
+        if call is not self._call:
+            return
+        self._is_current = True
+        self._failed.clear()
+        for group in self._groups.values():
+            self._due.extend([(waiter, was_current) for waiter in group.waiters if self._is_due(waiter)])
+
+    def _handle_request(self, waiter: _Waiter, is_fresh: bool) -> Steps[None]:
+        selection = waiter.group.selection
+        if waiter in waiter.group.waiters and selection.view is None:
+            try:
+                yield from selection.apply_changes(self._instances.rows)
+            except TxconsulError as error:
+                self._remove(waiter)
+                if not waiter.response.called:
+                    waiter.response.errback(error)
+        if waiter in waiter.group.waiters and self._is_current:
+            self._respond(waiter, is_fresh)
+
+    def _on_growth(self, size: int) -> None:
+        if not self._is_closed:
+            self._size += size
+            self._shared.on_growth(size)

@@ -1,0 +1,183 @@
+"""
+The instances of a service at one index, and the events that lead subscribers there.
+
+Everything is computed once for all subscribers that need it, in short steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from hashlib import blake2b
+from itertools import chain, count
+
+from msgspec import Struct
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.long_reads import Steps, in_steps
+from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.rpc_api import subscribe_events as events
+
+#: The size of batches for txconsul's agents, which know from the summary when a change is complete.
+BATCH_BYTES = 16 << 10
+#: How many sequences of messages are cached with a version. Most subscribers need the same.
+_CACHED_MAX = 4
+_DIGEST_MASK = (1 << 64) - 1
+
+#: The name of an instance's node, and the ID of its service.
+Key = tuple[str, str]
+
+_numbers = count(1)
+
+
+class Row(Struct, gc=False, eq=False):
+    """An instance with its encoded update, and a hash of that."""
+
+    instance: CheckServiceNode
+    update: bytes
+    digest: int
+
+
+class Version:
+    """
+    The instances of a service that some tokens may read. They are never changed.
+
+    @ivar number: identifies it.
+    @ivar digest: the same for equal instances, on any server; never 0.
+    @ivar is_filtered: ACLs hide some instances.
+    @ivar names: of the services among the instances, which may be proxies. Not set in a L{readable_part}.
+    """
+
+    __slots__ = ("_changed", "_messages", "_previous", "digest", "index", "is_filtered", "names", "number", "rows")
+
+    def __init__(self, index: int = 0, is_filtered: bool = False) -> None:
+        """Create a version without instances."""
+        self.number = next(_numbers)
+        self.index = index
+        self.is_filtered = is_filtered
+        self.rows: dict[Key, Row] = {}
+        self.names: set[str] = set()
+        self.digest = 1
+        #: The number of the version that this one was made from, and the keys whose rows differ.
+        self._previous = 0
+        self._changed: list[Key] = []
+        self._messages: dict[tuple[int, bool], list[bytes]] = {}
+
+    # ---- later versions ----
+
+    def with_instances(self, index: int, instances: Iterable[CheckServiceNode], is_filtered: bool) -> Steps[Version]:
+        """
+        Return the next version. Only changed instances are encoded.
+
+        @raise ValueError: an instance cannot be encoded.
+        """
+        version, rows = self._successor(index, is_filtered), self.rows
+        keys: set[Key] = set()
+        for batch in in_steps(instances):
+            for instance in batch:
+                assert instance.node is not None
+                assert instance.service is not None
+                key = (instance.node.node, instance.service.id)
+                keys.add(key)
+                version.names.add(instance.service.service)
+                row = rows.get(key)
+                if row is None or (row.instance is not instance and row.instance != instance):
+                    update = events.encode_update(instance)
+                    version._set(key, Row(instance, update, int.from_bytes(blake2b(update, digest_size=8).digest())))
+                    yield
+            yield
+        if len(keys) < len(version.rows):
+            for removed in in_steps(rows):
+                for key in removed:
+                    if key not in keys:
+                        version._set(key, None)
+                yield
+        is_same = (index, is_filtered) == (self.index, self.is_filtered) and not version._changed
+        return self if is_same else version
+
+    def readable_part(self, authorizer: Authorizer, earlier: tuple[int, Version] | None) -> Steps[Version]:
+        """
+        Return the version with the instances that a token may read.
+
+        @param earlier: the number of an earlier version, and its part for the same permissions.
+        """
+        keys: Iterable[Key] = self.rows
+        part = Version(self.index)
+        if earlier is not None and earlier[0] == self._previous:
+            keys, part = self._changed, earlier[1]._successor(self.index, False)
+        for batch in in_steps(keys):
+            for key in batch:
+                row = self.rows.get(key)
+                part._set(key, row if row is not None and acl_filters.instance(authorizer, row.instance) else None)
+            yield
+        part.is_filtered = len(part.rows) < len(self.rows)
+        return part
+
+    def _successor(self, index: int, is_filtered: bool) -> Version:
+        version = Version(index, is_filtered)
+        version.rows, version.digest, version._previous = self.rows.copy(), self.digest, self.number
+        return version
+
+    def _set(self, key: Key, row: Row | None) -> None:
+        before = self.rows.get(key)
+        if before is row:
+            return
+        self._changed.append(key)
+        if row is None:
+            del self.rows[key]
+        else:
+            self.rows[key] = row
+        # doubled, so that the digest stays odd
+        difference = (0 if row is None else row.digest) - (0 if before is None else before.digest)
+        self.digest = (self.digest + 2 * difference) & _DIGEST_MASK
+
+    # ---- messages ----
+
+    def snapshot(self, for_txconsul: bool) -> Steps[list[bytes]]:
+        """Return the messages with all instances, without the end of the snapshot."""
+        messages = self._messages.get((0, for_txconsul))
+        if messages is None:
+            updates = (row.update for row in self.rows.values())
+            messages = yield from self._encode(updates, BATCH_BYTES if for_txconsul else 0)
+            self._cache((0, for_txconsul), messages)
+        return messages
+
+    def changes_since(self, earlier: Version, for_txconsul: bool) -> Steps[list[bytes]]:
+        """Return the messages that turn the instances of an earlier version into these."""
+        messages = self._messages.get((earlier.number, for_txconsul))
+        if messages is None:
+            keys = self._changed if earlier.number == self._previous else (yield from self._differing_keys(earlier))
+            removals = (events.encode_removal(earlier.rows[key].update) for key in keys if key not in self.rows)
+            updates = (self.rows[key].update for key in keys if key in self.rows)
+            bytes_max = BATCH_BYTES if for_txconsul else events.BATCH_BYTES_MAX
+            messages = yield from self._encode(chain(removals, updates), bytes_max)
+            self._cache((earlier.number, for_txconsul), messages)
+        return messages
+
+    def _differing_keys(self, earlier: Version) -> Steps[list[Key]]:
+        keys: list[Key] = []
+        for batch in in_steps(earlier.rows):
+            keys += [key for key in batch if key not in self.rows]
+            yield
+        for batch in in_steps(self.rows):
+            keys += [key for key in batch if earlier.rows.get(key) is not self.rows[key]]
+            yield
+        return keys
+
+    def _encode(self, updates: Iterator[bytes], bytes_max: int) -> Steps[list[bytes]]:
+        single: list[bytes] = []
+        for batch in in_steps(updates):
+            single += events.update_events(self.index, batch)
+            yield
+        if not bytes_max:
+            return single
+        messages = []
+        for message in events.in_batches(self.index, single, bytes_max):
+            messages.append(message)
+            yield
+        return messages
+
+    def _cache(self, key: tuple[int, bool], messages: list[bytes]) -> None:
+        if len(self._messages) >= _CACHED_MAX:
+            del self._messages[next(iter(self._messages))]
+        self._messages[key] = messages
