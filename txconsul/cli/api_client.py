@@ -11,8 +11,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote, quote_plus
 
 from txconsul.cli.command_call import Failed
@@ -68,8 +67,7 @@ class Source(Protocol):
     def close(self) -> None: ...
 
 
-@dataclass(frozen=True)
-class Request:
+class Request(NamedTuple):
     """
     One request, ready for the wire.
 
@@ -85,7 +83,6 @@ class Request:
     body: Body = None
 
 
-@dataclass
 class Response:
     """
     The response to a request.
@@ -95,11 +92,14 @@ class Response:
     @ivar error_prefix: how error messages start.
     """
 
-    status: int
-    headers: Mapping[str, str]
-    source: Source
-    interrupt: Callable[[], object] = field(default=lambda: None, repr=False)
-    error_prefix: str = field(default="", repr=False)
+    def __init__(
+        self, status: int, headers: Mapping[str, str], source: Source, interrupt: Callable[[], object] = lambda: None
+    ) -> None:
+        self.status = status
+        self.headers = headers
+        self.source = source
+        self.interrupt = interrupt
+        self.error_prefix = ""
 
     def read(self, size: int = -1) -> bytes:
         """
@@ -235,7 +235,7 @@ class Client:
                 return response
             response.source.close()
             url = f"{self._settings.scheme}://{self._settings.host}{target}"
-            request = replace(request, target=target, url=url)
+            request = request._replace(target=target, url=url)
         text = f"{request.method.capitalize()} {go_quoted(request.url)}: stopped after {_REDIRECTS_MAX} redirects"
         raise ApiError(text, error_prefix)
 

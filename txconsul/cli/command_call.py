@@ -11,7 +11,6 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from inspect import cleandoc
 from io import BytesIO
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -206,6 +205,8 @@ class CommandFunction:
     @property
     def help(self) -> str:
         """The text that C{-h} shows above the flags: the function's docstring."""
+        from inspect import cleandoc
+
         return cleandoc(self._function.__doc__ or "")
 
     def __call__(

@@ -9,16 +9,14 @@ from __future__ import annotations
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from txconsul.cli.api_client import ApiError, Client, Response
 from txconsul.codec.apipath import key_path
 from txconsul.language.duration import format_duration
 
 
-@dataclass(frozen=True)
-class Entry:
+class Entry(NamedTuple):
     """One key with its value."""
 
     key: str

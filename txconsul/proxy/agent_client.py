@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from typing import Any
 from urllib.parse import quote
 
@@ -37,9 +36,9 @@ class AgentClient:
 
     def __init__(self, network: INetwork, settings: Settings) -> None:
         self.network = network
-        settings = replace(settings, prefix=quote(settings.prefix, errors="surrogateescape"))
+        settings = settings._replace(prefix=quote(settings.prefix, errors="surrogateescape"))
         if settings.scheme != "https":  # the files need not exist then
-            settings = replace(settings, ca_file="", ca_path="", client_cert="", client_key="")
+            settings = settings._replace(ca_file="", ca_path="", client_cert="", client_key="")
         self._connection = Connection(settings, {}, REQUEST_SECONDS, 0, network)
 
     async def request(self, method: str, path: str, params: Params | None = None, body: object = None) -> Any:

@@ -17,8 +17,7 @@ Source: the documentation of Go's package flag.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import BadDuration, format_duration, parse_duration
@@ -52,8 +51,7 @@ def _with_go_errors(read: Callable[[str], object]) -> Callable[[str], object]:
     return value
 
 
-@dataclass(frozen=True)
-class Kind:
+class Kind(NamedTuple):
     """
     The type of a flag's value.
 
@@ -125,8 +123,7 @@ OPTIONAL_UINT = Kind(parse_uint, "value")
 OPTIONAL_DURATION = Kind(parse_duration, "value")
 
 
-@dataclass(frozen=True)
-class Flag:
+class Flag(NamedTuple):
     """
     One flag.
 
@@ -153,7 +150,6 @@ class Flag:
         return self.kind.zero if self.default is None else self.default
 
 
-@dataclass
 class Parsed:
     """
     The parsed arguments.
@@ -163,9 +159,10 @@ class Parsed:
     @ivar rest: the arguments after the flags.
     """
 
-    values: dict[str, Any]
-    given: set[str] = field(default_factory=set)
-    rest: list[str] = field(default_factory=list)
+    def __init__(self, values: dict[str, Any]) -> None:
+        self.values = values
+        self.given: set[str] = set()
+        self.rest: list[str] = []
 
     def __getitem__(self, key: str) -> Any:
         return self.values[key]

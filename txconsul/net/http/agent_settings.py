@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from txconsul.language.go.flags import Parsed
 from txconsul.language.go.strconv import parse_bool
@@ -24,8 +24,7 @@ class BadSettings(ValueError):
     """The settings cannot be used; the message is for the user."""
 
 
-@dataclass(frozen=True)
-class Settings:
+class Settings(NamedTuple):
     """
     What a client needs for its requests.
 

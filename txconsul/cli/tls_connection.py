@@ -1,0 +1,135 @@
+"""
+TLS for connections to an agent, with Go's error messages.
+
+A file or folder of authorities replaces the system's, as in Consul. A chain may end at any certificate in it, also at
+an intermediate one.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import ssl
+
+from txconsul.cli.api_client import TransportFailed
+from txconsul.cli.connection import dial, host_and_port
+from txconsul.net.http.agent_settings import BadSettings, Settings
+from txconsul.net.os_errors import file_error, system_error
+
+#: Seconds to wait for a handshake, as Consul's client does.
+HANDSHAKE_SECONDS = 10.0
+#: X509_V_ERR codes of OpenSSL (x509_vfy.h).
+_EXPIRED, _NOT_YET_VALID = 10, 9
+_NAME_MISMATCH, _ADDRESS_MISMATCH = 62, 64
+
+
+def dial_with_tls(settings: Settings, context: ssl.SSLContext) -> socket.socket:
+    """Like L{dial}, with a handshake."""
+    plain = dial(settings)
+    host = settings.server_name or ("localhost" if settings.unix else host_and_port(settings)[0])
+    try:
+        plain.settimeout(HANDSHAKE_SECONDS)
+        tls_socket = context.wrap_socket(plain, server_hostname=host)
+        tls_socket.settimeout(None)
+        return tls_socket
+    except TimeoutError:
+        plain.close()
+        raise TransportFailed("net/http: TLS handshake timeout") from None
+    except ssl.SSLError as error:
+        plain.close()
+        raise TransportFailed(_tls_failure(error, host)) from None
+    except (OSError, ValueError) as error:
+        plain.close()
+        raise TransportFailed(system_error(error) if isinstance(error, OSError) else f"tls: {error}") from None
+
+
+def tls_error_text(error: OSError, settings: Settings) -> str:
+    """The message for an error of TLS after the handshake; empty for any other error."""
+    if isinstance(error, ssl.SSLEOFError):
+        return "EOF"
+    return _tls_failure(error, settings.server_name or settings.host) if isinstance(error, ssl.SSLError) else ""
+
+
+def tls_context(settings: Settings) -> ssl.SSLContext:
+    """
+    The context for connections with these settings.
+
+    @raise BadSettings: a file cannot be read, or has no certificate or key.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    _load_certificate(context, settings)
+    if settings.ca_file:
+        _trust_file(context, settings.ca_file, "Error loading CA File: ")
+    elif settings.ca_path:
+        for name in _files_below(settings.ca_path):
+            _trust_file(context, name, "Error loading CA Path: ")
+    elif settings.verify:
+        context.load_default_certs()
+    if not settings.verify:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def _load_certificate(context: ssl.SSLContext, settings: Settings) -> None:
+    certificate, key = settings.client_cert, settings.client_key
+    if not certificate and not key:
+        return
+    if not certificate or not key:
+        raise BadSettings("both client cert and client key must be provided")
+    for name in (certificate, key):
+        _read_file(name, "")
+    try:
+        # refuse an encrypted key instead of asking for its pass phrase
+        context.load_cert_chain(certificate, key, password=lambda: b"")
+    except (ssl.SSLError, ValueError) as error:
+        reason = error.reason if isinstance(error, ssl.SSLError) and error.reason else str(error)
+        raise BadSettings(f"tls: {certificate} and {key} are no certificate and its key: {reason}") from None
+
+
+def _trust_file(context: ssl.SSLContext, name: str, what: str) -> None:
+    text = _read_file(name, what).decode("ascii", "replace")
+    try:
+        context.load_verify_locations(cadata=text)
+    except (ssl.SSLError, ValueError):
+        raise BadSettings(f"{what}Couldn't parse PEM in: {name}") from None
+
+
+def _files_below(folder: str) -> list[str]:
+    if not os.path.isdir(folder):
+        return [folder]
+    return sorted(os.path.join(where, name) for where, _, names in os.walk(folder) for name in names)
+
+
+def _read_file(name: str, what: str) -> bytes:
+    try:
+        with open(os.fsencode(name), "rb") as file:
+            return file.read()
+    except OSError as error:
+        raise BadSettings(what + file_error(error, name)) from None
+
+
+def _tls_failure(error: ssl.SSLError, host: str) -> str:
+    """The message for a TLS error, in Go's words if there is one."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return "tls: failed to verify certificate: x509: " + _verification_failure(error, host)
+    if error.reason in ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE"):
+        return "http: server gave HTTP response to HTTPS client"
+    reason = (error.reason or str(error)).lower().replace("_", " ")
+    alert = "alert "
+    if alert in reason:
+        return "remote error: tls: " + reason.partition(alert)[2]
+    return "tls: " + reason
+
+
+def _verification_failure(error: ssl.SSLCertVerificationError, host: str) -> str:
+    code = error.verify_code
+    if code in (_NAME_MISMATCH, _ADDRESS_MISMATCH):
+        return f"certificate is not valid for {host}"
+    if code in (_EXPIRED, _NOT_YET_VALID):
+        return "certificate has expired or is not yet valid"
+    if "certificate" in error.verify_message and ("issuer" in error.verify_message or "self" in error.verify_message):
+        return "certificate signed by unknown authority"
+    return error.verify_message
