@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 
@@ -16,7 +17,11 @@ def run() -> int:
         from txconsul.testing import preloaded
 
         return preloaded.run(sys.argv[1:], seconds)
-    return main.run()
+    if sys.argv[1:2] == ["agent"]:
+        gc.disable()  # loading modules leaves little garbage; the agent enables the collector when it starts
+    status = main.run()
+    gc.freeze()  # at its exit, Python would search all objects for cycles, several times
+    return status
 
 
 if __name__ == "__main__":

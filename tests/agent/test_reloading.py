@@ -19,6 +19,7 @@ from txconsul.agent.listeners.dns import reloadable_dns
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.monitoring.telemetry import Telemetry
+from txconsul.agent.server.settings import reloadable_snapshots
 from txconsul.errors import ConfigurationError, RetryElsewhere, TooManyRequests
 from txconsul.http.server import HTTPFactory
 from txconsul.metrics.metrics import Metrics
@@ -86,7 +87,7 @@ class ReloadingTests(ConfigurationTestCase):
 
         self.take_up(
             'raft_snapshot_threshold = 5 raft_snapshot_interval = "9s" raft_trailing_logs = 3',
-            reloading.snapshots(Consensus()),  # type: ignore[arg-type]
+            reloadable_snapshots(Consensus()),  # type: ignore[arg-type]
         )
         self.assertEqual((policies[0].threshold, policies[0].interval, policies[0].trailing), (5, 9.0, 3))
 

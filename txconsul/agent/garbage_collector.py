@@ -66,7 +66,7 @@ class GarbageCollector:
 
 def configure_collector(freezer: GarbageCollector) -> None:
     """Freeze the present objects, collect less often, and freeze again as the process grows."""
-    gc.collect()
     gc.freeze()
     gc.set_threshold(*THRESHOLDS)
     gc.callbacks.append(freezer.on_collection)
+    gc.enable()

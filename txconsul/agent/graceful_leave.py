@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -18,8 +19,10 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.server.server_leave import ServerLeave
 from txconsul.agent.timers import in_background
+
+if TYPE_CHECKING:
+    from txconsul.agent.server.server_leave import ServerLeave
 
 #: Seconds that a leave after a signal may take, in addition to C{leave_drain_time}. With Consul's default for that, the
 #: sum is 15.

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
 
 from cryptography.x509 import Certificate
 from twisted.application.service import MultiService
@@ -48,7 +49,7 @@ from txconsul.agent.local.registrations import Registrations
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext
-from txconsul.agent.mesh.proxy_state import ProxySources
+from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.monitoring.debug_config import debug_config
 from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
@@ -63,9 +64,7 @@ from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.default_token import with_token
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
 from txconsul.agent.requests.routing import Routing
-from txconsul.agent.server.delegate import ServerDelegate
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
-from txconsul.agent.server.server import Server
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.streaming.health_streams import HealthStreams
 from txconsul.agent.tokens import AgentTokens, token_file
@@ -81,6 +80,10 @@ from txconsul.language.duration import SECOND
 from txconsul.process import PidFile
 from txconsul.rpc.dialer import Dialer
 from txconsul.storage.file_writer import FileWriter
+
+if TYPE_CHECKING:
+    from txconsul.agent.server.delegate import ServerDelegate
+    from txconsul.agent.server.server import Server
 
 
 class AgentParts(MultiService, ABC):
@@ -390,6 +393,8 @@ class AgentParts(MultiService, ABC):
                 metrics=metrics,
                 get_agent=lambda: self._agent_context,
             )
+        from txconsul.agent.server.delegate import ServerDelegate  # client agents do not load the code of servers
+
         return ServerDelegate(
             self._configuration,
             self._stores,
@@ -428,7 +433,7 @@ class AgentParts(MultiService, ABC):
     @property
     def server(self) -> Server:
         """The server of a server agent."""
-        assert isinstance(self.delegate, ServerDelegate), "a client agent has no server"
+        assert not isinstance(self.delegate, ClientDelegate), "a client agent has no server"
         return self.delegate.server
 
     async def _server_addresses(self) -> list[str]:

@@ -21,7 +21,6 @@ from twisted.python.failure import Failure
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.sections.transports import LINKS
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
-from txconsul.consensus import SnapshotPolicy
 from txconsul.driver import finish
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.storage.disk_thread import Inline, Worker
@@ -31,7 +30,6 @@ if TYPE_CHECKING:
 
     from txconsul.agent.local_state import LocalState
     from txconsul.agent.mesh.xds_stream import UpdateRate
-    from txconsul.consensus import Consensus
     from txconsul.http.server import HTTPFactory
     from txconsul.net.tls.contexts import RenewableOptions
 
@@ -225,16 +223,3 @@ def check_output(local: LocalState) -> Part:
         local.discard_output = configuration.discard_check_output
 
     return at_once(change)
-
-
-def snapshot_policy(configuration: Configuration) -> SnapshotPolicy:
-    """The policy from C{raft_snapshot_threshold}, C{raft_snapshot_interval} and C{raft_trailing_logs}."""
-    raft = configuration.raft
-    return SnapshotPolicy(
-        threshold=raft.snapshot_threshold, interval=raft.snapshot_interval, trailing=raft.trailing_logs
-    )
-
-
-def snapshots(consensus: Consensus) -> Part:
-    """Reloads the L{snapshot_policy}. A new interval applies after the present one has ended."""
-    return at_once(lambda configuration: consensus.change_policy(snapshot_policy(configuration)))

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import gzip
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from functools import cache
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from txconsul.codec.protobuf import declare_messages
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
 
-_MESSAGES = declare_messages(
-    "perftools.profiles",
+#: See L{txconsul.codec.protobuf}.
+_MESSAGES = (
     "Profile: 1 sample_type ValueType*, 2 sample Sample*, 4 location Location*, 5 function Function*, "
     "6 string_table *, 9 time_nanos uint64, 10 duration_nanos uint64, 11 period_type ValueType, 12 period uint64, "
     "14 default_sample_type uint64\n"
@@ -21,8 +23,16 @@ _MESSAGES = declare_messages(
     "Sample: 1 location_id uint64*, 2 value uint64*\n"
     "Location: 1 id uint64, 4 line Line*\n"
     "Line: 1 function_id uint64, 2 line uint64\n"
-    "Function: 1 id uint64, 2 name uint64, 3 system_name uint64, 4 filename uint64, 5 start_line uint64",
+    "Function: 1 id uint64, 2 name uint64, 3 system_name uint64, 4 filename uint64, 5 start_line uint64"
 )
+
+
+@cache
+def profile_message() -> type[Message]:
+    """The class of the message C{Profile}."""
+    from txconsul.codec.protobuf import declare_messages  # an idle client agent does without protobuf
+
+    return declare_messages("perftools.profiles", _MESSAGES)["Profile"]
 
 
 class Frame(NamedTuple):
@@ -108,7 +118,7 @@ def encode_profile(
         for function, id in functions.items()
     ]
     fields["string_table"] = list(strings)
-    return gzip.compress(_MESSAGES["Profile"](**fields).SerializeToString(), mtime=0)
+    return gzip.compress(profile_message()(**fields).SerializeToString(), mtime=0)
 
 
 def profile_text(name: str, measures: Sequence[Measure], samples: Samples) -> str:

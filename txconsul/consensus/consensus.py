@@ -221,9 +221,7 @@ class Consensus(Status):
             meta=meta,
         )
         self._transfer = LeadershipTransfer(core, self._clock, self._schedule_drain)
-        self._proposals = Proposals(
-            core, self._applier, self._measures, self._clock, self._wall, self._schedule_drain
-        )
+        self._proposals = Proposals(core, self._applier, self._measures, self._clock, self._wall, self._schedule_drain)
         self._measures.record_role(Role.FOLLOWER)
         self._driver = Driver(
             core,

@@ -10,14 +10,13 @@ Source: Consul's documentation of the KV store, sessions and transactions; docs/
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
 
 from txconsul.codec.config_entry import read_request, request_content
 from txconsul.codec.gomsgpack import BadMessage, R, decode, encode, from_wire, pack, to_wire, unpack
-from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
 from txconsul.records.acl.objects import (
     ACLAuthMethodBatchDeleteRequest,
@@ -60,6 +59,9 @@ from txconsul.state.db.table import with_indexes
 from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
 from txconsul.state.store import Store
 from txconsul.state.txn import transact
+
+if TYPE_CHECKING:
+    from txconsul.codec.protobuf import Coder
 
 
 class Row(msgspec.Struct, frozen=True):
@@ -215,8 +217,15 @@ def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> ob
 
 def _peering_command(record: type[R], function: Callable[[Store, int, R], object]) -> Row:
     """Commands about peerings are protobuf messages."""
-    code = coder(record)
-    return Row(record, function, code.decode, code.encode)
+    return Row(
+        record, function, lambda body: _coder(record).decode(body), lambda command: _coder(record).encode(command)
+    )
+
+
+def _coder(record: type[Record]) -> Coder[Record]:
+    from txconsul.codec.peering import coder  # a server has loaded it; a client agent does without protobuf
+
+    return coder(record)
 
 
 def _read_coordinates(body: bytes) -> CoordinateBatch:

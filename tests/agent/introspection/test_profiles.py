@@ -10,13 +10,13 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.introspection.profiles import NotProfiled, Profiles
-from txconsul.codec.pprof import _MESSAGES, Frame, Measure, encode_profile, profile_text
+from txconsul.codec.pprof import Frame, Measure, encode_profile, profile_message, profile_text
 from txconsul.errors import BadRequest, NotFound, TxconsulError
 
 
 def read(data: bytes) -> tuple[dict[str, Any], dict[tuple[str, ...], list[int]]]:
     """Return the value types of a profile, and the sums of its samples by the names of their functions."""
-    message = _MESSAGES["Profile"].FromString(gzip.decompress(data))
+    message = profile_message().FromString(gzip.decompress(data))
     texts = message.string_table
     names = {one.id: texts[one.name] for one in message.function}
     places = {one.id: names[one.line[0].function_id] for one in message.location}
@@ -48,7 +48,7 @@ class FormatTests(SynchronousTestCase):
         self.assertEqual(
             read(data), ({"samples": "count", "cpu": "nanoseconds"}, {("b", "a"): [3, 30], ("a",): [1, 10]})
         )
-        message = _MESSAGES["Profile"].FromString(gzip.decompress(data))
+        message = profile_message().FromString(gzip.decompress(data))
         self.assertEqual((len(message.function), len(message.location), message.string_table[0]), (2, 3, ""))
         self.assertIn("3 samples, 30 cpu\n    b  x:12\n    a  x:3\n", profile_text("cpu", measures, samples))
 

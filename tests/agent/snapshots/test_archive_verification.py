@@ -15,7 +15,7 @@ from txconsul.agent.snapshots.archive_verification import (
     verify_in_child,
     verify_in_process,
 )
-from txconsul.state import snapshot
+from txconsul.state import snapshot, snapshot_restore
 from txconsul.testing import MemoryCluster
 
 
@@ -75,13 +75,13 @@ class ProofTests(SynchronousTestCase):
 
     def test_lost(self) -> None:
         """A record that is not restored is missed."""
-        whole = archive_verification.load
+        whole = snapshot_restore.load
 
         def lossy(store: Any, state: Any) -> Any:
             yield from whole(store, state)
             store.tables.kv.remove(b"b")
 
-        self.patch(archive_verification, "load", lossy)
+        self.patch(snapshot_restore, "load", lossy)
         self.assertIn("the restored state has 2 records of type 2, not 3", self.why())
 
     def test_stopped(self) -> None:

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from txconsul.agent.checks.docker import DEFAULT_HOST, Daemon, DockerCheck, daemon_of
-from txconsul.agent.checks.grpc import GRPCCheck
 from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.ports import H2PingCheck, TCPCheck, UDPCheck
 from txconsul.agent.checks.programs import Start
@@ -20,7 +19,6 @@ from txconsul.errors import BadRequest, InvalidRequest, TxconsulError
 from txconsul.interfaces import ICheck, ICheckKind, INetwork
 from txconsul.language.duration import SECOND
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
-from txconsul.net.http.http2 import ALPN
 from txconsul.plugins import CHECKS, PluginError
 from txconsul.records.catalog.services import CheckType
 
@@ -170,6 +168,9 @@ def _make_script(options: CheckOptions) -> ICheck:
 
 
 def _make_grpc(options: CheckOptions) -> ICheck:
+    from txconsul.agent.checks.grpc import GRPCCheck  # most agents need neither HTTP/2 nor protobuf
+    from txconsul.net.http.http2 import ALPN
+
     definition = options.definition
     return GRPCCheck(
         options.environment.network,
@@ -180,6 +181,8 @@ def _make_grpc(options: CheckOptions) -> ICheck:
 
 
 def _make_h2ping(options: CheckOptions) -> ICheck:
+    from txconsul.net.http.http2 import ALPN
+
     definition = options.definition
     tls = options.tls(ALPN) if definition.h2_ping_use_tls else None
     return H2PingCheck(options.environment.network, definition.h2_ping, options.timeout, tls)

@@ -20,7 +20,6 @@ from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import LOOPBACK, CannotDial, Target, TLSOptions, dial
-from txconsul.net.http.http2 import HTTP2Client
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
 
@@ -73,6 +72,8 @@ class H2PingCheck(_PortCheck):
     """An HTTP/2 server must respond to a ping."""
 
     async def _run(self) -> CheckResult:
+        from txconsul.net.http.http2 import HTTP2Client  # most agents do not need HTTP/2
+
         factory = Factory.forProtocol(HTTP2Client)
         try:
             host, port = split_address(self._address)

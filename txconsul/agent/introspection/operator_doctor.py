@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice, starmap
-from statistics import median_high
 from typing import TypeVar
 
 from cryptography.x509 import Certificate
@@ -132,7 +131,7 @@ class Examiner:
             leader="" if consensus is None else consensus.leader_address,
             voters=tuple([server.address for server in group if server.suffrage == Suffrage.VOTER]),
             syncs=len(syncs),
-            sync_time=int(median_high(syncs) * SECOND) if syncs else 0,
+            sync_time=int(sorted(syncs)[len(syncs) // 2] * SECOND) if syncs else 0,
             disk_full=consensus is not None and consensus.obstacle == NO_SPACE,
             disk_free=space["free"] if space else 0,
             disk_total=space["total"] if space else 0,

@@ -7,7 +7,7 @@ Source: Consul's documentation of C{tls.grpc}, C{ports.grpc_tls} and cluster pee
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from OpenSSL import SSL
 from twisted.internet.defer import DeferredLock
@@ -20,12 +20,14 @@ from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.listeners.https import grpc_options
 from txconsul.agent.listeners.ports import Ports
-from txconsul.grpc.server import GRPCServer
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import TLSHandshake
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.contexts import RenewableOptions, wrap
 from txconsul.net.tls.errors import tls_connection
+
+if TYPE_CHECKING:
+    from txconsul.grpc.server import GRPCServer
 
 #: The most seconds for a handshake.
 HANDSHAKE_SECONDS = 5.0

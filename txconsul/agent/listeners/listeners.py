@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from cryptography.x509 import Certificate
 from twisted.internet.defer import Deferred
@@ -27,8 +28,7 @@ from txconsul.agent.listeners.https import HTTPSOptions, serves_envoys
 from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
 from txconsul.agent.logs.streams import LogStreams
-from txconsul.agent.mesh.proxy_state import ProxySources
-from txconsul.agent.mesh.xds_server import XDSServer
+from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.api.body_limits import Bodies
 from txconsul.api.client_request_counts import RequestCounting
 from txconsul.api.request_dispatch import API
@@ -37,7 +37,6 @@ from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import Unavailable
-from txconsul.grpc.server import Keepalive
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.server import Application, HTTPFactory
 from txconsul.interfaces import INetwork
@@ -45,6 +44,9 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.net.tls.contexts import RenewableOptions, wrap
 from txconsul.process import CannotStart
 from txconsul.records.operator.doctor import RequestCounts
+
+if TYPE_CHECKING:
+    from txconsul.agent.mesh.xds_server import XDSServer
 
 #: Seconds for pending responses when the agent stops.
 STOP_SECONDS = 5.0
@@ -133,14 +135,7 @@ class Listeners:
             for address in wildcard_last(config.https_addresses):
                 await self._ports.listen("HTTPS", address, secure)
         if config.grpc_addresses or serves_envoys(config):
-            keepalive = Keepalive(config.performance.grpc_keepalive_interval, config.performance.grpc_keepalive_timeout)
-            self._envoys = XDSServer(
-                self._proxies,
-                self._network.clock,
-                self._metrics,
-                updates_per_second=config.xds_updates_per_second,
-                keepalive=keepalive,
-            )
+            self._envoys = self._make_xds_server()
             for address in wildcard_last(config.grpc_addresses):
                 await self._ports.listen("Envoy (gRPC)", address, self._envoys)
             if serves_envoys(config):
@@ -152,6 +147,20 @@ class Listeners:
                 await self._ports.datagrams("DNS", address, self.dns.datagrams())
             for address in wildcard_last(config.dns_addresses):
                 await self._ports.listen("DNS", address, self.dns.streams)
+
+    def _make_xds_server(self) -> XDSServer:
+        """Only an agent with a gRPC port loads the code for Envoys."""
+        from txconsul.agent.mesh.xds_server import XDSServer
+        from txconsul.grpc.server import Keepalive
+
+        config = self._configuration
+        return XDSServer(
+            self._proxies,
+            self._network.clock,
+            self._metrics,
+            updates_per_second=config.xds_updates_per_second,
+            keepalive=Keepalive(config.performance.grpc_keepalive_interval, config.performance.grpc_keepalive_timeout),
+        )
 
     async def _serve_envoys_with_tls(self, envoys: XDSServer) -> None:
         """

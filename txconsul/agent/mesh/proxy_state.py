@@ -9,16 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import asdict, replace
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
+from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.connect.sni import internal_server_name
-from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Method, ReadResponse, call_method
@@ -28,7 +27,6 @@ from txconsul.endpoints.mesh.central_config import merge_proxy, resolve_service_
 from txconsul.endpoints.mesh.intentions import match as match_intentions
 from txconsul.endpoints.peering import PeeringDisabled, trust_bundles
 from txconsul.errors import PermissionDenied, TxconsulError, Unavailable
-from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
@@ -72,24 +70,6 @@ Request = TypeVar(
 _WAIT_SECONDS = 600
 #: The start of a server's error for an unknown method.
 _UNKNOWN = "rpc: can't find"
-
-
-class ProxySources(NamedTuple):
-    """
-    The parts of the agent that a proxy's data comes from.
-
-    @ivar door: handles the queries, with a cache.
-    @ivar authorizer: returns the permissions of a token; see L{txconsul.door.authorizer.TokenResolver}.
-    @ivar default_allow: whether services may connect to each other if no intention applies.
-    """
-
-    local: LocalServices
-    leaves: Leaves
-    door: ICaller
-    datacenter: str
-    default_allow: bool
-    clock: IReactorTime
-    authorizer: Callable[[str], Authorizer]
 
 
 class ProxyState:

@@ -15,7 +15,7 @@ from twisted.internet.interfaces import IAddress, IReactorTime
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import Logger
 
-from txconsul.agent.mesh.proxy_state import ProxySources
+from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.xds_stream import UpdateRate, XDSStream
 from txconsul.errors import BadRequest, TxconsulError
 from txconsul.grpc.metrics import GRPCMetrics

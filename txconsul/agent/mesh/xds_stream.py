@@ -11,7 +11,8 @@ from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
 from txconsul.agent.mesh.blocking_watch import PAUSE_SECONDS
-from txconsul.agent.mesh.proxy_state import ProxySources, ProxyState, service_name_of
+from txconsul.agent.mesh.proxy_sources import ProxySources
+from txconsul.agent.mesh.proxy_state import ProxyState, service_name_of
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.door_context import SLICE_SECONDS

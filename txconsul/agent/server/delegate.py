@@ -30,7 +30,7 @@ from txconsul.agent.server.port import OwnPort
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
 from txconsul.agent.server.server import Server
 from txconsul.agent.server.server_leave import ServerLeave
-from txconsul.agent.server.settings import server_settings
+from txconsul.agent.server.settings import reloadable_snapshots, server_settings
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import Archiving, Names, ScheduledSnapshots
@@ -199,7 +199,7 @@ class ServerDelegate(MultiService):
 
     def reloadable(self) -> list[reloading.Part]:
         return [
-            reloading.snapshots(self.server.consensus),
+            reloadable_snapshots(self.server.consensus),
             reloading.at_once(self._pools.change_tls),
             reloading.at_once(self._replica.change),
             reloading.at_once(lambda _: self.port.port.close_anonymous_connections()),

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.mesh_validation import parse_bootstrap_entry
 from txconsul.agent.configuration.sections.kv_replication import replications_of
-from txconsul.agent.reloading import snapshot_policy
-from txconsul.consensus import SnapshotPolicy
+from txconsul.agent.reloading import Part, at_once
+from txconsul.consensus import Consensus, SnapshotPolicy
 from txconsul.language.duration import SECOND
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS
 from txconsul.raft.timing import Timing
@@ -161,3 +161,16 @@ def _autopilot(configuration: Configuration) -> AutopilotConfig:
         disable_upgrade_migration=autopilot.disable_upgrade_migration,
         upgrade_version_tag=autopilot.upgrade_version_tag,
     )
+
+
+def snapshot_policy(configuration: Configuration) -> SnapshotPolicy:
+    """The policy from C{raft_snapshot_threshold}, C{raft_snapshot_interval} and C{raft_trailing_logs}."""
+    raft = configuration.raft
+    return SnapshotPolicy(
+        threshold=raft.snapshot_threshold, interval=raft.snapshot_interval, trailing=raft.trailing_logs
+    )
+
+
+def reloadable_snapshots(consensus: Consensus) -> Part:
+    """Reloads the L{snapshot_policy}. A new interval applies after the present one has ended."""
+    return at_once(lambda configuration: consensus.change_policy(snapshot_policy(configuration)))

@@ -9,7 +9,7 @@ import uuid
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
@@ -18,7 +18,6 @@ from twisted.logger import Logger
 from txconsul.agent.server.backends import Backend, OpenBackend
 from txconsul.agent.server.peers_file import find_peers_file
 from txconsul.agent.snapshots.archive_verification import Verify, verify_in_child, verify_in_process
-from txconsul.consensus.startup import Recovery, read_log_and_configuration
 from txconsul.errors import Corrupt
 from txconsul.interfaces import ILogStore, IMetricSink, ISnapshotStore, IStableStore
 from txconsul.net.interfaces import IReactor
@@ -28,6 +27,9 @@ from txconsul.storage.disk_thread import DiskThread, Inline, Worker
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.storage.segments import SegmentLog
+
+if TYPE_CHECKING:
+    from txconsul.consensus.startup import Recovery
 
 #: Seconds that a stopping server waits for an archive of a scheduled snapshot to be given up.
 ARCHIVES_SECONDS = 2.0
@@ -245,6 +247,8 @@ def _refuse_group_without_id(directory: DataDirectory, log: ILogStore, snapshots
     metas = snapshots.list()
     if not metas and not log.last:
         return
+    from txconsul.consensus.startup import read_log_and_configuration  # client agents do not load Raft
+
     _, group = read_log_and_configuration(log, metas[0] if metas else SnapshotMeta())
     members = ", ".join(f"{server.id} at {server.address}" for server in group.servers)
     raise DirectoryRefused(

@@ -23,10 +23,6 @@ from txconsul.children import signal_group, start_program
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
 from txconsul.errors import Corrupt, TxconsulError
 from txconsul.records.command import Command
-from txconsul.state.snapshot import freeze
-from txconsul.state.snapshot_restore import load
-from txconsul.state.store import Store
-from txconsul.storage.snapshot_archive import open_archive
 
 #: Seconds between two checks whether the verification was cancelled.
 _POLL_SECONDS = 0.2
@@ -66,6 +62,12 @@ def restore(path: str) -> Restored:
     @raise Corrupt: it is damaged, or the restored state has other records.
     @raise OSError: it cannot be read.
     """
+    # Client agents import this module for their stores, and never restore.
+    from txconsul.state.snapshot import freeze
+    from txconsul.state.snapshot_restore import load
+    from txconsul.state.store import Store
+    from txconsul.storage.snapshot_archive import open_archive
+
     with open(path, "rb") as archive, tempfile.TemporaryFile(dir=os.path.dirname(path)) as state:
         meta, _ = open_archive(archive, state)
         size = archive.tell()

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from statistics import median_low
 
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.doctor import MESH_ROOT, PORTS_TRIED, WAN_REMEDIES, AgentReport, Examination, Finding
@@ -173,7 +172,7 @@ def _check_clocks(examination: Examination) -> Iterator[Finding]:
     clocks = examination.clocks
     if not clocks:
         return
-    middle = median_low(clocks.values())
+    middle = sorted(clocks.values())[(len(clocks) - 1) // 2]
     reference = next(node for node, ahead in clocks.items() if ahead == middle)
     for node, ahead in clocks.items():
         seconds = abs(ahead - middle) / SECOND

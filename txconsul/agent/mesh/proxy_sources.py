@@ -1,0 +1,30 @@
+"""What the xDS server needs of an agent. An agent without a gRPC port loads only this."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.door.agent_context import Leaves, LocalServices
+from txconsul.door.authorizer import Authorizer
+from txconsul.interfaces import ICaller
+
+
+class ProxySources(NamedTuple):
+    """
+    The parts of the agent that a proxy's data comes from.
+
+    @ivar door: handles the queries, with a cache.
+    @ivar authorizer: returns the permissions of a token; see L{txconsul.door.authorizer.TokenResolver}.
+    @ivar default_allow: whether services may connect to each other if no intention applies.
+    """
+
+    local: LocalServices
+    leaves: Leaves
+    door: ICaller
+    datacenter: str
+    default_allow: bool
+    clock: IReactorTime
+    authorizer: Callable[[str], Authorizer]
