@@ -114,6 +114,8 @@ def filter_readable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible
     """Return the rows that a token may read, in their order; see L{Authorizer.filter_readable}."""
     if authorizer.reads_all:
         return rows
+    if type(rows) is list and len(rows) < STEP_ROWS:
+        return authorizer.filter_readable(rows, visible)
     readable: list[R] = []
     for batch in in_steps(rows):
         readable += authorizer.filter_readable(batch, visible)
@@ -161,6 +163,8 @@ def filter_and_sort(
     """
     The rows that a filter selects, the nearest to the request's C{source} first; see L{txconsul.door.rtt_sort}.
     """
+    if row_filter is None and not request.source.node and type(rows) is list:
+        return rows
     matches = yield from apply_filter(row_filter, rows)
     distance = distance_of(store, request.source, request.datacenter) if request.source.node else None
     return (yield from by_distance(distance, matches, node))

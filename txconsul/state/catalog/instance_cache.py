@@ -21,6 +21,8 @@ STEP_ROWS = 100
 #: How many instances can be looked up in the time that building one takes.
 LOOKS = 10
 
+_NOTHING: dict[Pair, CheckServiceNode] = {}
+
 
 class _Callback(Generic[K, R]):
     """Calls a function for each change of a table."""
@@ -50,33 +52,30 @@ class Instances:
         instance = of_node.get(key)
         if instance is None:
             tables = self._tables
+            check_keys = tables.checks_by_instance.keys
             instance = of_node[key] = CheckServiceNode(
                 node=tables.nodes.rows[key[0]],
                 service=tables.services.rows[key],
-                checks=(*self._checks_of((key[0], "")), *self._checks_of(key)),
+                checks=tuple(map(tables.checks.rows.__getitem__, check_keys((key[0], "")) + check_keys(key))),
             )
         return instance
 
     def all(self, keys: Iterable[Pair]) -> list[CheckServiceNode]:
         """Return several instances."""
-        by_node, nothing = self._by_node, dict[Pair, CheckServiceNode]()
-        return [by_node.get(key[0], nothing).get(key) or self[key] for key in keys]
+        by_node = self._by_node
+        return [by_node.get(key[0], _NOTHING).get(key) or self[key] for key in keys]
 
     def prepare_in_steps(self, keys: Iterable[Pair]) -> Iterator[None]:
         """Build missing instances, in steps."""
-        services, by_node, nothing = self._tables.services.rows, self._by_node, dict[Pair, CheckServiceNode]()
+        services, by_node = self._tables.services.rows, self._by_node
         work = 0
         for key in keys:
             work += 1
-            if key not in by_node.get(key[0], nothing) and key in services:
+            if key not in by_node.get(key[0], _NOTHING) and key in services:
                 work += LOOKS + len(self[key].checks or ())
             if work > LOOKS * STEP_ROWS:
                 work = 0
                 yield
-
-    def _checks_of(self, instance: Pair) -> list[HealthCheck]:
-        tables = self._tables
-        return [tables.checks.rows[key] for key in tables.checks_by_instance.keys(instance)]
 
     def _node_changed(self, key: str, before: Node | None, after: Node | None) -> None:
         self._by_node.pop(key, None)

@@ -32,6 +32,8 @@ Placed = tuple[Node, NodeService]
 
 #: The number of instances that are looked up at once.
 FEW_ROWS = 500
+#: This many instances are sorted and built in one step.
+_FEW_INSTANCES = 10
 #: A node can be found by the first characters of its id, with this minimum length.
 _ID_CHARACTERS_MIN = 2
 _ID_CHARACTERS_MAX = 36
@@ -177,9 +179,13 @@ class Catalog:
         @param tags: an instance must have all of them, case-insensitively.
         @return: C{(index, instances)}, sorted by node name.
         """
-        services = self._tables.services_in_order.of_name(name.lower())
-        required_tags = {tag.lower() for tag in tags or ()}
-        keys = [key for key, service in services if not required_tags or _has_tags(service, required_tags)]
+        tables, name = self._tables, name.lower()
+        if not tags and tables.services_by_name.count(name) <= _FEW_INSTANCES:
+            keys = tables.services_by_name.keys(name)
+        else:
+            services = tables.services_in_order.of_name(name)
+            required_tags = {tag.lower() for tag in tags or ()}
+            keys = [key for key, service in services if not required_tags or _has_tags(service, required_tags)]
         return self.health_index(name), self._instances.all(keys)
 
     def instance(self, key: Pair) -> CheckServiceNode:
@@ -203,6 +209,8 @@ class Catalog:
         tables, key = self._tables, name.lower()
         if mesh:
             return self.prepare_in_steps(tables.mesh_keys(key))
+        if tables.services_by_name.count(key) <= _FEW_INSTANCES:
+            return iter(())
         return self.prepare_in_steps(pair for pair, _ in tables.services_in_order.of_name(key))
 
     # ---- the mesh ----
