@@ -74,7 +74,8 @@ Change = TypeVar("Change", RegisterRequest, DeregisterRequest, AssignServiceManu
 _FRESHNESS = frozenset({"stale", "consistent", "leader", "cached", "max_stale"})
 #: A response with at most this many instances is encoded again after a change.
 _FEW_INSTANCES = 10
-#: Consul serves blocking queries for service health from a streamed view, and reports that in a header.
+#: Consul serves blocking queries for service health from a streamed view, and reports that in a header. Servers report
+#: the same, and client agents what they have used.
 _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: streaming"
 
 
@@ -135,7 +136,9 @@ def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
     head = _consistency_head(call, result)
     to_json = _health_json
     if _uses_streaming(api, call):
-        head, to_json = head.replace(_BLOCKING, _STREAMING), _streamed_health_json
+        if result.streamed or api.settings.is_server:
+            head = head.replace(_BLOCKING, _STREAMING)
+        to_json = _streamed_health_json
         if call.prepared.connect:
             to_json = _streamed_mesh_json
         if call.prepared.connect and call.prepared.service_tags:
