@@ -171,9 +171,9 @@ class KeptTests(SynchronousTestCase):
     def test_cachedWhileUsed(self) -> None:
         """An authorizer that is in use stays cached, however many others follow. An unused one is freed."""
         cache = AuthorizerCache()
-        used = cache.of((ACLPolicy(id="used"),), default=True)
-        unused = weakref.ref(cache.of((ACLPolicy(id="unused"),), default=True))
+        used = cache.of((ACLPolicy(rules="# used"),), default=True)
+        unused = weakref.ref(cache.of((ACLPolicy(rules="# unused"),), default=True))
         for number in range(authorizer_cache.NEWEST_CACHED):
-            cache.of((ACLPolicy(id=str(number)),), default=True)
-        self.assertIs(cache.of((ACLPolicy(id="used"),), default=True), used)
+            cache.of((ACLPolicy(rules=f"# {number}"),), default=True)
+        self.assertIs(cache.of((ACLPolicy(rules="# used"),), default=True), used)
         self.assertIsNone(unused())

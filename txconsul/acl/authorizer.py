@@ -10,7 +10,7 @@ Source: Consul's documentation of ACL rules; C{/v1/internal/acl/authorize}.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from operator import attrgetter
+from functools import cache
 
 from txconsul.acl.policy_merge import merge_policies
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, LIST, NAMED, READ, WRITE, Policy, Rule
@@ -83,13 +83,21 @@ class _Names:
         yield from self._prefixes.items()
 
 
-#: Most tokens have no rules for most types, and there may be a token for each service.
-_NO_NAMES = _Names((), (), attrgetter("policy"))
+def _access(rule: Rule) -> str:
+    return rule.policy
 
 
-def _names(policy: Policy, resource: str, verb_of: Callable[[Rule], str] = attrgetter("policy")) -> _Names:
+def _names(policy: Policy, resource: str, verb_of: Callable[[Rule], str] = _access) -> _Names:
     exact, prefixes = policy.rules.get(resource, ()), policy.rules.get(f"{resource}_prefix", ())
-    return _Names(exact, prefixes, verb_of) if exact or prefixes else _NO_NAMES
+    if exact or any(rule.name for rule in prefixes):
+        return _Names(exact, prefixes, verb_of)
+    return _same_for_all_names(*[verb_of(rule).lower() for rule in prefixes])
+
+
+@cache
+def _same_for_all_names(*verbs: str) -> _Names:
+    """No rule, or one for the empty prefix. Authorizers share these, since there may be a token for each service."""
+    return _Names((), [Rule("", verb) for verb in verbs], _access)
 
 
 class Authorizer:

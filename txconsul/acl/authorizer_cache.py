@@ -1,5 +1,5 @@
 """
-A cache of authorizers, by their policies.
+A cache of authorizers, by the rules of their policies.
 
 A changed policy gives another key, so entries need no invalidation. Only the changed policy is parsed again. An
 authorizer is cached while a token uses it, so those of deleted tokens take no memory.
@@ -30,14 +30,15 @@ class AuthorizerCache:
         self._characters_max = characters_max
         self._characters = 0
         self._policies: dict[str, Policy] = {}
-        self._authorizers: WeakValueDictionary[tuple[bool, tuple[ACLPolicy, ...]], Authorizer] = WeakValueDictionary()
+        self._authorizers: WeakValueDictionary[tuple[bool, tuple[str, ...]], Authorizer] = WeakValueDictionary()
         self._newest: deque[Authorizer] = deque(maxlen=NEWEST_CACHED)
 
     def of(self, policies: tuple[ACLPolicy, ...], *, default: bool) -> Authorizer:
-        """Return the authorizer for these policies. The same policies return the same object, while it is in use."""
-        cached = self._authorizers.get((default, policies))
+        """Return the authorizer for these policies. The same rules return the same object, while it is in use."""
+        key = default, tuple([policy.rules for policy in policies])
+        cached = self._authorizers.get(key)
         if cached is None:
-            cached = self._authorizers[default, policies] = authorizer(policies, default=default, read=self._parse)
+            cached = self._authorizers[key] = authorizer(policies, default=default, read=self._parse)
             self._newest.append(cached)
         return cached
 

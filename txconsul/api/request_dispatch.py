@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from ipaddress import ip_address
 from time import perf_counter
 
+from msgspec import Struct
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -32,6 +33,20 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
+
+
+class _Headers(Struct, frozen=True, gc=False):
+    """
+    What the headers of a request mean for every route; see L{Call}.
+
+    @ivar context: None if they have no token.
+    @ivar has_tenancy: they name a namespace or partition.
+    """
+
+    context: Context | None
+    control: str
+    accepts_gzip: bool
+    has_tenancy: bool
 
 
 class API:
@@ -82,11 +97,14 @@ class API:
         call: Call | None = head.prepared if head is not None and head.prepared_by is self._anonymous else None
         try:
             if call is None:
-                resolved = self._resolve(request.method, request.target, self._context(request.headers))
+                headers = _read_headers(request)
+                resolved = self._resolve(request.method, request.target, headers.context or self._anonymous)
                 if isinstance(resolved, Response):
                     return resolved
                 call = resolved
-                _apply_headers(call, request)  # an error in the headers is counted for the route
+                call.control, call.accepts_gzip = headers.control, headers.accepts_gzip
+                if headers.has_tenancy:
+                    call.action.tenancy.check_headers(request)  # this error is counted for the route
                 if head is not None:
                     head.prepared, head.prepared_by = call, self._anonymous
             if self.settings.write_networks and request.method not in _READING:
@@ -116,15 +134,7 @@ class API:
             token = parse_query(query).get("token", [""])[0] if query else ""
         except BadQuery:
             token = ""
-        return token or self._context(request.headers).token
-
-    def _context(self, headers: dict[bytes, bytes]) -> Context:
-        """The context of a request, from its headers."""
-        if header := headers.get(b"x-consul-token"):
-            token = header.decode("latin-1")
-        else:
-            token = _bearer_token(headers.get(b"authorization", b""))
-        return Context(token=token) if token else self._anonymous
+        return token or (_read_headers(request).context or self._anonymous).token
 
     def _check_writer(self, request: Request) -> None:
         address = request.client.rpartition(":")[0].strip("[]")
@@ -176,23 +186,28 @@ class API:
         return responses.error_response(self.settings, TxconsulError())
 
 
-def _apply_headers(call: Call, request: Request) -> None:
-    """
-    Complete a new call with the request's cache control and encoding.
+def _read_headers(request: Request) -> _Headers:
+    """Interpret the headers of a request, once for all requests with the same lines."""
+    block = None if request.head is None else request.head.block
+    result: _Headers | None = None if block is None else block.prepared
+    if result is None:
+        headers = request.headers
+        token = headers.get(b"x-consul-token", b"").decode("latin-1") or _bearer_token(headers.get(b"authorization"))
+        result = _Headers(
+            Context(token=token) if token else None,
+            headers.get(b"cache-control", b"").decode("latin-1"),
+            b"accept-encoding" in headers and responses.accepts_gzip(headers[b"accept-encoding"]),
+            b"x-consul-namespace" in headers or b"x-consul-partition" in headers,
+        )
+        if block is not None:
+            block.prepared = result
+    return result
 
-    @raise BadRequest: a header asks for an Enterprise feature.
-    """
-    headers = request.headers
-    if b"x-consul-namespace" in headers or b"x-consul-partition" in headers:
-        call.action.tenancy.check_headers(request)
-    if b"cache-control" in headers:
-        call.control = headers[b"cache-control"].decode("latin-1")
-    if encodings := headers.get(b"accept-encoding"):
-        call.accepts_gzip = encodings == b"gzip" or responses.accepts_gzip(encodings)
 
-
-def _bearer_token(header: bytes) -> str:
+def _bearer_token(header: bytes | None) -> str:
     """The token in an Authorization header; empty for another scheme."""
+    if not header:
+        return ""
     scheme, _, rest = header.decode("latin-1").partition(" ")
     words = rest.split()
     return words[0] if scheme.lower() == "bearer" and words else ""

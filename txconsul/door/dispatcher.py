@@ -150,17 +150,20 @@ class Door:
             redirected = endpoint.redirect(request, self._server)
             if redirected is not request:  # it must not be forwarded as it came
                 request, context = redirected, Context(token=context.token, source=context.source)
-        stale = endpoint.rule is _READ and request.options.allow_stale
+        rule = endpoint.rule
+        stale = rule is _READ and request.options.allow_stale
         if stale and request.options.max_stale_duration and type(context) is not Relayed and endpoint.group.max_stale:
             return self._read_with_max_stale(endpoint, request, context, retry)
-        if endpoint.rule is _PRIMARY:
+        if rule is _PRIMARY:
             request = replace(request, datacenter=self.context.primary)
-        where = place(endpoint.rule, request.datacenter, stale, self.context.status)
+        where = place(rule, request.datacenter, stale, self.context.status)
         if where is _HERE:
             try:
+                if isinstance(endpoint, Read):
+                    return self._read(endpoint, request, context, retry)
                 if isinstance(endpoint, Write):
                     return self._writes.write(endpoint, request, context, retry)
-                if isinstance(endpoint, Read) or endpoint.rule is _READ:
+                if rule is _READ:
                     return self._read(endpoint, request, context, retry)
                 return self._run_timed(endpoint, request, self.context.authorize(context, endpoint))
             except _NOT_YET:
@@ -303,10 +306,10 @@ class Door:
 
         @param indexes: if a follower serves a read that must not be stale.
         """
-        authorizer = self._server.authorize(context, endpoint)
-        if isinstance(endpoint, ServerMethod):
-            return self._run_timed(endpoint, request, authorizer)
         server = self._server
+        authorizer = server.authorize(context, endpoint)
+        if not isinstance(endpoint, Read):
+            return self._run_timed(endpoint, request, authorizer)
         work = self._forwarded_slices.result if type(context) is Relayed else None
         outcome: Any = server.views.read(endpoint, request, authorizer, work)
         if type(outcome) is Deferred:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from typing import Any
 
 import httptools
 from msgspec import Struct
@@ -38,7 +39,7 @@ HEADERS_MAX = 1000
 #: when it grows. So a thousand slow clients with large bodies cannot fill the memory, and small requests still succeed.
 HELD_BYTES_MAX = 32 << 20
 #: Memory for cached header blocks, and the longest of them. Each token has a block of its own: this is enough for about
-#: 20,000 short ones.
+#: 15,000 short ones.
 CACHED_BLOCKS_BYTES_MAX = 16 << 20
 CACHED_BLOCK_BYTES_MAX = 2048
 #: Cached heads, and the longest of them.
@@ -47,7 +48,7 @@ CACHED_HEAD_BYTES_MAX = 1024
 #: A head counts once more for each such number of lines.
 _USUAL_LINES_MAX = 16
 #: The memory of a cached block and of each of its lines, beside their text.
-_BLOCK_BYTES, _LINE_BYTES = 400, 100
+_BLOCK_BYTES, _LINE_BYTES = 500, 100
 
 _CLOSE, _KEEP_ALIVE, _EXPECT_CONTINUE, _EXPECT_OTHER, _HOST, _HOSTS = 1, 2, 4, 8, 16, 32
 _SPECIAL_HEADERS = frozenset({b"host", b"content-length", b"transfer-encoding", b"connection", b"expect"})
@@ -71,6 +72,7 @@ class HeaderBlock(Struct, gc=False):
     @ivar flags: the bits above.
     @ivar lines: their number.
     @ivar has_body: whether a body or an expectation is announced.
+    @ivar prepared: for the application, to keep what follows from these lines alone.
     """
 
     headers: dict[bytes, bytes] = {}
@@ -80,6 +82,7 @@ class HeaderBlock(Struct, gc=False):
     version: int = 11
     keep_alive: bool = True
     has_body: bool = False
+    prepared: Any = None
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """
@@ -212,7 +215,7 @@ class Rules:
         if block is None:
             block = _parse_block(lines)
             if len(lines) <= CACHED_BLOCK_BYTES_MAX:
-                self.blocks.offer(lines, block, _BLOCK_BYTES + block.lines * _LINE_BYTES + 2 * len(lines))
+                self.blocks.offer(lines, block, _BLOCK_BYTES + block.lines * _LINE_BYTES + 3 * len(lines))
         if target[0] != 47 or method == b"CONNECT":
             target = _normalize_target(method, target)
         head = Head(method, target, block)
