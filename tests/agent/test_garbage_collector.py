@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.garbage_collector import BLOCKS, ROWS, THRESHOLDS, GarbageCollector, configure_collector
+from txconsul.agent.garbage_collector import BLOCKS, FREED_ROWS, ROWS, THRESHOLDS, GarbageCollector, configure_collector
 from txconsul.testing import MemoryCluster
 
 TIMES = 5
@@ -49,6 +49,16 @@ class FreezerTests(SynchronousTestCase):
         self.allocated += BLOCKS
         self.freezer.wrote(ROWS)
         self.assertEqual(self.frozen, 2)
+
+    def test_freeing(self) -> None:
+        """While rows are freed, new objects are collected and frozen although the process does not grow."""
+        generations: list[int] = []
+        freezer = GarbageCollector(lambda: self.allocated, self.freeze, generations.append)
+        freezer.freed(FREED_ROWS - 1)
+        self.assertEqual((generations, self.frozen), ([], 0))
+        for _ in range(2):
+            freezer.freed(1)
+            self.assertEqual((generations, self.frozen), ([1], 1))
 
     def test_calmed(self) -> None:
         """The process's collector looks rarely, and not at what was there before."""

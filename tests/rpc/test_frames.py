@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Iterator
 from typing import Any
+from weakref import ref
 
 from twisted.internet.defer import CancelledError, Deferred
 
@@ -132,6 +134,17 @@ class CallTests(FrameCase):
         self.assertEqual({str(self.failureResultOf(response, CallLost).value) for response in waits}, {"EOF"})
         self.assertEqual(self.cancelled, 40)
         self.successResultOf(self.call("Test.Echo"))
+
+    def test_noCycle(self) -> None:
+        """The server's side of a closed connection is freed without the garbage collector, which may skip it."""
+        self.call("Test.Wait").addErrback(lambda _: None)
+        (connection,) = map(ref, self.calling.active)
+        self.addCleanup(gc.enable)
+        gc.disable()
+        self.pool.give_up(PEER)
+        self.settle()
+        self.waiting.clear()
+        self.assertIsNone(connection())
 
     def test_serverWithoutFrames(self) -> None:
         """A server that was downgraded closes the connection. The call was not sent, so even a write is repeated."""

@@ -18,6 +18,8 @@ THRESHOLDS = (10_000, 1, 1)
 BLOCKS = 30_000
 #: Rows written between two checks of the memory of the process.
 ROWS = 10_000
+#: Rows of long lists that are freed between two collections. Each has some objects that the collector counts.
+FREED_ROWS = 1000
 
 
 class GarbageCollector:
@@ -29,16 +31,21 @@ class GarbageCollector:
     """
 
     def __init__(
-        self, allocated: Callable[[], int] = sys.getallocatedblocks, freeze: Callable[[], object] = gc.freeze
+        self,
+        allocated: Callable[[], int] = sys.getallocatedblocks,
+        freeze: Callable[[], object] = gc.freeze,
+        collect: Callable[[int], object] = gc.collect,
     ) -> None:
         """
         @param allocated: returns the number of memory blocks of the process.
         @param freeze: excludes all live objects from collections.
+        @param collect: collects a generation and the younger ones.
         """
         self._allocated = allocated
         self._freeze = freeze
+        self._collect = collect
         self._before = allocated()
-        self._rows = 0
+        self._rows = self._freed_rows = 0
 
     def wrote(self, rows: int) -> None:
         """
@@ -48,6 +55,18 @@ class GarbageCollector:
         self._rows += rows
         if self._rows >= ROWS:
             self._check_growth()
+
+    def freed(self, rows: int) -> None:
+        """
+        Count rows that were freed in bulk. Python's thresholds, and the growth of the process, count new objects minus
+        freed ones. So while one long reply is freed, all objects of the next would wait for a single long collection.
+        """
+        self._freed_rows += rows
+        if self._freed_rows >= FREED_ROWS:
+            self._freed_rows = 0
+            self._collect(1)
+            self._freeze()
+            self._before = self._allocated()
 
     def on_collection(self, phase: str, info: dict[str, int]) -> None:
         """A callback for C{gc.callbacks}."""

@@ -14,7 +14,7 @@ from twisted.internet.interfaces import IAddress
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.driver import Alarm, TimeSlicer
+from txconsul.driver import TimeSlicer
 from txconsul.errors import TakesTooLong
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.rpc import frames
@@ -85,14 +85,13 @@ class _ServerConnection(FrameConnection):
         self._is_queue_full = False
         # What this connection has taken from the server's quotas.
         self._counted_calls = self._counted_queued = self._counted_unsent = 0
-        self._silence = Alarm(server.clock, self._check_silence)
 
     # ---- the connection ----
 
     def connectionMade(self) -> None:
         super().connectionMade()
         self._server.active.add(self)
-        self._silence.start(SILENT_SECONDS_MAX)
+        self._silence = self._clock.callLater(SILENT_SECONDS_MAX, self._check_silence)
         self.send(frames.READY, 0)
 
     def on_frame(self, kind: int, number: int, payload: bytes) -> None:
@@ -123,7 +122,8 @@ class _ServerConnection(FrameConnection):
     def on_closed(self, why: str) -> None:
         server = self._server
         server.active.discard(self)
-        self._silence.cancel()
+        if self._silence.active():
+            self._silence.cancel()
         self._release_sent()
         if self._counted_calls:
             server.streams.give(self._host, self._counted_calls)
@@ -133,10 +133,11 @@ class _ServerConnection(FrameConnection):
         TimeSlicer(self._clock).run(map(self._cancel, [*self._calls]))
 
     def _check_silence(self) -> None:
-        if self._seconds() >= self.received_at + SILENT_SECONDS_MAX:
+        left = self.received_at + SILENT_SECONDS_MAX - self._seconds()
+        if left <= 0:
             self.close("the other side sends no keepalive pings")
         else:
-            self._silence.set(self.received_at + SILENT_SECONDS_MAX)
+            self._silence = self._clock.callLater(left, self._check_silence)
 
     # ---- calls ----
 

@@ -14,10 +14,10 @@ from struct import Struct
 
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
+from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.yamux.connection import WRITE_TIMEOUT
 
@@ -66,7 +66,7 @@ class BadFrame(Exception):
 
 
 @implementer(IPushProducer)
-class FrameConnection(Protocol):
+class FrameConnection(TimeoutMixin, Protocol):
     """
     One side of a connection. Subclasses handle its frames.
 
@@ -86,7 +86,7 @@ class FrameConnection(Protocol):
         self._seconds = clock.seconds
         self._buffer = b""
         self._unsent: deque[bytes] = deque()
-        self._write_alarm = Alarm(clock, self._on_write_timeout)
+        self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
         #: Handles the rest of the buffer in the next turn.
         self._next_turn: IDelayedCall | None = None
         self._is_reading = True
@@ -141,7 +141,7 @@ class FrameConnection(Protocol):
         if is_aborted:
             self.transport.abortConnection()
         else:
-            self._write_alarm.start(WRITE_TIMEOUT)
+            self.setTimeout(WRITE_TIMEOUT)
             self.transport.loseConnection()
 
     # ---- the transport ----
@@ -187,14 +187,14 @@ class FrameConnection(Protocol):
         """See L{IPushProducer}: the connection's send buffer is full."""
         if not self.is_congested:
             self.is_congested = True
-            self._write_alarm.start(WRITE_TIMEOUT)
+            self.setTimeout(WRITE_TIMEOUT)
 
     def resumeProducing(self) -> None:
         """See L{IPushProducer}: the send buffer has space again."""
         if self.is_closed:
             return
         self.is_congested = False
-        self._write_alarm.set(None)
+        self.setTimeout(None)
         while self._unsent and not self.is_congested:
             frame = self._unsent.popleft()
             self.unsent_bytes -= len(frame)
@@ -206,11 +206,13 @@ class FrameConnection(Protocol):
         """See L{IPushProducer}: the connection ends, and L{connectionLost} follows."""
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._write_alarm.cancel()
+        self.setTimeout(None)
         if not self.is_closed:
             self._end("connection lost")
+        del self.transport  # this object may be in a reference cycle
 
-    def _on_write_timeout(self) -> None:
+    def timeoutConnection(self) -> None:
+        """See L{TimeoutMixin}: nothing could be sent in time."""
         if self.is_closed:
             self.transport.abortConnection()
         else:

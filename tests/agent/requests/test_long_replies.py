@@ -20,7 +20,8 @@ class FreeingTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(long_replies, "SLICE_SECONDS", 0.0)
         self.clock = Clock()
-        self.replies = LongReplies(self.clock)
+        self.reported: list[int] = []
+        self.replies = LongReplies(self.clock, self.reported.append)
         self.freed = 0
 
     def decoded(self) -> list[Any]:
@@ -48,6 +49,7 @@ class FreeingTests(SynchronousTestCase):
             call.func()
             counts.append(self.freed)
         self.assertEqual((counts[:3], counts[-1]), ([0, 50, 100], LONG_ROWS))
+        self.assertEqual(sum(self.reported), LONG_ROWS)
 
     def test_inUse(self) -> None:
         """A list stays whole as long as there is a reference, also that of an iterator."""
