@@ -13,6 +13,7 @@ from txconsul.dns.catalog_lookups import MISSING_METHOD_SECONDS, MissingMethods
 from txconsul.dns.message import NOERROR, NXDOMAIN, Message, decode
 from txconsul.errors import UnknownMethod
 from txconsul.rpc_api.endpoint import RPCEndpoint
+from txconsul.state.db.watches import WOKEN_AT_ONCE, table
 from txconsul.testing import MemoryCluster
 
 ROOT, DNS_TOKEN = "11111111-1111-4111-8111-111111111111", "22222222-2222-4222-8222-222222222222"
@@ -122,3 +123,23 @@ class ClusterTests(SynchronousTestCase):
         codes |= dict.fromkeys(["hidden.node", "ample.node", "rack.node", "dc2", "service.dc2"], NXDOMAIN)
         for agent in ("client1", "server1"):
             self.assertEqual({name: self.ask(agent, f"{name}.consul").rcode for name in codes}, codes)
+
+    def test_permissionsChange(self) -> None:
+        """No cached response outlives the permissions with which it was made, however many there are."""
+        for agent in ("client1", "server1") * 2:
+            self.assertEqual(len(self.ask(agent, "web.service.consul").answer), 1)
+        server: Any = self.cluster["server1"].agent
+        for number in range(4 * WOKEN_AT_ONCE):
+            self.ask("server1", f"{number}.web.connect.consul")
+        watched = [server.listeners.dns.cache.watched()]
+        server.context.store.watches.wake_in_steps({table("acl-tokens")})  # only the first step
+        watched.append(server.listeners.dns.cache.watched())
+        self.assertEqual(watched, [4 * WOKEN_AT_ONCE + 1, 0])
+        self.ask("server1", "web.service.consul")
+        self.put("/v1/acl/policy", Name="none", Rules='service "web" { policy = "deny" }')
+        token = json.loads(
+            self.cluster["server1"].ask("GET", "/v1/acl/token/self", "", {"X-Consul-Token": DNS_TOKEN}).body
+        )
+        self.put(f"/v1/acl/token/{token['AccessorID']}", Policies=[{"Name": "dns"}, {"Name": "none"}])
+        for agent in ("client1", "server1"):
+            self.assertEqual(self.ask(agent, "web.service.consul").rcode, NXDOMAIN)

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries
 from tests.dns.asking import Asking, question, responses, show
 from txconsul.codec.json import decode as decode_json
-from txconsul.dns.cache import AnswerCache
+from txconsul.dns.cache import WATCHES_MAX, AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, EDNS, NOERROR, NXDOMAIN, SERVFAIL
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.records.catalog.prepared_queries import (
@@ -190,6 +190,14 @@ class QueryTests(SynchronousTestCase):
         for _ in range(10):
             reply = self.asking.ask("near.query.consul", size=1232, options=[subnet])
             self.assertEqual(reply.answer[0].data, (b"\n\0\0\2",))
+
+    def test_manyClients(self) -> None:
+        """The request of each client is watched, but the watches do not add up."""
+        self.put("all")
+        for number in range(3 * WATCHES_MAX):
+            subnet = (CLIENT_SUBNET, b"\0\1\x18\0\n\0" + bytes([number]))
+            self.assertEqual(len(self.asking.answers("all.query.consul", size=1232, options=[subnet])), 2)
+            self.assertLessEqual(len(self.asking.served.store.watches), WATCHES_MAX + 1)
 
     def test_subnets(self) -> None:
         """The address of a client subnet is padded with zeros; an invalid one is ignored."""

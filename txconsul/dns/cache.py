@@ -26,10 +26,11 @@ VARIANTS = 16
 REFRESH_TURNS = 64
 #: Forms for which an entry keeps responses.
 FORMS_MAX = 8
+#: Watches of one entry; with more, it is made anew. Each client of a prepared query makes another request.
+WATCHES_MAX = 4 * VARIANTS
 
-#: Bytes in memory, beside those of the content: of an entry with its watch, of a response, of bytes in a list, and
-#: of a reference to an instance.
-_ENTRY_BYTES, _RESPONSE_BYTES, _ITEM_BYTES, _ROW_BYTES = 1350, 230, 45, 8
+#: Bytes in memory, beside those of the content: of an entry, a watch, a response, bytes in a list, and a reference.
+_ENTRY_BYTES, _WATCH_BYTES, _RESPONSE_BYTES, _ITEM_BYTES, _ROW_BYTES = 750, 700, 230, 45, 8
 #: Bytes of a header without the ID.
 _HEADER_BYTES = HEADER_BYTES - 2
 #: The start of an SRV record in the answer to a question.
@@ -181,6 +182,9 @@ class AnswerCache:
         for watched, _ in watches:
             reads = [read for read in reads if read not in watched]
         if reads:
+            if len(watches) >= WATCHES_MAX:
+                self._remove(key)
+                return False
             if self._unwatch_permissions is None:
                 self._unwatch_permissions = self._door.watch((), self._on_permissions_changed)
             unwatch = self._door.watch(reads, lambda: self._remove(key))
@@ -190,7 +194,7 @@ class AnswerCache:
         entry.watches = watches
         if instances is not None:
             entry.instances = instances
-            self._grow(entry, len(instances) * _ROW_BYTES)
+        self._grow(entry, len(reads) * _WATCH_BYTES + len(instances or ()) * _ROW_BYTES)
         return True
 
     def _on_permissions_changed(self) -> None:

@@ -21,6 +21,7 @@ from txconsul.dns.message import (
     Message,
     Question,
     decode,
+    decode_question,
     read_options,
 )
 
@@ -57,17 +58,23 @@ class Query(msgspec.Struct):
     A valid query.
 
     @ivar question: its encoded name, type and class.
-    @ivar decoded: the same, decoded.
     @ivar client_address: empty if it is unknown.
     @ivar started: when it was received, for the metrics.
     """
 
     packet: bytes
     question: bytes
-    decoded: Question
     form: Form
     client_address: str
     started: float
+    _decoded: Question | None = None
+
+    @property
+    def decoded(self) -> Question:
+        """The question. It is decoded only if it is needed."""
+        decoded = self._decoded = self._decoded or decode_question(self.question)
+        assert decoded is not None
+        return decoded
 
 
 def is_supported(message: Message) -> bool:

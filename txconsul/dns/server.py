@@ -137,15 +137,16 @@ class DNSServer:
         """
         started = self.times.seconds()
         question, form = split_query(packet, udp)
-        entry = None if form is None else self.cache.get(question)
-        if form is not None and entry is not None and entry.watches is not None:
-            cached = entry.response(question, form)
-            if cached is not None:
+        if form is not None:
+            entry = self.cache.get(question)
+            if entry is None:
+                if (decoded := decode_question(question)) is not None:
+                    return self._respond_to(Query(packet, question, form, client_address, started, decoded), None)
+            elif entry.watches is not None and (cached := entry.response(question, form)):
                 self.times.measure(question, started)
                 return packet[:2] + cached
-        decoded = decode_question(question)
-        if form is not None and decoded is not None:
-            return self._respond_to(Query(packet, question, decoded, form, client_address, started), entry)
+            else:
+                return self._respond_to(Query(packet, question, form, client_address, started), entry)
         try:
             return self._respond_to_unusual(packet, udp, client_address, started)
         except Malformed as error:
@@ -164,7 +165,7 @@ class DNSServer:
         if form.edns is not None and form.edns.version:
             return packet[:2] + encode(refusal(decoded, form, BADVERS))[2:]
         question = encode_question(decoded)
-        query = Query(packet, question, decoded, form, client_address, started)
+        query = Query(packet, question, form, client_address, started, decoded)
         return self._respond_to(query, self.cache.get(question))
 
     def _respond_to(self, query: Query, entry: Entry | None) -> bytes | Deferred[bytes]:
