@@ -6,9 +6,19 @@ import gc
 from collections.abc import Callable
 from typing import Any
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.garbage_collector import BLOCKS, FREED_ROWS, ROWS, THRESHOLDS, GarbageCollector, configure_collector
+from txconsul.agent.garbage_collector import (
+    BLOCKS,
+    COUNT_SECONDS,
+    ROWS,
+    THRESHOLDS,
+    UNFROZEN_MAX,
+    GarbageCollector,
+    PeriodicFreezer,
+    configure_collector,
+)
 from txconsul.testing import MemoryCluster
 
 TIMES = 5
@@ -50,15 +60,21 @@ class FreezerTests(SynchronousTestCase):
         self.freezer.wrote(ROWS)
         self.assertEqual(self.frozen, 2)
 
-    def test_freeing(self) -> None:
-        """While rows are freed, new objects are collected and frozen although the process does not grow."""
-        generations: list[int] = []
-        freezer = GarbageCollector(lambda: self.allocated, self.freeze, generations.append)
-        freezer.freed(FREED_ROWS - 1)
-        self.assertEqual((generations, self.frozen), ([], 0))
-        for _ in range(2):
-            freezer.freed(1)
-            self.assertEqual((generations, self.frozen), ([1], 1))
+    def test_periodic(self) -> None:
+        """Many new objects are frozen, but only by a process that has worked."""
+        self.addCleanup(gc.unfreeze)
+        gc.freeze()
+        clock, cpu_seconds = Clock(), [0.0]
+        freezer = PeriodicFreezer(clock, lambda: cpu_seconds[0])
+        freezer.startService()
+        objects: list[list[int]] = []
+        for count, work_seconds, is_frozen in ((100, 1.0, False), (UNFROZEN_MAX, 0.0, False), (1, 1.0, True)):
+            objects += [[] for _ in range(count)]
+            cpu_seconds[0] += work_seconds
+            clock.advance(COUNT_SECONDS)
+            self.assertEqual(all(young is not objects[0] for young in gc.get_objects()), is_frozen)
+        freezer.stopService()
+        self.assertEqual(clock.getDelayedCalls(), [])
 
     def test_calmed(self) -> None:
         """The process's collector looks rarely, and not at what was there before."""

@@ -39,7 +39,6 @@ class Environment:
     @ivar collector_callbacks: called by the garbage collector, like C{gc.callbacks}. A simulated process has its own
         list.
     @ivar wrote: called with the number of rows that the state store wrote; see L{GarbageCollector}.
-    @ivar freed: likewise, with the number of rows of long replies that were freed.
     """
 
     random: Random
@@ -54,7 +53,6 @@ class Environment:
     wrote: Callable[[int], object] = lambda rows: None
     environment: Mapping[str, str] = field(default_factory=dict)
     busy_seconds: Callable[[], float] = lambda: 0.0
-    freed: Callable[[int], object] = lambda rows: None
 
     def now_utc(self) -> float:
         """The time of day, in seconds since 1970."""
@@ -91,11 +89,4 @@ def this_process() -> Environment:
         configure_collector(freezer)
         return raise_file_limit()
 
-    return replace(
-        shared_process(),
-        begin=begin,
-        notify=notify,
-        collector_callbacks=gc.callbacks,
-        wrote=freezer.wrote,
-        freed=freezer.freed,
-    )
+    return replace(shared_process(), begin=begin, notify=notify, collector_callbacks=gc.callbacks, wrote=freezer.wrote)

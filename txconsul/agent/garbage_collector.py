@@ -9,7 +9,13 @@ from __future__ import annotations
 
 import gc
 import sys
+import time
 from collections.abc import Callable
+
+from twisted.application.service import Service
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.driver import Alarm
 
 #: The thresholds of C{gc.set_threshold}. With Python's default of 700, a server with 256 clients spends a quarter of
 #: the CPU time of a write on collections.
@@ -18,8 +24,10 @@ THRESHOLDS = (10_000, 1, 1)
 BLOCKS = 30_000
 #: Rows written between two checks of the memory of the process.
 ROWS = 10_000
-#: Rows of long lists that are freed between two collections. Each has some objects that the collector counts.
-FREED_ROWS = 1000
+#: Seconds between two counts of the objects that are not frozen, and the CPU time that must have passed.
+COUNT_SECONDS, COUNT_CPU_SECONDS = 0.1, 0.02
+#: So many objects take about 5 ms to collect.
+UNFROZEN_MAX = 15_000
 
 
 class GarbageCollector:
@@ -31,21 +39,16 @@ class GarbageCollector:
     """
 
     def __init__(
-        self,
-        allocated: Callable[[], int] = sys.getallocatedblocks,
-        freeze: Callable[[], object] = gc.freeze,
-        collect: Callable[[int], object] = gc.collect,
+        self, allocated: Callable[[], int] = sys.getallocatedblocks, freeze: Callable[[], object] = gc.freeze
     ) -> None:
         """
         @param allocated: returns the number of memory blocks of the process.
         @param freeze: excludes all live objects from collections.
-        @param collect: collects a generation and the younger ones.
         """
         self._allocated = allocated
         self._freeze = freeze
-        self._collect = collect
         self._before = allocated()
-        self._rows = self._freed_rows = 0
+        self._rows = 0
 
     def wrote(self, rows: int) -> None:
         """
@@ -55,18 +58,6 @@ class GarbageCollector:
         self._rows += rows
         if self._rows >= ROWS:
             self._check_growth()
-
-    def freed(self, rows: int) -> None:
-        """
-        Count rows that were freed in bulk. Python's thresholds, and the growth of the process, count new objects minus
-        freed ones. So while one long reply is freed, all objects of the next would wait for a single long collection.
-        """
-        self._freed_rows += rows
-        if self._freed_rows >= FREED_ROWS:
-            self._freed_rows = 0
-            self._collect(1)
-            self._freeze()
-            self._before = self._allocated()
 
     def on_collection(self, phase: str, info: dict[str, int]) -> None:
         """A callback for C{gc.callbacks}."""
@@ -81,6 +72,37 @@ class GarbageCollector:
             self._before = now
         else:
             self._before = min(self._before, now)
+
+
+class PeriodicFreezer(Service):
+    """
+    Collects and freezes objects when there are many that are not frozen, although the process does not grow.
+
+    Python's thresholds count new objects minus freed ones. A full cache frees an object for each new one, and one long
+    reply is freed while the next is decoded. All new objects would wait for a single collection of 130 ms.
+    """
+
+    def __init__(self, clock: IReactorTime, cpu_seconds: Callable[[], float] = time.thread_time) -> None:
+        self._alarm = Alarm(clock, self._count_objects)
+        self._cpu_seconds = cpu_seconds
+        self._counted_at = 0.0
+
+    def startService(self) -> None:
+        super().startService()
+        self._alarm.start(COUNT_SECONDS)
+
+    def stopService(self) -> None:
+        super().stopService()
+        self._alarm.cancel()
+
+    def _count_objects(self) -> None:
+        self._alarm.start(COUNT_SECONDS)
+        if self._cpu_seconds() - self._counted_at < COUNT_CPU_SECONDS:
+            return
+        if len(gc.get_objects()) > UNFROZEN_MAX:
+            gc.collect()
+            gc.freeze()
+        self._counted_at = self._cpu_seconds()
 
 
 def configure_collector(freezer: GarbageCollector) -> None:

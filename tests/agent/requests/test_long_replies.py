@@ -20,8 +20,7 @@ class FreeingTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(long_replies, "SLICE_SECONDS", 0.0)
         self.clock = Clock()
-        self.reported: list[int] = []
-        self.replies = LongReplies(self.clock, self.reported.append)
+        self.replies = LongReplies(self.clock)
         self.freed = 0
 
     def decoded(self) -> list[Any]:
@@ -49,7 +48,6 @@ class FreeingTests(SynchronousTestCase):
             call.func()
             counts.append(self.freed)
         self.assertEqual((counts[:3], counts[-1]), ([0, 50, 100], LONG_ROWS))
-        self.assertEqual(sum(self.reported), LONG_ROWS)
 
     def test_inUse(self) -> None:
         """A list stays whole as long as there is a reference, also that of an iterator."""

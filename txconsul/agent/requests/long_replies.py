@@ -7,7 +7,7 @@ each long list is kept here, and the list is emptied step by step when that is t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from sys import getrefcount
 
 from twisted.internet.defer import Deferred
@@ -37,9 +37,7 @@ def _reference_counts(lists: list[list[object]]) -> list[int]:
 class LongReplies:
     """Decodes the long RPC replies of one agent, and frees their rows, in time slices."""
 
-    def __init__(self, clock: IReactorTime, freed: Callable[[int], object] = lambda rows: None) -> None:
-        """@param freed: called with the number of rows after each step that frees some."""
-        self._freed = freed
+    def __init__(self, clock: IReactorTime) -> None:
         self._slices = TimeSlicer(clock, SLICE_SECONDS)
         #: Freeing does not wait behind decoding, or memory would grow under load.
         self._freeing = TimeSlicer(clock, SLICE_SECONDS)
@@ -76,11 +74,11 @@ class LongReplies:
         self._lists = [rows for rows, count in counted if count > _UNUSED]
         if self._lists:
             self._alarm.start(LOOK_SECONDS)
-        self._freeing.run(self._clear_in_steps([rows for rows, count in counted if count == _UNUSED]))
+        self._freeing.run(_clear_in_steps([rows for rows, count in counted if count == _UNUSED]))
 
-    def _clear_in_steps(self, lists: list[list[object]]) -> Iterator[None]:
-        for rows in lists:
-            while rows:
-                del rows[-_STEP_ROWS:]
-                self._freed(_STEP_ROWS)
-                yield
+
+def _clear_in_steps(lists: list[list[object]]) -> Iterator[None]:
+    for rows in lists:
+        while rows:
+            del rows[-_STEP_ROWS:]
+            yield

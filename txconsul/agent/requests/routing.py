@@ -64,13 +64,11 @@ class Routing(Service):
         random: Random,
         leader_address: Callable[[], str],
         metrics: Metrics | None = None,
-        freed: Callable[[int], object] = lambda rows: None,
     ) -> None:
         """
         @param dialer: opens connections to server ports.
         @param pools: their member events are followed.
         @param leader_address: returns the Raft address of this datacenter's leader; empty while there is none.
-        @param freed: see L{LongReplies}.
         """
         self._configuration = configuration
         self._pools = pools
@@ -88,7 +86,7 @@ class Routing(Service):
             idle_seconds=IDLE_SECONDS if configuration.server else _CLIENT_IDLE_SECONDS,
             urgent_methods=_URGENT_METHODS,
         )
-        self._long_replies = LongReplies(network.clock, freed)
+        self._long_replies = LongReplies(network.clock)
         self.forwarder = Forwarder(
             self.calls,
             self.router,
