@@ -3,7 +3,8 @@ Linearizable reads at a follower (Raft dissertation 6.4): it asks the leader for
 there, and reads its own state.
 
 One request is in flight at a time. It serves only the reads that arrived before it was sent: the index of an earlier
-request may lack a write that was acknowledged since.
+request may lack a write that was acknowledged since. A request costs the leader as much as several forwarded
+reads, so a busy server waits a moment until its clients have sent their next reads.
 """
 
 from __future__ import annotations
@@ -30,6 +31,10 @@ BEHIND_SECONDS = 0.25
 CHECK_SECONDS = 1.0
 #: A server that is behind for this long forwards its blocking queries too.
 WATCH_BEHIND_SECONDS = 3.0
+#: If at least this many reads were waiting when a read index arrived, the next request waits for as many, but at most
+#: for these seconds.
+GATHER_READS_MIN = 8
+GATHER_SECONDS = 0.002
 #: Seconds of one turn for the reads that may be served.
 _TURN_SECONDS = 0.004
 
@@ -62,6 +67,8 @@ class ReadIndexes(Service, Observer):
         #: The reads for the next request, and whether any of them is consistent.
         self._next: list[Deferred[bool]] = []
         self._consistent = False
+        #: How many reads the next request waits for.
+        self._expected = 0
         self._sending: IDelayedCall | None = None
         self._request: Deferred[ReadIndex] | None = None
         #: The last read index that was not applied in time.
@@ -125,9 +132,16 @@ class ReadIndexes(Service, Observer):
     def _add(self) -> Deferred[bool]:
         read: Deferred[bool] = Deferred()
         self._next.append(read)
-        if self._request is None and self._sending is None:
-            self._sending = self._clock.callLater(0, self._send)
+        if self._sending is None:
+            self._schedule_request()
+        elif len(self._next) == self._expected:
+            self._sending.reset(0)
         return read
+
+    def _schedule_request(self) -> None:
+        if self._next and self._request is None and self._sending is None:
+            seconds = GATHER_SECONDS if len(self._next) < self._expected else 0
+            self._sending = self._clock.callLater(seconds, self._send)
 
     def _take_next(self) -> list[Deferred[bool]]:
         reads, self._next, self._consistent = self._next, [], False
@@ -148,13 +162,14 @@ class ReadIndexes(Service, Observer):
     def _on_index(self, index: ReadIndex, reads: list[Deferred[bool]], started: float) -> None:
         self._request = None
         self._request_time.add((self._clock.seconds() - started) * 1000)
-        if self._next:
-            self._sending = self._clock.callLater(0, self._send)
+        waiting = len(reads) + len(self._next)
+        self._expected = waiting if waiting >= GATHER_READS_MIN else 0
         if self._consensus.applied_index >= index.index:
             self._release(reads, index)
-            return
-        applied = self._consensus.reach(index.index, index.term).addTimeout(BEHIND_SECONDS, self._clock)
-        applied.addCallbacks(lambda _: self._release(reads, index), lambda _: self._on_behind(reads, index))
+        else:
+            applied = self._consensus.reach(index.index, index.term).addTimeout(BEHIND_SECONDS, self._clock)
+            applied.addCallbacks(lambda _: self._release(reads, index), lambda _: self._on_behind(reads, index))
+        self._schedule_request()
 
     def _on_behind(self, reads: list[Deferred[bool]], index: ReadIndex) -> None:
         if index.term == self._consensus.term:
