@@ -30,7 +30,7 @@ request = function() return wrk.format("GET", "/v1/kv/app/" .. math.random(0, {l
 
 def start(datacenter: Datacenter, keys: int) -> tuple[SecuredAgent, SecuredAgent, SecuredAgent]:
     """Start the servers and write the keys. @return: the leader, a follower and the replica."""
-    settings = {"performance": {"raft_multiplier": 1}, "limits": {"http_max_conns_per_client": 10_000}}
+    settings = {"limits": {"http_max_conns_per_client": 10_000}}
     voters = [datacenter.add_agent(VOTERS, server=True, **settings) for _ in range(VOTERS)]
     replica = datacenter.add_agent(VOTERS, server=True, read_replica=True, bootstrap_expect=0, **settings)
     api = datacenter.connect(replica)

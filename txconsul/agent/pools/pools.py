@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from base64 import b64decode
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
 
@@ -119,6 +119,7 @@ class Pools(MultiService):
         self._opened = False
         self._opening: Deferred[object] = succeed(None)
         self._node_id = node_id
+        self._tls_tags = tls_tags(configuration)
         self.wan_rules = WANRules(configuration.datacenter)
         lan_tags = waiting_replica_tags if is_new_replica else server_tags if configuration.server else client_tags
         self.lan = self._pool(
@@ -269,8 +270,8 @@ class Pools(MultiService):
 
     def is_lost(self, *, wan: bool = False) -> bool:
         """
-        Return whether no other server is alive in a pool that this agent has not left. A single server needs no other
-        in its datacenter.
+        Return whether no other server is alive in a pool that this agent has not left. Read replicas do not count. A
+        single server needs no other in its datacenter.
         """
         configuration, pool = self._configuration, self.wan if wan else self.lan
         if (
@@ -282,7 +283,7 @@ class Pools(MultiService):
         others = (
             member for member in pool.core.members if member.status is Status.ALIVE and member.name != pool.core.name
         )
-        return all(server_of(member) is None for member in others)
+        return all(server is None or server.read_replica for server in map(server_of, others))
 
     # ---- commands ----
 
@@ -349,19 +350,22 @@ class Pools(MultiService):
         requests = [pool.force_leave(member, prune=prune) for pool, member in matches]
         return Deferred.fromCoroutine(_wait_for_all(requests))
 
-    def announce_server(self, configuration: Configuration) -> None:
+    def announce_server(self) -> None:
         """Give a new read replica the tags of a server, so that the leader adds it to the Raft group."""
-        self.lan.change_tags(server_tags(configuration, self._node_id))
+        self._change_tags(self.lan, server_tags(self._configuration, self._node_id))
 
     def change_tls(self, configuration: Configuration) -> None:
         """Update the tag for this server's TLS."""
+        self._tls_tags = tls_tags(configuration)
         for pool in (self.lan, self.wan):
-            if pool is None or pool.node is None:
-                continue
-            tags = {name: value for name, value in pool.core.tags.items() if name != "use_tls"}
-            tags |= tls_tags(configuration)
-            if tags != pool.core.tags:
-                pool.change_tags(tags)
+            if pool is not None and pool.node is not None:
+                self._change_tags(pool, pool.core.tags)
+
+    def _change_tags(self, pool: GossipPool, tags: Mapping[str, str]) -> None:
+        """Use these tags in a pool, with the present one for TLS."""
+        tags = {name: value for name, value in tags.items() if name != "use_tls"} | self._tls_tags
+        if tags != pool.core.tags:
+            pool.change_tags(tags)
 
     async def leave(self) -> None:
         """Leave the pools, first the WAN pool: the agents of the datacenter switch to other servers after that."""

@@ -135,7 +135,7 @@ class ServerDelegate(MultiService):
             self.server.consensus,
             network.clock,
         )
-        self._replica = ReadReplica(configuration, pools, group.parts, network.clock)
+        self._replica = ReadReplica(pools, group.parts, network.clock)
         if configuration.read_replica:
             self._replica.setServiceParent(self)
         elif configuration.bootstrap_expect > 1:
@@ -201,7 +201,6 @@ class ServerDelegate(MultiService):
         return [
             reloadable_snapshots(self.server.consensus),
             reloading.at_once(self._pools.change_tls),
-            reloading.at_once(self._replica.change),
             reloading.at_once(lambda _: self.port.port.close_anonymous_connections()),
             reloading.at_once(self.port.change),
             reloading.at_once(self.rate_limiters.change),

@@ -15,7 +15,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel
@@ -55,15 +54,8 @@ class ReadReplica(Service):
 
     _log = Logger("txconsul.agent")
 
-    def __init__(
-        self,
-        configuration: Configuration,
-        pools: Pools,
-        servers: Callable[[], Iterable[ServerParts]],
-        clock: IReactorTime,
-    ) -> None:
+    def __init__(self, pools: Pools, servers: Callable[[], Iterable[ServerParts]], clock: IReactorTime) -> None:
         """@param servers: returns the servers that gossip knows."""
-        self._configuration = configuration
         self._pools = pools
         self._servers = servers
         self._clock = clock
@@ -78,10 +70,6 @@ class ReadReplica(Service):
         """Stop looking."""
         super().stopService()
         cancel(self._next_check)
-
-    def change(self, configuration: Configuration) -> None:
-        """Use a reloaded configuration for the tags."""
-        self._configuration = configuration
 
     def member_changed(self, member: Member) -> None:
         """Gossip reports a change of a member of the LAN pool."""
@@ -120,4 +108,4 @@ class ReadReplica(Service):
             self._check_within(REMIND_SECONDS)
         else:
             self._log.info("All servers support read replicas, joining them")
-            self._pools.announce_server(self._configuration)
+            self._pools.announce_server()

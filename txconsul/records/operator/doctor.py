@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Annotated
 
-from txconsul.records.base import OMIT_JSON, Duration, Record
+from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Duration, Record
 
 #: The purpose of the certificate that only the leader reports.
 MESH_ROOT = "root certificate of the service mesh"
@@ -86,7 +86,7 @@ class AgentReport(Record, frozen=True):
     partial: bool = False
     lan_transport: str = ""
     unencrypted_wan: tuple[str, ...] = ()
-    read_replica: Annotated[bool, OMIT_JSON] = False
+    read_replica: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
 
 
 class SilentServer(Record, frozen=True):
