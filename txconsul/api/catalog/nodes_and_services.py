@@ -371,15 +371,15 @@ class NoStreamingServer(Unavailable):
 
 
 def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]:
-    action = _reads(catalog.health_service_nodes, prepare, _render_health, meta_on_error=False, cached=True)["GET"]
+    action = reads(catalog.health_service_nodes, prepare, _render_health, cached=True, rename=rename_service)
 
-    def serve(api: API, call: Call, request: Request) -> object:
+    def serve_cached(api: API, call: Call, request: Request) -> object:
         if not (call.prepared.options.use_cache and _uses_streaming(api, call)):
             return action.serve(api, call, request)
         deferred: Deferred[Any] = maybeDeferred(action.serve, api, call, request)
         return deferred.addErrback(_translate_stream_error)
 
-    return {"GET": action._replace(serve=serve, rename=rename_service)}
+    return {"GET": action._replace(variants=(("cached", action._replace(serve=serve_cached)),))}
 
 
 def _translate_stream_error(failure: Failure) -> Failure:
