@@ -17,6 +17,7 @@ from txconsul.errors import MethodNotAllowed, TxconsulError
 from txconsul.http.response import Response
 from txconsul.http.streaming import slices
 from txconsul.language.duration import SECOND
+from txconsul.records.query import DEFAULT
 
 if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
@@ -99,7 +100,7 @@ def cache_head(cached: CacheStatus) -> bytes:
 
 def consistency_head(options: QueryOptions, result: ReadResponse[object]) -> bytes:
     """The header line with the consistency mode of a read."""
-    return _CONSISTENCY_HEADS[consistency_mode(options, result)]
+    return _CONSISTENCY_HEADS["leader" if options is DEFAULT else consistency_mode(options, result)]
 
 
 def consistency_mode(options: QueryOptions, result: ReadResponse[object]) -> str:

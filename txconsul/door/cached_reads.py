@@ -12,6 +12,7 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Generator, Hashable, Iterator, Sized
 from functools import partial
 from itertools import islice
+from operator import itemgetter
 from os.path import commonprefix
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -47,6 +48,8 @@ _DROP_STEPS_MAX = 40
 #: If a read checks more names than this, a token needs the permission for their common prefix to share the view.
 _NAMES_MAX = 32
 
+_CATALOG_READS = frozenset({("read", "node"), ("read", "service")})
+_VERB_AND_TYPE = itemgetter(0, 1)
 _ANY = Shape(Kind.ANY, object, False)
 
 #: What a read needs: verbs and types of resources, each with some names or with a prefix.
@@ -62,6 +65,7 @@ class View:
     @ivar derived: renderings and other things that were made from the value, by their form; see L{keep}.
     @ivar filtered: whether rows were left out for the tokens that share this view.
     @ivar needs: the permissions that a token needs to share it.
+    @ivar needs_catalog: whether it is enough to read all nodes and services.
     @ivar size: about how many bytes it takes, with what is derived.
     @ivar waiters: the requests that wait for the value; None when it is there.
     @ivar on_growth: called with the size of each derived thing.
@@ -73,6 +77,7 @@ class View:
         "filtered",
         "index",
         "needs",
+        "needs_catalog",
         "on_growth",
         "size",
         "value",
@@ -86,6 +91,7 @@ class View:
         self.derived: dict[Hashable, Any] = {}
         self.filtered = False
         self.needs: _Needs = ()
+        self.needs_catalog = False
         self.size = len(value) * _ROW_BYTES
         self.waiters: list[Deferred[View]] | None = None
         self.wait: Wait | None = None
@@ -258,7 +264,7 @@ class Views:
                 return self._read_filtered(endpoint, request, authorizer, run_steps)
             index = view.index
         if view.waiters is None:
-            if decision is None or _grants(decision, view.needs):
+            if decision is None or (view.needs_catalog and authorizer.reads_catalog) or _grants(decision, view.needs):
                 return index, view.value, view, False
             return self._read_filtered(endpoint, request, authorizer, run_steps)
 
@@ -333,6 +339,7 @@ class Views:
         view.filtered = authorizer.filtered
         if type(authorizer) is _RecordingAuthorizer:
             view.needs = authorizer.needs()
+            view.needs_catalog = _CATALOG_READS.issuperset(map(_VERB_AND_TYPE, view.needs))
         waiting, view.waiters = view.waiters, None
         view.on_growth(view, len(view.value) * _ROW_BYTES)
         for waiter in waiting or ():

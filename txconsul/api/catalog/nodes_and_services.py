@@ -65,7 +65,7 @@ from txconsul.records.catalog.requests import (
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
-from txconsul.records.query import NOWHERE
+from txconsul.records.query import DEFAULT, NOWHERE
 
 Part = TypeVar("Part", bound=Record | None)
 Change = TypeVar("Change", RegisterRequest, DeregisterRequest, AssignServiceManualVIPsRequest)
@@ -135,7 +135,7 @@ def _catalog_instances_json(instances: Iterable[ServiceNode]) -> Iterable[Servic
 def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
     head = _consistency_head(call, result)
     to_json = _health_json
-    if _uses_streaming(api, call):
+    if call.prepared.options is not DEFAULT and _uses_streaming(api, call):
         if result.streamed or api.settings.is_server:
             head = head.replace(_BLOCKING, _STREAMING)
         to_json = _streamed_health_json
@@ -144,8 +144,11 @@ def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
         if call.prepared.connect and call.prepared.service_tags:
             tagged = [instance for instance in result.value if _has_tags(instance.service, call.prepared.service_tags)]
             result = msgspec.structs.replace(result, value=tagged, view=None)
-    converter = translating_converter(api.settings, call.prepared.datacenter, to_json)
-    return responses.view_response(api, call, result, converter, head)
+    if api.settings.translate_wan_addrs:
+        return responses.view_response(
+            api, call, result, translating_converter(api.settings, call.prepared.datacenter, to_json), head
+        )
+    return responses.view_response(api, call, result, to_json, head)
 
 
 def _uses_streaming(api: API, call: Call) -> bool:

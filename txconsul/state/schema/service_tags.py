@@ -7,6 +7,7 @@ each name are cached until one of its instances changes.
 
 from __future__ import annotations
 
+from bisect import bisect_left, insort
 from collections.abc import Iterator
 
 from txconsul.records.catalog.services import NodeService
@@ -26,8 +27,8 @@ class ServiceTags:
     def __init__(self, services: Services) -> None:
         self._services = services
         self._tags_by_name: dict[str, list[str]] = {}
-        #: The sorted names; None if they must be sorted again.
-        self._names: list[str] | None = []
+        #: The names, sorted.
+        self._names: list[str] = []
         #: Name in lower case -> the spellings of its instances.
         self._spellings: dict[str, list[str]] = {}
         self._changed: set[str] = set()
@@ -45,18 +46,12 @@ class ServiceTags:
         for name in [*self._changed]:
             yield from self._renew_in_steps(name)
             yield
-        if self._names is None:
-            self._names = sorted(self._tags_by_name)
-            yield
 
     def all(self) -> dict[str, list[str]]:
         """C{name -> tags}, sorted by name; the tags without duplicates, in the order of the instances."""
         for name in [*self._changed]:
             self._renew(name)
-        tags_by_name = self._tags_by_name
-        if self._names is None:
-            self._names = sorted(tags_by_name)
-        return {name: tags_by_name[name] for name in self._names}
+        return dict(zip(self._names, map(self._tags_by_name.__getitem__, self._names), strict=True))
 
     def _renew(self, name: str) -> None:
         for _ in self._renew_in_steps(name):
@@ -86,4 +81,7 @@ class ServiceTags:
             self._spellings[name] = list(tags)
             tags_by_name.update((spelling, list(service_tags)) for spelling, service_tags in tags.items())
         if before != list(tags):
-            self._names = None
+            for spelling in before:
+                del self._names[bisect_left(self._names, spelling)]
+            for spelling in tags:
+                insort(self._names, spelling)
