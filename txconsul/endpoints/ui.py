@@ -69,7 +69,8 @@ def _view_index(store: Store, request: DCSpecificRequest) -> int:
 def node_rows(nodes: Iterable[NodeInfo]) -> list[Row]:
     """Convert nodes, such as those that another server returned, to the rows of the UI's list."""
     by_name = {info.node: info for info in nodes}
-    return [Row(name, by_name.get) for name in by_name]
+    # A row is made once. So the nodes are freed with their rows, and not all with the last one.
+    return [Row(name, by_name.pop) for name in by_name]
 
 
 class ServiceRows(Summaries):
