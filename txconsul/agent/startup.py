@@ -17,6 +17,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.agent import Agent
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.environment import Environment, this_process
+from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.server.backends import configured_backend
@@ -144,6 +145,7 @@ def assemble(
     network = DirectNetwork(reactor, early=early)
     agent = open_agent(configuration, reactor, network, this_process(), on_failure, on_left, reread, change_log_level)
     LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
+    PeriodicFreezer(reactor).setServiceParent(agent)
     return agent
 
 
