@@ -134,7 +134,7 @@ class ResultCacheTests(SynchronousTestCase):
         assert last.view is not None
         last.view.rendering("json", lambda value: b"x")
         self.assertEqual(len(self.cache), 2)
-        self.call([instance(number) for number in range(100)])
+        self.assertIsNone(self.call([instance(number) for number in range(100)]).view)
         self.assertEqual((len(self.cache), self.start().validator), (1, NO_CHUNKS))
 
     def test_replacedDuringCall(self) -> None:

@@ -132,7 +132,10 @@ def _add_size(weak_view: ref[View], size: int) -> None:
 
 
 class _RecordingAuthorizer(Authorizer):
-    """Permits everything, and records what was checked. Each token with these permissions gets the same result."""
+    """
+    Permits everything, and records what was checked. Each token with these permissions gets the same result, so a
+    cached read must use nothing of a token but these methods and C{default}.
+    """
 
     reads_all: bool = False
     reads_catalog: bool = False

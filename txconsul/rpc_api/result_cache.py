@@ -93,15 +93,16 @@ class ResultCache:
         self._results.move_to_end(key)
         return result
 
-    def add(self, key: _Key, manifest: bytes, chunks: dict[bytes, tuple[Any, int]], value: Any) -> _Result:
-        """Replace the result of a request. The new one is not cached if it is too large."""
+    def add(self, key: _Key, manifest: bytes, chunks: dict[bytes, tuple[Any, int]], value: Any) -> _Result | None:
+        """Replace the result of a request; None if the new one is too large to be cached."""
         self.drop(key)
         result = _Result(manifest, chunks, View(value, partial(self._on_growth, key)))
         view = result.view
         view.size += VIEW_BYTES + len(key[1]) + len(key[2] or "") + sum([size for _, size in chunks.values()])
-        if view.size <= self._bytes_max // 2 and len(manifest) <= MANIFEST_BYTES_MAX:
-            self._results[key] = result
-            self._add_size(view.size)
+        if view.size > self._bytes_max // 2 or len(manifest) > MANIFEST_BYTES_MAX:
+            return None
+        self._results[key] = result
+        self._add_size(view.size)
         return result
 
     def drop(self, key: _Key) -> None:
@@ -181,8 +182,10 @@ class PendingRead:
             chunks[digest] = chunk
             add_rows(chunk[0])
             yield
-        view = (self._cache.find(key, manifest) or self._cache.add(key, manifest, chunks, value)).view
-        return replace(metadata, value=view.value, view=view)
+        result = self._cache.find(key, manifest) or self._cache.add(key, manifest, chunks, value)
+        if result is None:
+            return replace(metadata, value=value)
+        return replace(metadata, value=result.view.value, view=result.view)
 
 
 class _BlockingRead(PendingRead):
