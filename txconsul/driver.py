@@ -89,6 +89,11 @@ class Alarm:
             self._call.cancel()
             self._call = None
 
+    def close(self) -> None:
+        """Cancel it for good. This ends the reference cycle with its owner, which a frozen object would keep."""
+        self.cancel()
+        self._ring = lambda: None
+
     def _schedule_call(self, deadline: float) -> None:
         self._call_at = deadline
         self._call = self._clock.callLater(max(0.0, deadline - self._clock.seconds()), self._on_timer)
