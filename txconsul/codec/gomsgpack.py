@@ -269,12 +269,13 @@ def _bind_converter(
     """
     Bind the function for a nested record. Its first call compiles it, and puts the result in its own place.
 
-    A record that contains its own class keeps an indirect call. Python's stack is the limit of its nesting, and a
-    leader must not accept deeper commands than servers of earlier releases can decode.
+    A record that contains its own class is decoded by an indirect call. Python's stack is the limit of its nesting, and
+    a leader must not accept deeper commands than servers of earlier releases can decode.
     """
 
     def compile_and_convert(value: T) -> U:
-        convert = LazyConverter(compile, record) if _contains(record, record, set()) else compile(record)
+        is_indirect = compile == from_wire and _contains(record, record, set())
+        convert = LazyConverter(compile, record) if is_indirect else compile(record)
         names[name] = convert
         return convert(value)
 

@@ -126,7 +126,11 @@ class Index(Generic[K, R]):
                 if not keys_of_name:
                     del rows[name]
             return
-        old, new = () if before is None else self._names(key, before), self._names(key, after)
+        if before is None:
+            for name in self._names(key, after):
+                rows.setdefault(name, {})[key] = None
+            return
+        old, new = self._names(key, before), self._names(key, after)
         if old == new:
             return
         old_names, new_names = (set(old), set(new)) if len(old) + len(new) > _FEW_NAMES else (old, new)
