@@ -64,6 +64,11 @@ class Reads:
         """Add a read that must see everything up to C{index}."""
         self._new.append((ticket, index))
 
+    @property
+    def in_round(self) -> bool:
+        """Whether reads wait for a round that has started."""
+        return bool(self._in_round)
+
     def wants_round(self) -> bool:
         """
         Whether to start a round of heartbeats: reads wait, and no round is running. Reads that arrive during a round

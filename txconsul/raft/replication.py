@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import IntEnum
+from operator import attrgetter
 from random import Random
 
 import msgspec
@@ -70,6 +71,9 @@ class Progress(msgspec.Struct, eq=False):
     pause_until: float = float("-inf")
     refused_at: int = -1
     has_space: bool = True
+
+
+_MATCH, _CONTACT, _ROUND, _HAS_SPACE = map(attrgetter, ("match", "contact", "round", "has_space"))
 
 
 class DiskWatch:
@@ -144,6 +148,7 @@ class Leadership:
         self._rng = rng
         self._emit = emit
         self._voters = members.voters
+        self._voting_followers: list[Progress] = []
         self._since = now
         self._quorum_contact = float("-inf")
         self.reconfigure(now)
@@ -168,6 +173,7 @@ class Leadership:
         if self._voters != self._members.voters:
             self._voters = self._members.voters
             self._since = now
+        self._voting_followers = [progress for id, progress in self.progress.items() if id in self._voters]
         self._renew_lease()
         self._count_space()
 
@@ -176,11 +182,13 @@ class Leadership:
         if progress.mode is Mode.PIPELINE:
             self._append(progress, self._timing.entries_max, now)
 
-    def quorum(self, mine: float, theirs: dict[str, float]) -> float:
+    def quorum(self, mine: float, value_of: Callable[[Progress], float]) -> float:
         """The greatest value that a majority of the voters has reached (Raft 5.3)."""
-        voters = self._members.voters
-        values = sorted((mine if id == self.id else theirs.get(id, float("-inf")) for id in voters), reverse=True)
-        return values[len(values) // 2] if values else float("-inf")
+        values = [*map(value_of, self._voting_followers)]
+        if self.id in self._voters:
+            values.append(mine)
+        values.sort()
+        return values[(len(values) - 1) // 2] if values else float("-inf")
 
     # ---- commitment ----
 
@@ -190,7 +198,7 @@ class Leadership:
         must not lose them.
         """
         durable = self._log.durable
-        value = self.quorum(durable, {id: progress.match for id, progress in self.progress.items()})
+        value = self.quorum(durable, _MATCH)
         return int(max(min(value, durable), 0))
 
     def is_slowed_by_disk(self, now: float) -> bool:
@@ -199,9 +207,7 @@ class Leadership:
         without this server. Then another leader would be better.
         """
         durable = self._log.durable
-        return self.disk.stalled_for(now) > self._timing.lease and durable < self.quorum(
-            float("-inf"), {id: progress.match for id, progress in self.progress.items()}
-        )
+        return self.disk.stalled_for(now) > self._timing.lease and durable < self.quorum(float("-inf"), _MATCH)
 
     def may_commit(self, index: int) -> bool:
         """
@@ -217,8 +223,7 @@ class Leadership:
             self._count_space()
 
     def _count_space(self) -> None:
-        space = {id: float(progress.has_space) for id, progress in self.progress.items()}
-        self.no_space = self.quorum(1.0, space) < 1.0
+        self.no_space = self.quorum(1.0, _HAS_SPACE) < 1.0
 
     # ---- the lease ----
 
@@ -233,8 +238,7 @@ class Leadership:
             self._renew_lease()
 
     def _renew_lease(self) -> None:
-        contacts = {id: progress.contact for id, progress in self.progress.items()}
-        self._quorum_contact = self.quorum(float("inf"), contacts)
+        self._quorum_contact = self.quorum(float("inf"), _CONTACT)
         self.lease_until = self._quorum_contact + self._timing.lease
 
     def lease_valid(self, now: float) -> bool:
@@ -248,7 +252,7 @@ class Leadership:
 
     def confirmed_round(self) -> int:
         """The newest round that a majority has replied to."""
-        value = self.quorum(self._rounds.next, {id: progress.round for id, progress in self.progress.items()})
+        value = self.quorum(self._rounds.next, _ROUND)
         return int(max(value, 0))
 
     # ---- sending ----

@@ -287,7 +287,7 @@ class ServerState:
         index = leadership.majority_match()
         if leadership.may_commit(index):
             self._commit_to(index, now)
-        if self._leadership is not None:
+        if self._leadership is not None and leadership.reads.in_round:
             for ticket, read_index in leadership.reads.confirmed(leadership.confirmed_round(), self.log.commit):
                 self._emit(ReadReady(ticket, read_index))
 
