@@ -44,6 +44,8 @@ class Committing:
 
     leader_id = "id-a"
     obstacle = ""
+    term = 1
+    is_restoring = False
     leader_address = "127.0.0.1:8300"
     configuration = Configuration(servers=(Server(id="id-a", address="127.0.0.1:8300"),))
 
@@ -56,6 +58,11 @@ class Committing:
         self.waiting: list[object] | None = []
         self.leased = True
         self.contact = 0.0
+
+    @property
+    def applied_index(self) -> int:
+        """Every entry is applied at once."""
+        return self.last_index
 
     def propose(self, data: bytes, record: object) -> Deferred[Any]:
         """Apply the command immediately."""
@@ -106,6 +113,10 @@ class NobodyLooks:
     def last_index(self, id: str) -> int:
         """No server has reported its index."""
         return 0
+
+    def is_read_replica(self, id: str) -> bool:
+        """No server is one."""
+        return False
 
     def reply(self) -> AutopilotHealthReply:
         """Return an empty health report."""

@@ -244,6 +244,7 @@ FREE = {
     "Status.Peers": "the same",
     "Status.Ping": "it says nothing",
     "Status.RaftStats": "servers ask each other how far they are",
+    "Status.ReadIndex": "the same; the follower checks the tokens of its reads",
     "UI.Versions": "it is asked by this agent alone, to complete what may be seen",
 }
 
