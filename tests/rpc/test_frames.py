@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Iterator
+from itertools import product
 from typing import Any
-from weakref import ref
 
 from twisted.internet.defer import CancelledError, Deferred
 
@@ -14,7 +14,7 @@ from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError,
 from txconsul.rpc import frame_server, frames
 from txconsul.rpc.frame_server import SILENT_SECONDS_MAX, serve_frames
 from txconsul.rpc.frames import BODY_BYTES_MAX, HEADER, WINDOW_STEP
-from txconsul.rpc.pool import IDLE_SECONDS
+from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.yamux.connection import WRITE_TIMEOUT
 
@@ -58,7 +58,7 @@ class FrameCase(WireCase):
 
     def serve(self, method: str, body: bytes, source: str) -> Any:
         if method == "Test.Long":
-            return self.make_pieces(fails=bool(body))
+            return self.make_pieces(fails=body == b"fail")
         if method == "Test.Large":
             return PIECE * int(body)
         return super().serve(method, body, source)
@@ -134,17 +134,6 @@ class CallTests(FrameCase):
         self.assertEqual({str(self.failureResultOf(response, CallLost).value) for response in waits}, {"EOF"})
         self.assertEqual(self.cancelled, 40)
         self.successResultOf(self.call("Test.Echo"))
-
-    def test_noCycle(self) -> None:
-        """The server's side of a closed connection is freed without the garbage collector, which may skip it."""
-        self.call("Test.Wait").addErrback(lambda _: None)
-        (connection,) = map(ref, self.calling.active)
-        self.addCleanup(gc.enable)
-        gc.disable()
-        self.pool.give_up(PEER)
-        self.settle()
-        self.waiting.clear()
-        self.assertIsNone(connection())
 
     def test_serverWithoutFrames(self) -> None:
         """A server that was downgraded closes the connection. The call was not sent, so even a write is repeated."""
@@ -346,3 +335,27 @@ class FaultyClientTests(FrameCase):
         self.assertEqual(self.cancelled, 0)
         self.settle(10.0)
         self.assertEqual((self.cancelled, self.connections), (1, 0))
+
+
+class CycleTests(FrameCase):
+    """Long-lived objects are frozen, so that the garbage collector would never free a cycle of them."""
+
+    def test_connections(self) -> None:
+        """Closed streams and connections of both kinds leave none, on either side."""
+        gc.collect()
+        self.addCleanup(gc.enable)
+        gc.disable()
+        for framed, close in product((False, True), (self.port.stop, lambda: self.pool.give_up(PEER))):
+            for method in ("Test.Wait", *["Test.Echo"] * (IDLE_STREAMS_MAX + 1)):
+                self.pool.call(PEER, method, b"\x80", framed=framed).addErrback(lambda failure: None)
+            self.settle()
+            close()
+            self.settle()
+        self.waiting.clear()
+        self.addCleanup(gc.garbage.clear)
+        self.addCleanup(gc.set_debug, 0)
+        gc.set_debug(gc.DEBUG_SAVEALL)
+        gc.collect()
+        # The simulated network has cycles of its own, which keep the protocol of a client.
+        modules = {type(garbage).__module__.removeprefix("txconsul.") for garbage in gc.garbage}
+        self.assertEqual(modules & {"rpc.call_server", "rpc.frame_server", "rpc.link", "yamux.stream"}, set())

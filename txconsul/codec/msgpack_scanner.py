@@ -42,6 +42,8 @@ class MessageScanner:
     @ivar held: received bytes that were not returned yet.
     """
 
+    __slots__ = ("_base", "_begin", "_copies", "_data", "_scanner", "bytes_max")
+
     def __init__(self, bytes_max: int, copies: bool = True) -> None:
         """
         @param bytes_max: the largest message; a larger one is refused as soon as this much has arrived.

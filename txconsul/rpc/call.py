@@ -131,6 +131,8 @@ class _Reader:
 class RequestReader(_Reader):
     """Reads the requests of one stream."""
 
+    __slots__ = ()
+
     def __init__(self, bytes_max: int = REQUEST_BYTES_MAX) -> None:
         super().__init__(bytes_max)
 
@@ -154,6 +156,8 @@ class RequestReader(_Reader):
 
 class ReplyReader(_Reader):
     """Reads the responses of one stream."""
+
+    __slots__ = ()
 
     def __init__(self, bytes_max: int = MESSAGE_BYTES_MAX) -> None:
         super().__init__(bytes_max, copies=False)

@@ -10,7 +10,7 @@ Source: docs/internals/wire/rpc.md, section 3 and 4; Go's net/rpc for the handli
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IPushProducer, IReactorTime
@@ -50,8 +50,6 @@ PIECES_SECONDS_MAX = 0.002
 REFUSING_SECONDS = 0.1
 #: Seconds between two checks whether calls are pending, while the server stops.
 _POLL_SECONDS = 0.01
-
-T = TypeVar("T")
 
 _log = Logger()
 
@@ -112,14 +110,9 @@ class CallServer:
         """Count a response that is not ready or not completely sent. L{finish} waits for these."""
         self._pending += 1
 
-    def remove_pending(self, result: T) -> T:
-        """
-        A response that L{add_pending} has counted is complete.
-
-        @return: the argument, so that this can be a callback.
-        """
+    def remove_pending(self) -> None:
+        """A response that L{add_pending} has counted is complete."""
         self._pending -= 1
-        return result
 
     async def finish(self, seconds: float) -> None:
         """
@@ -361,15 +354,16 @@ class _StreamHandler:
             return
         self._pending_response = response
         server.add_pending()
-        response.addBoth(server.remove_pending)
-        response.addCallbacks(self._on_response, self._on_failure, callbackArgs=(request,), errbackArgs=(request,))
+        response.addBoth(self._on_result, request)
 
-    def _on_response(self, body: Body, request: call.Request) -> None:
+    def _on_result(self, result: Body | Failure, request: call.Request) -> None:
+        self._server.remove_pending()
         self._pending_response = None
-        if self._over:
-            return
-        self._reply(request, body)
-        self._serve()
+        if isinstance(result, Failure):
+            self._on_failure(result, request)
+        elif not self._over:
+            self._reply(request, result)
+            self._serve()
 
     def _reply(self, request: call.Request, body: Body) -> None:
         self._server.requests.add()
@@ -414,7 +408,6 @@ class _StreamHandler:
                 self._channel.write(piece)
 
     def _on_failure(self, failure: Failure, request: call.Request) -> None:
-        self._pending_response = None
         if self._over:
             return
         text = self._server.report_failure(failure, request.method, self._origin.peer)
@@ -436,7 +429,7 @@ class _StreamHandler:
     def _drop_pieces(self) -> None:
         if self._pieces is not None:
             self._pieces = None
-            self._server.remove_pending(None)
+            self._server.remove_pending()
 
     def _finish(self) -> None:
         self._over = True

@@ -125,8 +125,9 @@ class _ClientConnection(FrameConnection):
         self._keepalive.start(KEEPALIVE_INTERVAL)
 
     def on_closed(self, why: str) -> None:
-        self._keepalive.cancel()
+        self._keepalive.close()
         self._closed(why)
+        del self.on_frame, self._closed  # a cycle that the garbage collector has frozen is never freed
 
     def _on_keepalive(self) -> None:
         if self._pinged_at is None:

@@ -179,7 +179,7 @@ class _ServerConnection(FrameConnection):
             self._reply(response, number, method)
 
     def _on_result(self, result: Body | Failure, number: int, method: str, response: Deferred[Body]) -> None:
-        self._server.remove_pending(None)
+        self._server.remove_pending()
         if self._calls.get(number) is not response:  # it was cancelled
             return
         if isinstance(result, Failure):
@@ -225,7 +225,7 @@ class _ServerConnection(FrameConnection):
         state = self._calls.pop(number, None)
         if isinstance(state, _LongReply):
             self._stalled.pop(number, None)
-            self._server.remove_pending(None)
+            self._server.remove_pending()
             if state.unread:
                 self._server.unread.give(self._host, state.unread)
         elif state is not None:

@@ -209,7 +209,6 @@ class FrameConnection(TimeoutMixin, Protocol):
         self.setTimeout(None)
         if not self.is_closed:
             self._end("connection lost")
-        del self.transport  # this object may be in a reference cycle
 
     def timeoutConnection(self) -> None:
         """See L{TimeoutMixin}: nothing could be sent in time."""

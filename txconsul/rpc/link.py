@@ -213,7 +213,7 @@ class Link(ABC):
         self._over = True
         self._problem = error
         self._is_ready = False
-        self._idle_alarm.cancel()
+        self._idle_alarm.close()
         self._pool.remove(self)
         for pending_call in self._waiting.take():
             pending_call.fail(error)

@@ -34,6 +34,12 @@ UNSENT_BYTES_MAX = 16 << 20
 _log = Logger("txconsul.rpc")
 
 
+def _release_if_over(stream: Stream) -> None:
+    """End the reference cycle between a closed stream and its receiver."""
+    if stream.over:
+        stream.receiver = None
+
+
 @implementer(IPushProducer)
 class Multiplex(TimeoutMixin, BaseProtocol):
     """
@@ -103,6 +109,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     def end(self, stream: Stream) -> None:
         """End this side's direction of a stream."""
         self.session.end(stream, self._clock.seconds())
+        _release_if_over(stream)
         self.schedule_drain()
 
     def reset(self, stream: Stream) -> None:
@@ -205,9 +212,11 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         elif type(output) is Ended:
             if output.stream.receiver is not None:
                 output.stream.receiver.ended()
+                _release_if_over(output.stream)
         elif type(output) is Flushed:
             if output.stream.receiver is not None:
                 output.stream.receiver.flushed()
+                _release_if_over(output.stream)
         elif type(output) is Broken:
             receiver, output.stream.receiver = output.stream.receiver, None
             if receiver is not None:
@@ -242,7 +251,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
 
     def _close(self, why: str) -> None:
         """The session has ended. Close the connection when all data is sent, or after a timeout."""
-        self._alarm.cancel()
+        self._alarm.close()
         if not self._closing:
             self._closing = True
             self.transport.unregisterProducer()
@@ -253,6 +262,8 @@ class Multiplex(TimeoutMixin, BaseProtocol):
                 if not self.is_congested:
                     self.setTimeout(WRITE_TIMEOUT)
         self._closed(why)
+        # These refer to the owner of this object. A cycle that the garbage collector has frozen is never freed.
+        del self._accept, self._gone_away, self._closed
 
     def timeoutConnection(self) -> None:
         """See L{TimeoutMixin}: the other side does not read."""

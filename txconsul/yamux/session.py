@@ -454,9 +454,9 @@ class Session:
         unsent, frames = stream.unsent, self._frames
         waited = bool(unsent)
         while unsent and stream.send_window:
-            data = unsent.popleft()
+            data = unsent.pop(0)
             if len(data) > stream.send_window:
-                unsent.appendleft(data[stream.send_window :])
+                unsent.insert(0, data[stream.send_window :])
                 data = data[: stream.send_window]
             stream.send_window -= len(data)
             frames += (_HEADER.pack(0, _DATA, 0, stream.id, len(data)), data)

@@ -6,7 +6,6 @@ Source: docs/internals/wire/rpc.md, section 2; hashicorp/yamux, spec.md.
 
 from __future__ import annotations
 
-from collections import deque
 from enum import Enum
 from typing import Protocol
 
@@ -74,7 +73,8 @@ class Stream(msgspec.Struct, eq=False):
     @ivar send_window: bytes that this side may send now.
     @ivar receive_window: bytes that the other side may send now.
     @ivar consumed: bytes that were handled, but are not yet part of a window update.
-    @ivar unsent: data that waits for a window, or for the stream to be announced.
+    @ivar unsent: data that waits for a window, or for the stream to be announced. It has few pieces, and
+        an empty deque would triple the size of a stream.
     @ivar ending: send FIN after the unsent data.
     @ivar announced: the first frame of the stream was sent or received.
     @ivar acknowledged: both sides know the stream. Before that, a stream that was opened here has a timeout.
@@ -86,7 +86,7 @@ class Stream(msgspec.Struct, eq=False):
     send_window: int = INITIAL_WINDOW
     receive_window: int = INITIAL_WINDOW
     consumed: int = 0
-    unsent: deque[bytes] = msgspec.field(default_factory=deque)
+    unsent: list[bytes] = msgspec.field(default_factory=list)
     ending: bool = False
     announced: bool = False
     acknowledged: bool = False
