@@ -38,6 +38,17 @@ class FreeingTests(SynchronousTestCase):
         rows: list[Any] = self.replies.decode(steps()).value
         return rows
 
+    def test_sameListTwice(self) -> None:
+        """A cached list that two replies return is freed, too."""
+
+        def steps(rows: list[Any]) -> Steps[ReadResponse]:
+            yield from ()
+            return ReadResponse(1, rows)
+
+        self.replies.decode(steps(self.decoded()))
+        self.clock.advance(LOOK_SECONDS)
+        self.assertEqual(self.freed, LONG_ROWS)
+
     def test_inSteps(self) -> None:
         """A list that nothing uses is freed in several turns. No timer remains."""
         self.decoded()

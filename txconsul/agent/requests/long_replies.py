@@ -65,7 +65,8 @@ class LongReplies:
         if type(rows) is list and len(rows) >= LONG_ROWS and not self._is_stopped:
             if not self._lists:
                 self._alarm.start(LOOK_SECONDS)
-            self._lists.append(rows)
+            if not any(tracked is rows for tracked in self._lists):  # replies may share a cached result
+                self._lists.append(rows)
         return reply
 
     def _free_unused_lists(self) -> None:
