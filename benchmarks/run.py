@@ -51,6 +51,7 @@ BENCHMARKS = (
     Benchmark("server", "--seconds 3", "--seconds 1 --only kv-put,dns,watchers", 35, compares=True),
     Benchmark("cluster", "--seconds 3", "--seconds 1 --only follower-put", 35, compares=True),
     Benchmark("scale", "", "--agents 25 --seconds 1", 180, compares=True),
+    Benchmark("read_replicas", "", "--seconds 1 --keys 100", 35),
     Benchmark("failover", "--kills 12", "--kills 1", 60),
     Benchmark("long_requests", "", "--scale 0.01 --only catalog --only list", 200),
     Benchmark("startup", "", "--keys 1000", 15),
