@@ -77,6 +77,9 @@ class Door:
         self.waiting.append(Deferred(self._cancel))
         return self.waiting[-1]
 
+    def check(self, method: str, context: object) -> None:
+        """There are no limits."""
+
     def watch(self, calls: object, callback: object) -> None:
         """Permissions do not change."""
 

@@ -194,7 +194,11 @@ class RateLimiter:
         self._on = [limit.check for limit in self._limits if limit.on]
         self.call = self._call_within_limits if self._on else self._door.call
 
-    def _call_within_limits(self, method: str, request: object, context: Context) -> object:
+    def check(self, method: str, context: Context) -> None:
+        """Count a request that is served without a call; see L{RateLimit.check}."""
         for check in self._on:
             check(method, context)
+
+    def _call_within_limits(self, method: str, request: object, context: Context) -> object:
+        self.check(method, context)
         return self._door.call(method, request, context)

@@ -38,8 +38,8 @@ from txconsul.rpc_api.service_versions import Version
 CHECK_SECONDS = 2.0
 #: After a check of all tokens, the next one waits this long for each token, even if ACLs change.
 PAUSE_SECONDS_PER_TOKEN = 0.0002
-#: Seconds without a leader after which txconsul's agents must use another server.
-LEADERLESS_SECONDS = 5.0
+#: Seconds without a leader after which txconsul's agents must use another server. An election takes less.
+LEADERLESS_SECONDS = 15.0
 #: Seconds between two looks whether a server that has just started has caught up.
 CATCH_UP_SECONDS = 0.2
 
@@ -48,6 +48,8 @@ _HEALTH = {
     events.TOPICS.values_by_name["ServiceHealth"].number: False,
     events.TOPICS.values_by_name["ServiceHealthConnect"].number: True,
 }
+
+_COUNTED = Context(source="subscription")
 
 _Response = ReadResponse[Iterable[CheckServiceNode]]
 #: The request, and its token if it is forwarded.
@@ -61,10 +63,13 @@ class Reset(Aborted):
 
 
 class WatchedDoor(Protocol):
-    """The methods of L{txconsul.door.dispatcher.Door} that are needed here."""
+    """The methods of L{txconsul.door.rate_limits.RateLimiter} that are needed here."""
 
     def call(self, method: str, request: object, context: Context) -> _Response | Deferred[_Response]:
         """Call a method."""
+
+    def check(self, method: str, context: Context) -> None:
+        """Count a request against the rate limits."""
 
     def watch(self, calls: Iterable[tuple[str, object]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """Call back when a response may have changed; without calls, when permissions may have."""
@@ -102,6 +107,7 @@ class HealthSubscriptions:
         Subscribe to a service.
 
         @raise BadRequest: the request is malformed, or its topic is not supported.
+        @raise TxconsulError: it exceeds a rate limit, or this server has had no leader for long.
         """
         try:
             message = events.decode_request(body)
@@ -127,6 +133,8 @@ class HealthSubscriptions:
         service = self.services.get(key)
         if service is None:
             service = self.services[key] = _Service(self, key)
+        else:  # the first subscriber is counted by its query
+            self.door.check(catalog.health_service_nodes.name, _COUNTED)
         subscriber = _Subscriber(service, self._token(message.Token), stream, message.Index, digest)
         subscriber.token.subscribers.add(subscriber)
         service.add(subscriber)
@@ -364,7 +372,7 @@ class _Service:
     def _work(self) -> Steps[None]:
         """Handle responses and subscribers until none is left. Only this changes the version."""
         try:
-            if self._is_open and not self._index and self._waiting is None:
+            if not self._index and self._waiting is None and (yield from self._has_valid_token()):
                 self._watch()
             while self._is_open and (self._response is not None or (self._due and self._version.index)):
                 response, self._response = self._response, None
@@ -395,20 +403,39 @@ class _Service:
                 self.update(subscriber)
             yield
 
-    def _send_messages(self, subscriber: _Subscriber) -> Steps[None]:
+    def _has_valid_token(self) -> Steps[bool]:
+        """Whether the query is worth starting. Subscribers with unknown tokens cause no work."""
+        while self._due and self._is_open:
+            subscriber = self._due.pop()
+            subscriber.is_due = False
+            if not self._server.status.caught_up or self._authorize(subscriber) is not None:
+                self.update(subscriber)
+                return True
+            yield
+        return False
+
+    def _authorize(self, subscriber: _Subscriber) -> Authorizer | None:
+        """Return the present permissions; None if the call was ended, or is updated when they are known."""
         try:
-            authorizer = subscriber.token.resolve(self._server) if self.is_local else ALLOW_ALL
-            version = yield from self._readable_version(subscriber.token, authorizer)
+            return subscriber.token.resolve(self._server) if self.is_local else ALLOW_ALL
         except TokenUnresolved as error:
             error.known.addCallbacks(
                 lambda _: self.update(subscriber), lambda failure: subscriber.stream.fail(failure.value)
             )
         except TxconsulError as error:
             subscriber.stream.fail(error)
-        else:
-            yield from subscriber.send(
-                version, version.is_filtered and (authorizer.reports_filtered or not self.is_local)
-            )
+        return None
+
+    def _send_messages(self, subscriber: _Subscriber) -> Steps[None]:
+        authorizer = self._authorize(subscriber)
+        if authorizer is None:
+            return
+        try:
+            version = yield from self._readable_version(subscriber.token, authorizer)
+        except PermissionDenied as error:
+            subscriber.stream.fail(error)
+            return
+        yield from subscriber.send(version, version.is_filtered and (authorizer.reports_filtered or not self.is_local))
 
     def _readable_version(self, token: _Token, authorizer: Authorizer) -> Steps[Version]:
         """

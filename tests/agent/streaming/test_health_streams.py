@@ -8,9 +8,9 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.streaming import health_streams, selection, subscription
+from txconsul.agent.streaming import connections, health_streams, selection, subscription
 from txconsul.agent.streaming.health_streams import IDLE_SECONDS, HealthStreams
-from txconsul.rpc_api import subscribe_events
+from txconsul.rpc_api import service_versions, subscribe_events
 from txconsul.rpc_api.service_versions import Version
 from txconsul.testing import MemoryAgent, MemoryCluster, Response
 
@@ -240,6 +240,14 @@ class LifetimeTests(StreamsTestCase):
             self.assertEqual(backend(self.get("index=1", path="service/consul")), "streaming")
             patch.restore()
 
+    def test_manySelections(self) -> None:
+        """Beyond a limit, requests with other filters are sent as blocking queries."""
+        self.patch(subscription, "SELECTIONS_MAX", 1)
+        self.start()
+        waiting = [self.watch(), self.watch("passing")]
+        self.register("c")
+        self.assertEqual([self.outcome(one)[1] for one in waiting], ["streaming", "blocking-query"])
+
     def test_lostServer(self) -> None:
         """Another server continues without a snapshot, and the waiting request does not notice."""
         for silent in (False, True):
@@ -260,7 +268,7 @@ class LifetimeTests(StreamsTestCase):
         waiting = self.watch()
         server = self.subscribed_server()
         self.cluster.part([server.name], [other.name for other in self.cluster.servers if other is not server])
-        self.cluster.advance(30)
+        self.cluster.advance(40)
         self.register("c")
         self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "streaming"))
         self.cluster.mend()
@@ -391,8 +399,8 @@ class PermissionTests(StreamsTestCase):
         refused, hidden, allowed = [self.get("index=1", secret, "connect/web") for secret in secrets]
         self.assertEqual((refused.status, nodes(hidden), nodes(allowed)), (403, [], ["a"]))
 
-    def test_earlierRelease(self) -> None:
-        """A server without summaries checks the token only for events, so only these are trusted."""
+    def without_summaries(self) -> None:
+        """Make the server respond like an earlier release."""
         decode = subscribe_events.decode_request
 
         def without_digest(body: bytes) -> object:
@@ -401,7 +409,34 @@ class PermissionTests(StreamsTestCase):
             return request
 
         self.patch(subscribe_events, "decode_request", without_digest)
+
+    def test_earlierRelease(self) -> None:
+        """A server without summaries checks the token only for events, so only these are trusted."""
+        self.without_summaries()
         self.assertEqual(self.outcome(self.request("index=1")), (["a", "b"], "blocking-query"))
-        waiting = self.watch()
-        self.register("c")
-        self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "streaming"))
+        archive = self.put("snapshot", method="GET").body
+        for _ in range(2):
+            waiting = self.watch()
+            self.register("c")
+            self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "streaming"))
+            self.put("snapshot", archive)
+            self.cluster.advance(1)
+
+    def test_splitChange(self) -> None:
+        """A change that takes several messages is visible at once, also from a server without summaries."""
+        self.patch(service_versions, "BATCH_BYTES", 400)
+        self.patch(subscribe_events, "BATCH_BYTES_MAX", 400)
+        self.patch(connections.Connections, "batch_bytes_max", 400)
+        self.patch(subscription, "INBOX_BYTES_MAX", 1)
+        for name in ("x", "y"):
+            waiting = self.watch(f"filter=Service.Port=={ord(name)}")
+            services = [{"ID": f"{name}{number}", "Service": "web", "Port": ord(name)} for number in range(20)]
+            self.put("txn", [{"Service": {"Verb": "set", "Node": "a", "Service": one}} for one in services])
+            self.assertEqual(self.outcome(waiting), (["a"] * 20, "streaming"))
+            self.without_summaries()
+            self.cluster.advance(2 * IDLE_SECONDS + 1)
+
+    def test_unknownToken(self) -> None:
+        """An unknown token is refused before the server reads the service."""
+        encoded = self.count_calls(subscribe_events, "encode_update")
+        self.assertEqual((self.get("index=1", ROOT.replace("7", "8")).status, encoded), (403, []))

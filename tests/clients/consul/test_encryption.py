@@ -50,7 +50,10 @@ class MixedTests(EncryptedTestCase):
         client = self.agent("theirs", program=self.theirs, encrypt=GOSSIP_KEY)
         self.together(server, client)
         self.snapshot(client)
-        # it follows health by gRPC with TLS
+        self.follows_health(client)
+
+    def follows_health(self, client: RealAgent) -> None:
+        """A client agent follows the health of a service by gRPC with TLS."""
         self.assertEqual(client.ask("PUT", "agent/service/register", '{"Name": "web", "Port": 80}')[0], 200)
         self.comes(lambda: len(client.ask("GET", "health/service/web?cached")[1]), 1)
         self.assertEqual(client.ask("PUT", "agent/service/deregister/web")[0], 200)
@@ -63,6 +66,7 @@ class MixedTests(EncryptedTestCase):
         client = self.agent("ours", encrypt=GOSSIP_KEY)
         self.together(server, client)
         self.snapshot(client)
+        self.follows_health(client)
 
     def test_datacenters(self) -> None:
         """A datacenter of ours and one of Consul forward requests to each other, and verify the server names."""

@@ -29,6 +29,8 @@ from txconsul.serf.server_members import ServerParts
 
 #: Seconds for which a server is not used after it has said that it offers no subscriptions.
 UNSUPPORTED_SECONDS = 300.0
+#: The same if it has closed a new connection without a word, which may also be due to a limit.
+REFUSED_SECONDS = 5.0
 
 
 class Connections:
@@ -115,3 +117,5 @@ class Connections:
             del self._current[server.address]
         if not channel.connected:
             dialing.cancel()
+        elif not channel.has_settings:
+            self._unsupported_until[server.address] = self._clock.seconds() + REFUSED_SECONDS

@@ -43,8 +43,8 @@ if TYPE_CHECKING:
 
 #: A subscription ends after this many seconds without a request, or up to twice as many.
 IDLE_SECONDS = 60.0
-#: The most subscriptions, and about how many bytes they may take. Beyond that, idle ones end, and if that is not
-#: enough, other services are read by blocking queries.
+#: The most subscriptions, and about how many bytes they may take. Beyond that, idle ones end and cached results
+#: are dropped. If that is not enough, other services are read by blocking queries.
 SUBSCRIPTIONS_MAX = 16384
 BYTES_MAX = 256 << 20
 #: The least seconds between two searches for idle subscriptions.
@@ -207,6 +207,10 @@ class HealthStreams(Service):
             for subscription in sorted(idle, key=attrgetter("used_at")):
                 if not subscription.waiting and (self._is_full or subscription.used_at + IDLE_SECONDS <= now):
                     subscription.close()
+                    yield
+            for subscription in [*self._subscriptions.values()]:
+                if self.size > BYTES_MAX:
+                    subscription.drop_views()
                     yield
 
         if self._subscriptions:

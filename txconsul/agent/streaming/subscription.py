@@ -48,6 +48,8 @@ SNAPSHOT_SECONDS = 3.0
 NEXT_PART_SECONDS = 0.5
 #: The most selections without waiting requests. The least recently used ones are removed.
 IDLE_SELECTIONS_MAX = 16
+#: The most selections. Requests that need another one are sent as blocking queries.
+SELECTIONS_MAX = 256
 #: While more received bytes are not decoded, the server must wait.
 INBOX_BYTES_MAX = 1 << 16
 
@@ -136,6 +138,8 @@ class Subscription:
         self._groups: dict[Hashable, _Group] = {}
         #: The highest index that clients may have got, unless the leader has confirmed a lower one.
         self._highest_index = 0
+        #: Whether ACLs filtered the last response to a blocking query. Events say that only in a summary.
+        self._was_filtered = False
 
         self._connections: Connections | None = None
         self._server: ServerParts | None = None
@@ -166,6 +170,8 @@ class Subscription:
         @raise BadExpression: the request's filter is not valid.
         """
         group = self._group(request, keeps)
+        if group is None:
+            return self._shared.query(request, context)
         waiter = _Waiter(group, request, context)
         response = waiter.response = Deferred(lambda _: self._on_cancel(waiter))
         waiter.timer = self._shared.clock.callLater(seconds, self._on_timeout, waiter)
@@ -180,16 +186,23 @@ class Subscription:
                 self._respond(waiter, False)
         return response
 
-    def _group(self, request: ServiceSpecificRequest, keeps: bool) -> _Group:
+    def _group(self, request: ServiceSpecificRequest, keeps: bool) -> _Group | None:
         key = (selection_key(request), keeps)
         group = self._groups.pop(key, None)
         if group is None:
-            group = _Group(Selection(request, self._on_growth), keeps)
             idle = [other for other, known in self._groups.items() if not known.waiters]
             for other in idle[:-IDLE_SELECTIONS_MAX]:
                 self._groups.pop(other).selection.drop_view()
+            if len(self._groups) >= SELECTIONS_MAX:
+                return None
+            group = _Group(Selection(request, self._on_growth), keeps)
         self._groups[key] = group
         return group
+
+    def drop_views(self) -> None:
+        """Free the results and their renderings. They are made again when they are needed."""
+        for group in self._groups.values():
+            group.selection.drop_view()
 
     def _is_due(self, waiter: _Waiter) -> bool:
         min_index = waiter.request.options.min_query_index
@@ -225,21 +238,20 @@ class Subscription:
         """
         index, options = self._instances.index, waiter.request.options
         waiter.group.is_unseen = False
-        if not (is_fresh or self._follows_permissions):
-            self._query(waiter, 0.0, options.allow_stale, None)
-        elif index < self._highest_index:
-            self._query(waiter, 0.0, False, self._response(waiter))
-        elif index < options.min_query_index:
-            self._query(waiter, 0.0, options.allow_stale, self._response(waiter))
+        response = self._response(waiter) if is_fresh or self._follows_permissions else None
+        if index < self._highest_index:  # only the leader knows whether the server is behind, or the state was restored
+            self._query(waiter, 0.0, False, response)
+        elif response is None or index < options.min_query_index:
+            self._query(waiter, 0.0, options.allow_stale, response)
         else:
             self._remove(waiter)
-            waiter.response.callback(self._response(waiter))
+            waiter.response.callback(response)
 
     def _response(self, waiter: _Waiter) -> Response:
         view, summary = waiter.group.selection.view, self._instances.summary
         assert view is not None
         instances = cast("list[CheckServiceNode]", view.value)
-        hidden = summary is not None and summary.is_filtered
+        hidden = self._was_filtered if summary is None else summary.is_filtered
         return ReadResponse(self._instances.index, instances, view=view, hidden=hidden, streamed=True)
 
     @property
@@ -249,7 +261,11 @@ class Subscription:
         summary = self._instances.summary
         if not self._server.has_acls:
             return True
-        return self._server.release == _NO_RELEASE if summary is None else summary.follows_permissions
+        return self._is_consul if summary is None else summary.follows_permissions
+
+    @property
+    def _is_consul(self) -> bool:
+        return self._server is not None and self._server.release == _NO_RELEASE
 
     # ---- blocking queries instead ----
 
@@ -265,17 +281,17 @@ class Subscription:
         """
 
         def on_response(response: Response) -> Response:
-            if streamed is None or response.index > streamed.index:
-                return response
-            if self._instances.index == streamed.index:
-                self._highest_index = streamed.index
-            return streamed
+            self._was_filtered = response.hidden
+            if not allow_stale and response.index < self._highest_index == highest_index:
+                self._highest_index = max(response.index, self._instances.index)
+            return response if streamed is None or response.index > streamed.index else streamed
 
         def pass_on(result: Response | Failure) -> None:
             if not waiter.response.called:
                 waiter.response.callback(result)
 
         self._remove(waiter)
+        highest_index = self._highest_index
         wait = max(int(seconds * SECOND), _NANOSECONDS_MIN) if waiter.request.options.min_query_index else 0
         options = replace(waiter.request.options, allow_stale=allow_stale, max_query_time=wait)
         waiter.query = maybeDeferred(self._shared.query, replace(waiter.request, options=options), waiter.context)
@@ -316,9 +332,9 @@ class Subscription:
             self.close()
             return
         (request, token), summary = self.key, self._instances.summary
-        if not token and server.has_acls and server.release == _NO_RELEASE:
-            token = ANONYMOUS_SECRET  # by this name, Consul finds the subscription when that token changes
         self._server = server
+        if not token and server.has_acls and self._is_consul:
+            token = ANONYMOUS_SECRET  # by this name, Consul finds the subscription when that token changes
         try:
             self._call = connections.subscribe(server, request, token, summary.digest if summary else 0, self)
         except ValueError:  # protobuf needs UTF-8
@@ -398,7 +414,11 @@ class Subscription:
                 yield from instances.add(event)
                 if call is not self._call or instances.in_snapshot or (self._has_summaries and event.summary is None):
                     continue
-                if event.summary is None and len(message) > self._connections.batch_bytes_max // 2:
+                if (
+                    event.summary is None
+                    and len(message) > self._connections.batch_bytes_max // 2
+                    and not self._is_consul
+                ):
                     self._next_part = self._shared.clock.callLater(NEXT_PART_SECONDS, self._on_no_next_part)
                     continue
             yield from self._commit()
