@@ -89,7 +89,13 @@ def _render(api: API, call: Call, result: ReadResponse[object]) -> Response:
 
 
 def _render_services(api: API, call: Call, result: ReadResponse[dict[str, list[str]]]) -> Response:
-    return responses.view_response(api, call, result, PlainMap, _consistency_head(call, result))
+    return responses.view_response(api, call, result, _services_json, _consistency_head(call, result))
+
+
+def _services_json(services: dict[str, list[str]]) -> PlainMap:
+    """Sort the services by name. Consul's servers send them in any order."""
+    names = sorted(services)
+    return PlainMap(zip(names, map(services.__getitem__, names), strict=True))
 
 
 def _render_nodes(api: API, call: Call, result: ReadResponse[Iterable[Node]]) -> Response:
