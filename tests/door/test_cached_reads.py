@@ -267,6 +267,15 @@ class BoundsTests(SynchronousTestCase):
         """The size of a view without rows and renderings."""
         return self.read(Views(self.served.store, self.served.context.slices), name).size
 
+    def test_growsWithCatalog(self) -> None:
+        """There is room for a view of each service."""
+        views = Views(self.served.store, self.served.context.slices, bytes_max=0)
+        for number in range(3):
+            self.served.call("Catalog.Register", register("n1", f"s{number}"))
+        for number in range(10):
+            self.read(views, f"s{number}")
+        self.assertEqual(len(views), 3)
+
     def test_longRequest(self) -> None:
         """The request counts, since clients choose its length."""
         self.assertGreater(self.empty_view_bytes("a" * 100_000), 100_000)

@@ -232,3 +232,19 @@ class ClusterTests(SynchronousTestCase):
         self.assertEqual(len(first.value), 1)
         self.assertIsNotNone(first.view)
         self.assertIs(first.view, second.view)
+
+
+class DatacenterTests(SynchronousTestCase):
+    """Reads that a server passes on to another datacenter."""
+
+    def test_ownResults(self) -> None:
+        """Each datacenter has its own cached result, and changes are seen."""
+        cluster = MemoryCluster(1, 1, datacenters=("dc1", "dc2")).start()
+        self.addCleanup(cluster.stop)
+        client = cluster["client1"]
+        cluster.until(lambda: client.ask("GET", "/v1/catalog/datacenters").body == b'["dc1","dc2"]')
+        for datacenter, key in (("dc1", "a"), ("dc2", "b"), ("dc2", "c")):
+            client.ask("PUT", f"/v1/kv/{key}?dc={datacenter}", b"x")
+            client.ask("GET", f"/v1/kv/?keys&dc={datacenter}")
+        keys = [client.ask("GET", f"/v1/kv/?keys&dc={datacenter}").body for datacenter in ("dc1", "dc2")]
+        self.assertEqual(keys, [b'["a"]', b'["b","c"]'])

@@ -39,10 +39,14 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 #: The most bytes of all views, about; the oldest are dropped. A response with 10,000 instances has about 10 MB as JSON.
-BYTES_MAX = 128 << 20
+BYTES_MAX = 64 << 20
+#: That limit grows by this for each instance in the catalog, so that a view of each service fits. It is about half of
+#: what the instance takes in the state.
+BYTES_PER_INSTANCE = 2000
 #: Bytes for a view with its key and its watch, and for each row, beside the records of the state.
 VIEW_BYTES = 1500
 _ROW_BYTES = 300
+_EXCESS_BYTES_AT_ONCE = 1 << 20
 #: Steps of 50 views that one write may drop. If it changes more, all views are dropped, and freed later.
 _DROP_STEPS_MAX = 40
 #: If a read checks more names than this, a token needs the permission for their common prefix to share the view.
@@ -319,8 +323,7 @@ class Views:
         view = self._views[view_key] = View((), self._count_growth)
         view.waiters = []
         view.wait = self._watches.wait(keys, partial(self._drop, view_key))
-        view.size = VIEW_BYTES + len(request_bytes(request))
-        self.size += view.size
+        view.on_growth(view, VIEW_BYTES + len(request_bytes(request)))
         try:
             result = endpoint.function(endpoint.source(self._store, request), request, authorizer)
             if type(result) is GeneratorType:
@@ -360,7 +363,11 @@ class Views:
         if view.wait is not None and watches is self._watches:
             view.size += size
             self.size += size
-            while self.size > self._bytes_max:
+            limit = self._bytes_max + BYTES_PER_INSTANCE * len(self._store.tables.services.rows)
+            # If the catalog has shrunk, the excess is dropped over several calls.
+            excess = min(self.size - limit, size + _EXCESS_BYTES_AT_ONCE)
+            target = self.size - excess
+            while self.size > target:
                 self._drop(next(iter(self._views)))
 
     def _drop(self, view_key: Hashable) -> None:
