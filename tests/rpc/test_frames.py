@@ -182,6 +182,13 @@ class CallTests(FrameCase):
         for response in long:
             self.assertTrue(self.successResultOf(response) == PIECE * PIECES)
 
+    def test_disconnect(self) -> None:
+        """A connection that takes no new calls is closed after its last reply, which is complete."""
+        response = self.send("Test.Long")
+        self.pool.disconnect(PEER)
+        self.until(lambda: response.called and not self.connections)
+        self.assertTrue(self.successResultOf(response) == PIECE * PIECES)
+
     def test_abortedReply(self) -> None:
         """A reply that cannot be completed is lost, and no part of it is returned."""
         response = self.send("Test.Long", b"fail")

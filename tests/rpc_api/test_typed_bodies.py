@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from itertools import product
+from types import MappingProxyType
 from typing import Any
 
 from hypothesis import given
@@ -34,19 +35,21 @@ class BodyTests(SynchronousTestCase):
     """The forms."""
 
     def test_requests(self) -> None:
-        """The server reads the request and the token that each method sends."""
+        """The server reads the same request and token as from Consul's format, for each method."""
         for row in CALLED.values():
             if row.request.is_typed:
                 request = ENDPOINTS[row.name].request()
                 body = row.request.encode_typed(request, "secret", b"validator")
-                decoded = SERVED[row.wire_name].request.decode_typed(body)
-                self.assertEqual(decoded, (request, "secret", b"validator"), row.name)
+                form = SERVED[row.wire_name].request
+                expected = form.decode(row.request.encode(request, "secret"))
+                self.assertEqual(form.decode_typed(body), (*expected, b"validator"), row.name)
 
     def test_ownToken(self) -> None:
         """The token in a request counts if there is no other."""
         form = CALLED["KVS.Apply"].request
         for token, expected in (("", "own"), ("other", "other")):
-            self.assertEqual(form.decode_typed(form.encode_typed(put(token="own"), token))[1], expected)
+            decoded = form.decode_typed(form.encode_typed(put(token="own"), token))
+            self.assertEqual(decoded, (put(token=expected), expected, b""))
 
     def test_neverTyped(self) -> None:
         """Requests with undeclared values are refused in this form, and replies with hidden fields do not have it."""
@@ -62,6 +65,12 @@ class BodyTests(SynchronousTestCase):
         shape = Shape(Kind.RECORD, CheckServiceNode, False)
         for value in (instance, replace(instance, node=Node(node=NOT_UTF8))):
             self.assertEqual(typed_msgpack.decoder(shape)(typed_msgpack.encode(shape, value)), value)
+
+    def test_otherCollections(self) -> None:
+        """They are encoded like the maps and lists that they stand for."""
+        shape = Shape(Kind.MAP, Shape(Kind.LIST, Shape(Kind.SCALAR, int, False), False), False)
+        data = typed_msgpack.encode(shape, MappingProxyType({"a": range(2)}))
+        self.assertEqual(typed_msgpack.decoder(shape)(data), {"a": (0, 1)})
 
     def test_replies(self) -> None:
         """Short and long ones are decoded with their metadata, at once and in steps."""

@@ -7,7 +7,7 @@ rare values that msgspec refuses, such as strings that are not UTF-8.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from types import GenericAlias
 from typing import Any
@@ -17,8 +17,14 @@ import msgspec
 from txconsul.codec import gomsgpack
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 
-#: Maps are sorted, as in Consul's format. Any other iterable is encoded as a list.
-_encode = msgspec.msgpack.Encoder(enc_hook=list, order="deterministic").encode
+
+def _to_builtin(value: Iterable[object]) -> object:
+    """Convert a lazy or read-only collection."""
+    return dict(value) if isinstance(value, Mapping) else list(value)
+
+
+#: Maps are sorted, as in Consul's format.
+_encode = msgspec.msgpack.Encoder(enc_hook=_to_builtin, order="deterministic").encode
 
 
 def encode(shape: Shape, value: object) -> bytes:

@@ -57,8 +57,8 @@ class FrameLink(Link):
             pending_call = self._calls.pop(number, None)
             if pending_call is None:
                 return
-            self._on_call_ended()
             earlier = self._pieces.pop(number, None)
+            self._on_call_ended()
             if kind == REPLY:
                 pending_call.end(payload if earlier is None else _complete_body(earlier, payload))
             elif kind == frames.ERROR:

@@ -85,9 +85,13 @@ class RequestForm:
         """Whether it has a typed form. Values without a declared type need the limits of the other decoder."""
         if self._to_wire is not None and self._typed_shape.of is self.record:
             return False
-        has_token = self._has_options or any(field.wire == "Token" for field in fields_of(self.record))
         fields = typed_msgpack.nested_fields(self._typed_shape)
-        return has_token and not any(field.hide_wire or _is_undeclared(field.shape) for field in fields)
+        is_declared = not any(field.hide_wire or _is_undeclared(field.shape) for field in fields)
+        return is_declared and (self._has_options or self._has_token)
+
+    @cached_property
+    def _has_token(self) -> bool:
+        return any(field.wire == "Token" for field in fields_of(self._typed_shape.of))
 
     @cached_property
     def _typed_decoder(self) -> Callable[[msgspec.Raw], Record]:
@@ -141,7 +145,10 @@ class RequestForm:
             secret, validator, record = _decode_typed_request(body[1:])
         except (msgspec.DecodeError, RecursionError) as error:
             raise BadMessage(f"malformed msgpack: {error}") from None
-        return self._typed_decoder(record), secret.decode("utf-8", "surrogateescape"), validator
+        request, token = self._typed_decoder(record), secret.decode("utf-8", "surrogateescape")
+        if self._has_token:  # some endpoints read it there, and Consul's format has only this one
+            request = msgspec.structs.replace(request, token=token)
+        return request, token, validator
 
     def read(self, body: bytes) -> tuple[Record, str]:
         """Decode a body without the cache."""

@@ -63,10 +63,21 @@ from txconsul.serf.server_members import ServerParts, server_of
 #: Loopback addresses of their own, where the usual ports are free; other runs have others.
 _ADDRESSES = (f"127.{160 + os.getpid() // 256 % 32}.{os.getpid() % 256}.{number}" for number in count(1))
 _MANAGER = Context(token="4a8f2c11-7d3e-4b6a-9c55-0e1f2a3b4c5d")
-#: Methods that theirs has by gRPC only, and what its agents work out from other methods.
-_OURS = frozenset({"Operator.TransferLeader", "ConfigEntry.ResolvedExportedServices"}) | {
-    name for name in CALLED if name.startswith("Peering.")
-}
+#: Methods that Consul has by gRPC only, that its agents work out from other methods, or that only txconsul has.
+_OURS = frozenset(
+    {
+        "Catalog.NameWithSuffix",
+        "Catalog.ReverseLookup",
+        "ConfigEntry.ResolvedExportedServices",
+        "KVS.ApplyExpiring",
+        "KVS.Events",
+        "KVS.Page",
+        "KVS.Replications",
+        "Operator.AgentReport",
+        "Operator.TransferLeader",
+        "Status.ReadIndex",
+    }
+) | {name for name in CALLED if name.startswith("Peering.")}
 #: Methods that refuse a request which says nothing.
 _NEED_MORE = {
     "ACL.AuthMethodDelete",
