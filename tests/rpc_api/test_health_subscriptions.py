@@ -30,7 +30,7 @@ from txconsul.records.catalog.services import (
     Weights,
 )
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
-from txconsul.rpc_api import subscribe_events
+from txconsul.rpc_api import service_versions, subscribe_events
 from txconsul.rpc_api.health_subscriptions import HealthSubscriptions, Reset
 from txconsul.rpc_api.subscribe_events import MESSAGES, decode_request, encode_update, update_events
 
@@ -137,6 +137,28 @@ class SubscribingTests(SynchronousTestCase):
         self.assertEqual(self.news(number), [["-b", "a:81"]])
         self.door.change(8, instance("a", 81), instance("c"))
         self.assertEqual(self.news(number), [])
+
+    @given(st.lists(st.dictionaries(st.integers(0, 11), st.integers(1, 2), max_size=3), max_size=8))
+    def test_anyChanges(self, steps: list[dict[int, int]]) -> None:
+        """The events lead to the current instances, wherever these differ. 1 is a change, 2 a removal or addition."""
+        self.setUp()
+        self.patch(service_versions, "STEP_ROWS", 2)
+        ports = dict.fromkeys(range(8), 80)
+        known: dict[str, str] = {}
+        for index, step in enumerate([{}, *steps], 6):
+            for node, action in step.items():
+                if action == 1 or ports.pop(node, None) is None:
+                    ports[node] = index
+            self.door.change(index, *(instance(f"n{node}", ports[node]) for node in sorted(ports)))
+            if index == 6:
+                number = self.subscribe()
+            for message in self.news(number):
+                for event in message if isinstance(message, list) else [message]:
+                    if isinstance(event, str) and event.startswith("-"):
+                        del known[event[1:]]
+                    elif isinstance(event, str):
+                        known.update([event.split(":")])
+            self.assertEqual(known, {f"n{node}": str(port) for node, port in ports.items()})
 
     def test_shared(self) -> None:
         """All subscribers of a service share one query, which ends with the last of them."""

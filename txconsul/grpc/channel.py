@@ -6,7 +6,7 @@ Source: gRPC's "gRPC over HTTP2".
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Protocol
 
@@ -168,7 +168,7 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
                 data, call.unsent = call.unsent[:room], call.unsent[room:]
                 self.send_data(call, data, is_last=not call.unsent)
 
-    def on_headers(self, number: int, headers: dict[str, str]) -> None:
+    def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
         if number in self.streams:
             self.streams[number].headers = {name.encode(): value.encode() for name, value in headers.items()}
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import struct
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from struct import Struct
 from typing import Generic, TypeVar
 
@@ -52,6 +52,7 @@ _GOAWAY_HEAD = Struct(">II")
 _PING_DATA = Struct("8s")
 #: Tells the other side's decoder that no table of headers is used. This satisfies any limit that it sets for the table.
 _NO_HEADER_TABLE = b"\x20"
+_NO_HEADERS: tuple[bytes, Mapping[str, str]] = (b"", {})
 
 
 def encode_headers(headers: Iterable[tuple[str, str]]) -> bytes:
@@ -115,6 +116,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         self._is_closed = False
         self._frames: list[bytes] = []
         self._decoder = Decoder(HEADER_BYTES_MAX)
+        self._last_headers = _NO_HEADERS
         self._before_headers = _NO_HEADER_TABLE
         #: While headers continue in further frames: the stream's number, the first frame's flags, and the bytes.
         self._continued: tuple[int, int, bytearray] | None = None
@@ -122,7 +124,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
     # ---- for subclasses to implement ----
 
     @abstractmethod
-    def on_headers(self, number: int, headers: dict[str, str]) -> None:
+    def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
         """Headers or trailers were received, for a stream that may be new or closed."""
 
     @abstractmethod
@@ -313,7 +315,10 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
             self._receive_headers(first_flags, number, bytes(headers))
 
     def _receive_headers(self, flags: int, number: int, encoded: bytes) -> None:
-        headers: dict[str, str] = dict(self._decoder.decode(encoded))  # type: ignore[arg-type]  # they are text
+        last, headers = self._last_headers
+        if encoded != last or self._decoder.header_table_size:  # without a table, equal bytes are equal headers
+            headers = dict(self._decoder.decode(encoded))  # type: ignore[arg-type]  # they are text
+            self._last_headers = _NO_HEADERS if self._decoder.header_table_size else (encoded, headers)
         self.on_headers(number, headers)
         if flags & _END_STREAM and number in self.streams:
             self.on_end(self.streams[number])

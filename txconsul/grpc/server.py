@@ -324,7 +324,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
 
     # ---- receiving ----
 
-    def on_headers(self, number: int, headers: dict[str, str]) -> None:
+    def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
         if not number % 2:
             raise PeerMisbehaved(f"a client cannot open stream {number}")
         if number <= self._last_number:  # trailers

@@ -10,7 +10,7 @@ Source: docs/internals/wire/rpc.md, section 8.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Protocol
 
@@ -51,7 +51,7 @@ _HEALTH = {
 
 _COUNTED = Context(source="subscription")
 
-_Response = ReadResponse[Iterable[CheckServiceNode]]
+_Response = ReadResponse[Sequence[CheckServiceNode]]
 #: The request, and its token if it is forwarded.
 _ServiceKey = tuple[ServiceSpecificRequest, str | None]
 
@@ -285,7 +285,7 @@ class _Service:
 
     def update(self, subscriber: _Subscriber) -> None:
         """Send a subscriber what it lacks, soon."""
-        if not subscriber.is_due:
+        if not subscriber.is_due and self._is_open:
             subscriber.is_due = True
             self._due.append(subscriber)
             self._start_work()
@@ -299,6 +299,7 @@ class _Service:
     def _close(self) -> None:
         if self._is_open:
             del self.subscriptions.services[self._key]
+        self._due = []
         waiting, self._waiting = self._waiting, None
         if waiting is not None:
             waiting.cancel()

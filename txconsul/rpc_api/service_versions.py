@@ -6,14 +6,14 @@ Everything is computed once for all subscribers that need it, in short steps.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain, count
 
 from msgspec import Struct
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.long_reads import Steps, in_steps
+from txconsul.door.long_reads import STEP_ROWS, Steps, in_steps
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.rpc_api import subscribe_events as events
@@ -26,6 +26,7 @@ _DIGEST_MASK = (1 << 64) - 1
 
 #: The name of an instance's node, and the ID of its service.
 Key = tuple[str, str]
+_Instances = Sequence[CheckServiceNode]
 
 _numbers = count(1)
 
@@ -45,10 +46,21 @@ class Version:
     @ivar number: identifies it.
     @ivar digest: the same for equal instances, on any server; never 0.
     @ivar is_filtered: ACLs hide some instances.
-    @ivar names: of the services among the instances, which may be proxies. Not set in a L{readable_part}.
+    @ivar names: the number of instances by the name of their service, which may be a proxy.
     """
 
-    __slots__ = ("_changed", "_messages", "_previous", "digest", "index", "is_filtered", "names", "number", "rows")
+    __slots__ = (
+        "_changed",
+        "_instances",
+        "_messages",
+        "_previous",
+        "digest",
+        "index",
+        "is_filtered",
+        "names",
+        "number",
+        "rows",
+    )
 
     def __init__(self, index: int = 0, is_filtered: bool = False) -> None:
         """Create a version without instances."""
@@ -56,39 +68,40 @@ class Version:
         self.index = index
         self.is_filtered = is_filtered
         self.rows: dict[Key, Row] = {}
-        self.names: set[str] = set()
+        self.names: dict[str, int] = {}
         self.digest = 1
         #: The number of the version that this one was made from, and the keys whose rows differ.
         self._previous = 0
         self._changed: list[Key] = []
+        #: As they were read; empty in a L{readable_part}.
+        self._instances: _Instances = ()
         self._messages: dict[tuple[int, bool], list[bytes]] = {}
 
     # ---- later versions ----
 
-    def with_instances(self, index: int, instances: Iterable[CheckServiceNode], is_filtered: bool) -> Steps[Version]:
+    def with_instances(self, index: int, instances: _Instances, is_filtered: bool) -> Steps[Version]:
         """
         Return the next version. Only changed instances are encoded.
 
         @raise ValueError: an instance cannot be encoded.
         """
-        version, rows = self._successor(index, is_filtered), self.rows
+        version = self._successor(index, is_filtered)
+        version._instances = instances
+        before, after = yield from _without_equal_ends(self._instances, instances)
         keys: set[Key] = set()
-        for batch in in_steps(instances):
+        for batch in in_steps(after):
             for instance in batch:
-                assert instance.node is not None
-                assert instance.service is not None
-                key = (instance.node.node, instance.service.id)
+                key = _key_of(instance)
                 keys.add(key)
-                version.names.add(instance.service.service)
-                row = rows.get(key)
+                row = self.rows.get(key)
                 if row is None or (row.instance is not instance and row.instance != instance):
                     update = events.encode_update(instance)
                     version._set(key, Row(instance, update, int.from_bytes(blake2b(update, digest_size=8).digest())))
                     yield
             yield
-        if len(keys) < len(version.rows):
-            for removed in in_steps(rows):
-                for key in removed:
+        if len(instances) < len(version.rows):
+            for batch in in_steps(before):
+                for key in map(_key_of, batch):
                     if key not in keys:
                         version._set(key, None)
                 yield
@@ -116,6 +129,7 @@ class Version:
     def _successor(self, index: int, is_filtered: bool) -> Version:
         version = Version(index, is_filtered)
         version.rows, version.digest, version._previous = self.rows.copy(), self.digest, self.number
+        version.names = self.names.copy()
         return version
 
     def _set(self, key: Key, row: Row | None) -> None:
@@ -127,9 +141,17 @@ class Version:
             del self.rows[key]
         else:
             self.rows[key] = row
-        # doubled, so that the digest stays odd
-        difference = (0 if row is None else row.digest) - (0 if before is None else before.digest)
-        self.digest = (self.digest + 2 * difference) & _DIGEST_MASK
+            self._count(row, 1)
+        if before is not None:
+            self._count(before, -1)
+
+    def _count(self, row: Row, sign: int) -> None:
+        assert row.instance.service is not None
+        self.digest = (self.digest + sign * 2 * row.digest) & _DIGEST_MASK  # it stays odd
+        name = row.instance.service.service
+        self.names[name] = self.names.get(name, 0) + sign
+        if not self.names[name]:
+            del self.names[name]
 
     # ---- messages ----
 
@@ -181,3 +203,24 @@ class Version:
         if len(self._messages) >= _CACHED_MAX:
             del self._messages[next(iter(self._messages))]
         self._messages[key] = messages
+
+
+def _key_of(instance: CheckServiceNode) -> Key:
+    assert instance.node is not None
+    assert instance.service is not None
+    return instance.node.node, instance.service.id
+
+
+def _without_equal_ends(before: _Instances, after: _Instances) -> Steps[tuple[_Instances, _Instances]]:
+    """Cut off most of what two lists have in common at their starts and ends. Identical instances compare quickly."""
+    start, end, shorter = 0, 0, min(len(before), len(after))
+    while start + STEP_ROWS <= shorter and before[start : start + STEP_ROWS] == after[start : start + STEP_ROWS]:
+        start += STEP_ROWS
+        yield
+    while start + end + STEP_ROWS <= shorter:
+        last = slice(-end - STEP_ROWS, -end or None)
+        if before[last] != after[last]:
+            break
+        end += STEP_ROWS
+        yield
+    return before[start : len(before) - end], after[start : len(after) - end]

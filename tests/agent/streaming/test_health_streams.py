@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from random import Random
 from typing import Any
 
@@ -10,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.streaming import connections, health_streams, selection, subscription
 from txconsul.agent.streaming.health_streams import IDLE_SECONDS, HealthStreams
+from txconsul.grpc.channel import StreamingCall
+from txconsul.grpc.server import Stream
 from txconsul.rpc_api import service_versions, subscribe_events
 from txconsul.rpc_api.service_versions import Version
 from txconsul.testing import MemoryAgent, MemoryCluster, Response
@@ -225,6 +228,21 @@ class LifetimeTests(StreamsTestCase):
         self.assertEqual((len(streams_of(self.client)), streams_of(self.client).size), (0, 0))
         self.assertEqual(self.gauge(self.cluster["server1"], "grpc.server.connections"), 0)
 
+    def test_noCycles(self) -> None:
+        """Ended subscriptions are freed without the garbage collector, which skips old objects."""
+        self.start()
+        kinds = (subscription.Subscription, selection.Selection, Version, StreamingCall, Stream)
+        gc.collect()
+        gc.freeze()  # hides the objects of other tests
+        self.addCleanup(gc.unfreeze)
+        gc.disable()
+        self.addCleanup(gc.enable)
+        waiting = self.watch()
+        self.register("c")
+        self.outcome(waiting)
+        self.cluster.advance(2 * IDLE_SECONDS + 40)
+        self.assertEqual([type(one) for one in gc.get_objects() if type(one) in kinds], [])
+
     def test_limits(self) -> None:
         """Beyond a limit, other services are read by blocking queries until a subscription is idle."""
         for name in ("SUBSCRIPTIONS_MAX", "BYTES_MAX"):
@@ -362,6 +380,13 @@ class PermissionTests(StreamsTestCase):
         self.register("c")
         self.cluster.advance(0.1)
         self.assertEqual([self.view(query, token) for query in ("index=1", "cached")], [(["a", "b"], True)] * 2)
+
+    def test_waitingForCache(self) -> None:
+        """Proxies wait for the cache like this. They learn at once that instances are hidden now."""
+        token = self.token(WEB + ALL_NODES)
+        waiting = self.watch("cached", token["SecretID"])
+        self.change_rules(token, WEB)
+        self.assertEqual(self.outcome(waiting), ([], "streaming"))
 
     def test_tokensShareEncoding(self) -> None:
         """A change is encoded once for all tokens, and each gets its part."""

@@ -6,6 +6,8 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
+from functools import partial
+from weakref import ref
 
 from msgspec import Struct
 
@@ -94,7 +96,7 @@ class Selection:
                 self._set(key, selected.get(key))
             yield
         if self._last_view is None:
-            self._last_view = View(self._instances.copy(), self._on_view_growth)
+            self._last_view = View(self._instances.copy(), partial(_on_view_growth, ref(self)))
             self._on_growth(self._last_view.size)
         self.view, self._changed = self._last_view, []
 
@@ -124,7 +126,10 @@ class Selection:
             self._instances[start:end] = [] if instance is None else [instance]
             self.drop_view()
 
-    def _on_view_growth(self, view: View, size: int) -> None:
-        if view is self._last_view:
-            view.size += size
-            self._on_growth(size)
+
+def _on_view_growth(selection_ref: ref[Selection], view: View, size: int) -> None:
+    """The reference is weak: in a cycle, the instances would wait for the garbage collector."""
+    selection = selection_ref()
+    if selection is not None and view is selection._last_view:
+        view.size += size
+        selection._on_growth(size)
