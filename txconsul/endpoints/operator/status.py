@@ -37,13 +37,13 @@ def ping(server: ServerContext, request: DCSpecificRequest, authorizer: Authoriz
 def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> RaftStats:
     """
     The last log index and term of this server, for autopilot. During its start, it has no contact and no log. A read
-    replica says the same to a leader that would promote a healthy one.
+    replica reports no contact while its leader would promote a healthy one.
     """
     stats = server.consensus.stats()
-    if not stats or server.risks_promotion():
+    if not stats:
         return RaftStats(last_contact="never", last_index=0, last_term=0)
     return RaftStats(
-        last_contact=stats["last_contact"],
+        last_contact="never" if server.risks_promotion() else stats["last_contact"],
         last_index=int(stats["last_log_index"]),
         last_term=int(stats["last_log_term"]),
     )
