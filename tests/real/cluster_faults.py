@@ -59,6 +59,7 @@ class Asked:
 
     def __init__(self, agent: ClusterAgent, network: Any) -> None:
         self.name = agent.name
+        self.is_server = agent.is_server
         self._place = f"tcp:{agent.host}:{HTTP_PORT}"
         self._network = network
 

@@ -59,6 +59,10 @@ class Agent(Protocol):
     def name(self) -> str:
         """Its node name."""
 
+    @property
+    def is_server(self) -> bool:
+        """Whether it is a server."""
+
     def request(self, method: str, target: str, body: Body = b"") -> Deferred[Response]:
         """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
 
@@ -187,12 +191,15 @@ class Workload(Client):
 
     @ivar path: the path for reading an object; it returns a list of rows, which is empty if the object does not exist.
     @ivar modes: the consistency modes of the reads.
+    @ivar is_streamed: client agents serve blocking queries from a subscription, unless they are consistent. As in
+        Consul, these may return an older state.
     @ivar reads: the share of reads among the steps.
     """
 
     model: Model
     path = "/v1/kv/{key}"
     modes: tuple[str, ...] = ("consistent", "consistent", "default", "default", "stale")
+    is_streamed = False
     reads = 0.5
 
     def __init__(self, world: World, number: int, rng: Random, history: History) -> None:
@@ -229,17 +236,19 @@ class Workload(Client):
 
         @param waits: whether this is a short blocking query.
         """
+        agent = self._world.any_agent(self._rng)
         target = f"{self.path.format(key=key)}?{mode}"
+        is_old = mode in ("stale", "cached")
         if waits and key in self._indexes:
             target += f"&index={self._indexes[key]}&wait=2s"
+            is_old |= self.is_streamed and not agent.is_server and mode != "consistent"
 
         def parse_output(response: Response) -> object:
             rows = self._rows[key] = [] if response.status == 404 else response.json()
             self._indexes[key] = response.index
             return self.model_state(rows)
 
-        is_old = mode in ("stale", "cached")
-        return await self.perform(key, ("read",), "GET", target, parse_output=parse_output, is_old=is_old)
+        return await self.perform(key, ("read",), "GET", target, parse_output=parse_output, is_old=is_old, agent=agent)
 
     async def perform(
         self,
@@ -251,6 +260,7 @@ class Workload(Client):
         *,
         parse_output: Callable[[Response], object] = Response.json,
         is_old: bool = False,
+        agent: Agent | None = None,
     ) -> object:
         """
         Send the request of an operation, and record it in the history.
@@ -258,11 +268,12 @@ class Workload(Client):
         @param input: the operation in the terms of the model.
         @param parse_output: extracts its output from the response.
         @param is_old: see L{History.call}.
+        @param agent: by default any.
         @return: the output.
         """
         number = self._history.call(self.client, key, input, is_old=is_old)
         try:
-            response = await self.request(method, target, body)
+            response = await self.request(method, target, body, agent=agent)
         except Refused:
             self._history.refused(number)
             raise

@@ -115,6 +115,7 @@ class Serving(Workload):
     keys = ("s0", "s1")
     path = "/v1/health/service/{key}"
     modes = (*Workload.modes, "cached")
+    is_streamed = True
     reads = 0.6
 
     def model_state(self, rows: list[Row]) -> str | None:

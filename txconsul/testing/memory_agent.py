@@ -83,6 +83,11 @@ class MemoryAgent:
         return self.agent is not None
 
     @property
+    def is_server(self) -> bool:
+        """Whether it is configured as a server."""
+        return bool(self.configuration.get("server"))
+
+    @property
     def leads(self) -> bool:
         """Whether it considers itself the leader, and has completed the start of its leadership."""
         return self.agent is not None and self.agent.context.status.is_leader
