@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.garbage_collector import (
     BLOCKS,
     COUNT_SECONDS,
+    COUNTED_MAX,
     ROWS,
     THRESHOLDS,
     UNFROZEN_MAX,
@@ -73,6 +74,11 @@ class FreezerTests(SynchronousTestCase):
             cpu_seconds[0] += work_seconds
             clock.advance(COUNT_SECONDS)
             self.assertEqual(all(young is not objects[0] for young in gc.get_objects()), is_frozen)
+        objects = [[] for _ in range(UNFROZEN_MAX // 2)]
+        for _ in range(2 * COUNTED_MAX // UNFROZEN_MAX + 1):  # fewer ones are not counted for ever
+            cpu_seconds[0] += 1.0
+            clock.advance(COUNT_SECONDS)
+        self.assertLess(len(gc.get_objects()), len(objects))
         freezer.stopService()
         self.assertEqual(clock.getDelayedCalls(), [])
 

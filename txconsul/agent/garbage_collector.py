@@ -28,6 +28,8 @@ ROWS = 10_000
 COUNT_SECONDS, COUNT_CPU_SECONDS = 0.1, 0.02
 #: So many objects take about 5 ms to collect.
 UNFROZEN_MAX = 15_000
+#: Fewer objects are frozen when the counts add up to this, because counting them again and again takes time too.
+COUNTED_MAX = 10 * UNFROZEN_MAX
 
 
 class GarbageCollector:
@@ -86,6 +88,7 @@ class PeriodicFreezer(Service):
         self._alarm = Alarm(clock, self._count_objects)
         self._cpu_seconds = cpu_seconds
         self._counted_at = 0.0
+        self._counted = 0
 
     def startService(self) -> None:
         super().startService()
@@ -99,7 +102,10 @@ class PeriodicFreezer(Service):
         self._alarm.start(COUNT_SECONDS)
         if self._cpu_seconds() - self._counted_at < COUNT_CPU_SECONDS:
             return
-        if len(gc.get_objects()) > UNFROZEN_MAX:
+        count = len(gc.get_objects())
+        self._counted += count
+        if count > UNFROZEN_MAX or self._counted > COUNTED_MAX:
+            self._counted = 0
             gc.collect()
             gc.freeze()
         self._counted_at = self._cpu_seconds()
