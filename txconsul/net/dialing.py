@@ -7,16 +7,16 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeVar, overload
 
-from twisted.internet.defer import Deferred, maybeDeferred
-from twisted.internet.error import ConnectionClosed
-from twisted.internet.interfaces import IHandshakeListener, IProtocol, IProtocolFactory, ITransport
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.internet.error import ConnectingCancelledError, ConnectionClosed, TimeoutError
+from twisted.internet.interfaces import IDelayedCall, IHandshakeListener, IProtocol, IProtocolFactory, ITransport
 from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.interfaces import INetwork
-from txconsul.net.dial_errors import as_cancelled, dial_error
+from txconsul.net.dial_errors import dial_error
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.client import ClientTLS
@@ -187,8 +187,7 @@ def dial(
     if isinstance(factory, Factory):
         factory.noisy = False  # or it would log each connection
     connected = maybeDeferred(_connect, network, target, factory, connect)
-    connected.addErrback(as_cancelled).addTimeout(timeout, network.clock)
-    return connected.addErrback(_as_cannot_dial, target)
+    return connected.addBoth(_end_dial, network.clock.callLater(timeout, connected.cancel), target)
 
 
 def _connect(
@@ -204,8 +203,13 @@ def _connect(
     return connected if handshake is None else connected.addCallback(lambda _: handshake.completed)
 
 
-def _as_cannot_dial(reason: Failure, target: Target) -> Failure:
-    why = dial_error(reason, str(target), target.host)
-    if why is None:
-        return reason
-    raise CannotDial(why)
+def _end_dial(result: IProtocol | Failure, timer: IDelayedCall, target: Target) -> IProtocol | Failure:
+    is_in_time = timer.active()
+    if is_in_time:
+        timer.cancel()
+    if not isinstance(result, Failure):
+        return result
+    if result.check(CancelledError, ConnectingCancelledError):
+        result = Failure(CancelledError() if is_in_time else TimeoutError())
+    why = dial_error(result, str(target), target.host)
+    return result if why is None else Failure(CannotDial(why))

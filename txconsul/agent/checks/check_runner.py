@@ -112,13 +112,15 @@ class CheckRunner:
     def _run_check(self) -> None:
         self._current = current = maybeDeferred(self._check.run)
         self._call = self._clock.callLater(self._timeout, self._time_out)
-        current.addCallbacks(_validate_result, _error_result).addCallback(self._result_received, current)
+        current.addBoth(self._result_received, current)
 
-    def _result_received(self, result: CheckResult, run: Deferred[CheckResult]) -> None:
+    def _result_received(self, result: object, run: Deferred[CheckResult]) -> None:
         if run is self._current:
             self._current = None
             cancel(self._call)
-            self._report_and_schedule(result)
+            self._report_and_schedule(
+                _error_result(result) if isinstance(result, Failure) else _validate_result(result)
+            )
 
     def _time_out(self) -> None:
         self._cancel_run()

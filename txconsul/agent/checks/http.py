@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import cached_property
 
-from twisted.internet.defer import Deferred
-from twisted.internet.defer import TimeoutError as DeferredTimeout
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
@@ -70,19 +70,24 @@ class HTTPCheck:
 
     def run(self) -> Deferred[CheckResult]:
         result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
-        return result.addTimeout(self._timeout, self._clock).addErrback(self._error_result)
+        return result.addBoth(self._end_run, self._clock.callLater(self._timeout, result.cancel))
 
     def stop(self) -> None:
         self._client.close()
 
-    def _error_result(self, reason: Failure) -> CheckResult:
-        if reason.check(DeferredTimeout):
+    def _end_run(self, result: CheckResult | Failure, timer: IDelayedCall) -> CheckResult | Failure:
+        is_in_time = timer.active()
+        if is_in_time:
+            timer.cancel()
+        if not isinstance(result, Failure):
+            return result
+        if result.check(CancelledError) and not is_in_time:
             self.stop()
             message = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
-        elif reason.check(CannotDial, PeerMisbehaved, ValueError):
-            message = reason.getErrorMessage()
+        elif result.check(CannotDial, PeerMisbehaved, ValueError):
+            message = result.getErrorMessage()
         else:
-            return reason  # type: ignore[return-value]  # passed on to the next errback
+            return result
         verb = self._method[:1] + self._method[1:].lower()
         return CheckResult(status=CRITICAL, output=f'{verb} "{self._url}": {message}')
 

@@ -141,6 +141,7 @@ class _ResumingOptions(CertificateOptions):
     """Only the context that has issued a ticket can decrypt it. So a new context ends all sessions."""
 
     def __init__(self, create: Callable[[_Verify], CertificateOptions]) -> None:
+        super().__init__()
         self._create = create
         self._renew()
 
