@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 from typing import Any
+from unittest import mock
 
 from twisted.internet.error import (
     ConnectBindError,
@@ -77,6 +79,17 @@ class ConnectingTests(SynchronousTestCase):
                 self.finish()
                 self.failureResultOf(connected, error)
                 self.assert_nothing_left(factory)
+
+    def test_laterResult(self) -> None:
+        """An event that comes too early is ignored, and an error that comes later is reported."""
+        results = iter([errno.EINPROGRESS, errno.EALREADY, errno.EALREADY, errno.ECONNREFUSED])
+        with mock.patch.object(socket.socket, "connect_ex", lambda *_: next(results)):
+            connected = self.connect(factory := Nobody())
+            self.finish()
+            self.assertNoResult(connected)
+            self.finish()
+        self.failureResultOf(connected, ConnectionRefusedError)
+        self.assert_nothing_left(factory)
 
     def test_timeout(self) -> None:
         """An attempt ends after the timeout of the endpoint string."""

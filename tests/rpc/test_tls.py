@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 from io import BytesIO
 
-from OpenSSL import crypto
+from OpenSSL import SSL, crypto
 from twisted.internet.defer import Deferred
 from twisted.internet.ssl import CertificateOptions
 
@@ -107,6 +108,18 @@ class TLSTests(WireCase):
         self.port.server_hosts = frozenset([CLIENT])
         self.pool = self.trusting(CA[0])
         self.assertEqual(self.successResultOf(self.call("Test.Echo", b"\x80")), b"\x80")
+
+    def test_freedWithoutCollector(self) -> None:
+        """Both sides of a closed connection are freed at once: the collector never looks at long-lived objects."""
+        gc.collect()
+        gc.disable()
+        self.addCleanup(gc.enable)
+        before = set(SSL.Connection._reverse_mapping)
+        self.successResultOf(self.call("Test.Echo", b"\x80"))
+        self.assertEqual(len(set(SSL.Connection._reverse_mapping) - before), 2)
+        self.port.stop()
+        self.settle()
+        self.assertEqual(set(SSL.Connection._reverse_mapping) - before, set())
 
     def test_untrusted(self) -> None:
         """If a server's certificate is not trusted, or has another name, no data is sent."""

@@ -91,7 +91,7 @@ class ConnectionAttempt:
 
     def _connect(self) -> bool:
         """Return whether the socket is connected already, as it usually is to a port of this machine."""
-        family, address, _, source = self._destination
+        family, _, _, source = self._destination
         self._socket = new_socket = socket.socket(family)
         new_socket.setblocking(False)
         new_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -100,12 +100,17 @@ class ConnectionAttempt:
                 new_socket.bind((source, 0))
             except OSError as error:
                 raise ConnectBindError(error.errno, error.strerror) from None
-        number = new_socket.connect_ex(address)
-        if number == errno.EINPROGRESS:
-            number = new_socket.connect_ex(address)  # this only asks for the state
-        if number not in (0, errno.EISCONN, errno.EALREADY):
-            raise OSError(number, os.strerror(number))
-        return number != errno.EALREADY
+        return self._is_connected() or self._is_connected()
+
+    def _is_connected(self) -> bool:
+        """The first call starts to connect; later ones only ask for the state. @raise OSError: it has failed."""
+        assert self._socket is not None
+        number = self._socket.connect_ex(self._destination.address)
+        if number in (0, errno.EISCONN):
+            return True
+        if number in (errno.EINPROGRESS, errno.EALREADY):
+            return False
+        raise self._socket_error() or OSError(number, os.strerror(number))
 
     # ---- the reactor's side ----
 
@@ -117,21 +122,26 @@ class ConnectionAttempt:
         return type(self._factory).__name__
 
     def doWrite(self) -> None:
-        """The attempt is over."""
-        if (error := self._socket_error()) is None:
-            self._succeed()
+        """The attempt is over, unless the event was for an earlier socket with the same number."""
+        try:
+            is_connected = self._is_connected()
+        except OSError as error:
+            self._fail(getConnectError(error))
         else:
-            self._fail(error)
+            if is_connected:
+                self._succeed()
+
+    doRead = doWrite
 
     def connectionLost(self, reason: Failure) -> None:
         """The attempt has failed, or the reactor stops."""
         if self._socket is not None:
-            self._fail(self._socket_error() or getConnectError(reason.value))
+            self._fail(getConnectError(self._socket_error() or reason.value))
 
-    def _socket_error(self) -> Exception | None:
+    def _socket_error(self) -> OSError | None:
         assert self._socket is not None
         number = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        return getConnectError((number, os.strerror(number))) if number else None
+        return OSError(number, os.strerror(number)) if number else None
 
     # ---- the end ----
 

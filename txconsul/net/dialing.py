@@ -5,11 +5,18 @@ Outgoing connections with a target, TLS and a timeout, whose errors have the mes
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, TypeVar, overload
+from typing import Any, NamedTuple, TypeVar, cast, overload
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.error import ConnectingCancelledError, ConnectionClosed, TimeoutError
-from twisted.internet.interfaces import IDelayedCall, IHandshakeListener, IProtocol, IProtocolFactory, ITransport
+from twisted.internet.interfaces import (
+    IAddress,
+    IDelayedCall,
+    IHandshakeListener,
+    IProtocol,
+    IProtocolFactory,
+    ITransport,
+)
 from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -115,11 +122,22 @@ P = TypeVar("P", bound=Protocol)
 Connect = Callable[[Target, IProtocolFactory], Deferred[Any]]
 
 
+class _QuietFactory(Factory):
+    noisy = False
+
+    def __init__(self, create: Callable[[], Protocol]) -> None:
+        self._create = create
+
+    def buildProtocol(self, addr: IAddress | None) -> Protocol:
+        return self._create()
+
+
 def factory_for(create: Callable[[], P]) -> Factory[P]:
-    """Return a factory whose protocols come from C{create}, and that does not log its start and stop."""
-    factory = Factory.forProtocol(create)
-    factory.noisy = False
-    return factory
+    """
+    Return a factory whose protocols come from C{create}, and that does not log its start and stop. They get no
+    attribute C{factory}: that cycle would keep a closed connection in memory.
+    """
+    return cast("Factory[P]", _QuietFactory(create))
 
 
 def escape_argument(text: str) -> str:

@@ -362,7 +362,8 @@ class MemoryStream:
             producer.stopProducing()
         if protocol is not None:
             protocol.connectionLost(reason)
-        self.ended()
+        ended, self.ended = self.ended, lambda: None  # it may refer to the protocol: break the cycle
+        ended()
 
     def _release(self) -> None:
         self._lost = True

@@ -131,7 +131,7 @@ class TLSTransport:
         plaintext, error = records.decrypt(data)
         if self._unsent or (not plaintext and records.has_output):  # the peer may have started another handshake
             self._encrypt_unsent()
-        if plaintext:
+        if plaintext and not self._is_over:
             self._protocol.dataReceived(plaintext)
         if error is None or self._is_over:
             return
