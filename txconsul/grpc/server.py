@@ -157,7 +157,7 @@ class GRPCServer:
         self.warnings = warnings
         self.keepalive = keepalive
         self.held = FairQuota(HELD_BYTES_MAX)
-        self.connections: set[_Connection] = set()
+        self.connections: dict[_Connection, None] = {}
         self.jobs = FairQueue(clock, TURN_SECONDS)
 
     def protocol(self, address: IAddress) -> BaseProtocol:
@@ -260,7 +260,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        self._server.connections.add(self)
+        self._server.connections[self] = None
         self._server.metrics.connected()
         self.transport.registerProducer(self, True)
         self.send_greeting({http2.MAX_CONCURRENT_STREAMS: STREAMS_MAX})
@@ -274,7 +274,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         super().dataReceived(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._server.connections.discard(self)
+        self._server.connections.pop(self, None)
         self._server.metrics.connections.value -= 1
         self.setTimeout(None)
         self._is_going_away = False

@@ -136,14 +136,14 @@ class HealthSubscriptions:
         else:  # the first subscriber is counted by its query
             self.door.check(catalog.health_service_nodes.name, _COUNTED)
         subscriber = _Subscriber(service, self._token(message.Token), stream, message.Index, digest)
-        subscriber.token.subscribers.add(subscriber)
+        subscriber.token.subscribers[subscriber] = None
         service.add(subscriber)
         return subscriber
 
     def remove(self, subscriber: _Subscriber) -> None:
         """The call of a subscriber has ended."""
         subscriber.service.remove(subscriber)
-        subscriber.token.subscribers.remove(subscriber)
+        del subscriber.token.subscribers[subscriber]
         if not subscriber.token.subscribers:
             del self._tokens[subscriber.token.secret]
         if not self._tokens:
@@ -219,7 +219,7 @@ class _Token:
 
     def __init__(self, secret: str) -> None:
         self.secret = secret
-        self.subscribers: set[_Subscriber] = set()
+        self.subscribers: dict[_Subscriber, None] = {}
         self.reads_nodes = False
         self._authorizer: Authorizer | None = None
         self._is_outdated = False
@@ -261,7 +261,7 @@ class _Service:
         self.is_local = key[1] is None
         self._server = subscriptions.server
         self._key = key
-        self._subscribers: set[_Subscriber] = set()
+        self._subscribers: dict[_Subscriber, None] = {}
         #: The subscribers that may need messages, and a response that is not handled yet.
         self._due: list[_Subscriber] = []
         self._response: _Response | None = None
@@ -274,12 +274,12 @@ class _Service:
 
     def add(self, subscriber: _Subscriber) -> None:
         """Add a subscriber. It is first called in a later turn."""
-        self._subscribers.add(subscriber)
+        self._subscribers[subscriber] = None
         self.update(subscriber)
 
     def remove(self, subscriber: _Subscriber) -> None:
         """Remove a subscriber. The query ends with the last one."""
-        self._subscribers.remove(subscriber)
+        del self._subscribers[subscriber]
         if not self._subscribers:
             self._close()
 

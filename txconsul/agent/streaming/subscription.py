@@ -24,7 +24,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.streaming.instances import Instances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
-from txconsul.door.long_reads import Steps
+from txconsul.door.long_reads import STEP_ROWS, Steps
 from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
@@ -306,15 +306,19 @@ class Subscription:
         self._is_closed = True
         self._shared.on_closed(self)
         waiters = [waiter for group in self._groups.values() for waiter in group.waiters]
+        rows = [*self._instances.rows.values()]
         self._groups, self._instances = {}, Instances()  # they refer to this object, which would delay their release
 
-        def fall_back() -> Steps[None]:
+        def finish() -> Steps[None]:
             for waiter in waiters:
                 if waiter in waiter.group.waiters:
                     self._fall_back(waiter)
                     yield
+            while rows:  # freeing thousands of records takes long
+                del rows[-STEP_ROWS:]
+                yield
 
-        self._shared.slices.result(fall_back())
+        self._shared.slices.result(finish())
 
     # ---- the call ----
 
