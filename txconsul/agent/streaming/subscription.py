@@ -105,6 +105,7 @@ class _Waiter:
 
     __slots__ = ("context", "group", "is_late", "query", "request", "response", "timer")
 
+    response: Deferred[Response]
     timer: IDelayedCall
 
     def __init__(self, group: _Group, request: ServiceSpecificRequest, context: Context) -> None:
@@ -113,7 +114,6 @@ class _Waiter:
         self.context = context
         self.is_late = False
         self.query: Deferred[Response] | None = None
-        self.response: Deferred[Response] = Deferred()
 
 
 class Subscription:
@@ -173,7 +173,7 @@ class Subscription:
         if group is None:
             return self._shared.query(request, context)
         waiter = _Waiter(group, request, context)
-        response = waiter.response = Deferred(lambda _: self._on_cancel(waiter))
+        waiter.response = Deferred(lambda _: self._on_cancel(waiter))
         waiter.timer = self._shared.clock.callLater(seconds, self._on_timeout, waiter)
         group.waiters[waiter] = None
         self.waiting += 1
@@ -184,7 +184,7 @@ class Subscription:
                 self._start_work()
             else:
                 self._respond(waiter, False)
-        return response
+        return waiter.response
 
     def _group(self, request: ServiceSpecificRequest, keeps: bool) -> _Group | None:
         key = (selection_key(request), keeps)
@@ -366,18 +366,22 @@ class Subscription:
         """Continue at another server, or after a reset at any. Without requests, the next one does that."""
         assert self._connections is not None
         assert self._server is not None
-        _log.debug("A subscription to {name} has ended: {why}", name=self.key[0].service_name, why=str(error))
         was_current = self._is_current
         self._end_call()
         if not (was_current and self._connections.is_reset(error)):
             self._failed.add(self._server.address)
             if not self._connections.note_failure(self._server, error):
+                _log.debug("A subscription to {name} has ended: {why}", name=self.key[0].service_name, why=str(error))
                 self.close()
                 return
-        if self.waiting:
-            self.connect(self._connections)
-        else:
+        self._shared.slices.queue(self._reconnect(self._connections))  # thousands may end with one connection
+
+    def _reconnect(self, connections: Connections) -> Steps[None]:
+        yield
+        if not self.waiting:
             self._failed.clear()
+        elif not self._is_closed:
+            self.connect(connections)
 
     # ---- events ----
 
