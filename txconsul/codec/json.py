@@ -13,13 +13,16 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from collections.abc import Callable, Iterable
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from functools import cache
 from math import copysign, isfinite
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
+from msgspec import UNSET
+from msgspec.structs import astuple
 
 from txconsul.errors import BadRequest
 from txconsul.language.duration import BadDuration, check_nanoseconds, format_duration, parse_duration
@@ -56,7 +59,7 @@ def encode(value: object) -> bytes:
     try:
         return _encoder.encode(plain)
     except (UnicodeEncodeError, UnicodeDecodeError):  # text that is not UTF-8: Go writes U+FFFD
-        return _encoder.encode(_replace_invalid_utf8(plain))
+        return _encoder.encode(_replace_invalid_utf8(_without_objects(plain)))
 
 
 def indent(data: bytes) -> bytes:
@@ -64,44 +67,65 @@ def indent(data: bytes) -> bytes:
     return msgspec.json.format(data, indent=4)
 
 
+class _Object(msgspec.Struct, gc=False):
+    """
+    The base of records in the form for the encoder, which leaves out fields that are C{UNSET}. This takes half the time
+    of a dict.
+    """
+
+
 @cache
 def to_json(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
-    """
-    The function that converts a record of this class to plain values for the encoder. Nested maps of its result may be
-    shared: do not change them.
-    """
-    return _compile_encoder(record, _encode_untyped)
+    """The function that converts a record of this class to plain values for the encoder."""
+    convert = _compile_encoder(record, _writers)
+    return lambda value: {name: _without_objects(item) for name, item in _members(convert(value)).items()}
 
 
 @cache
 def to_fields(record: type[Record]) -> Callable[[Record], dict[str, object]]:
     """The function that converts a record of this class to a dict by JSON names, without converting nested values."""
-    return _compile_encoder(record, lambda value: value)
+    convert = _compile_encoder(record, defaultdict(lambda: _identity))
+    return lambda value: _members(convert(value))
 
 
-def _compile_encoder(record: type[Record], nested: Callable[[object], object]) -> Callable[[Record], dict[str, object]]:
+def _members(value: _Object) -> dict[str, object]:
+    members = zip(value.__struct_encode_fields__, astuple(value), strict=True)
+    return {name: item for name, item in members if item is not UNSET}
+
+
+def _without_objects(value: object) -> object:
+    """Replace each L{_Object} by a dict."""
+    if isinstance(value, _Object):
+        value = _members(value)
+    if type(value) is dict:
+        return {name: _without_objects(item) for name, item in value.items()}
+    return [*map(_without_objects, value)] if type(value) is list else value
+
+
+def _compile_encoder(record: type[Record], writers: Mapping[type, _Writer]) -> Callable[[Record], _Object]:
+    """@param writers: convert nested values, by their types."""
+    fields = sorted([f for f in fields_of(record) if not f.hide_json], key=lambda f: f.omit_json)
+    json_names = {f.attribute: f.json for f in fields}
     names: dict[str, object] = {
-        "_any": nested,
+        "_object": msgspec.defstruct(record.__name__, json_names, bases=(_Object,), rename=json_names),
+        "_unset": UNSET,
+        "_writers": writers,
         "_text": _to_string,
         "_time": lambda value: None if value is None else format_time(value),
         "_duration": format_duration,
         "_float": _encode_float,
     }
-    fields = [f for f in fields_of(record) if not f.hide_json]
+    values = []
     for f in fields:
+        is_present = f"r.{f.attribute}"
         if f.shape.kind is Kind.RECORD and not f.shape.optional:
-            names |= {f"_zero_{f.attribute}": f.default, f"_shown_{f.attribute}": nested(f.default)}
-    always = ", ".join(f"{f.json!r}: {_field_expression(f, names)}" for f in fields if not f.omit_json)
-    lines = ["def f(r):", f"    d = {{{always}}}"]
-    for f in fields:
-        if f.omit_json:
-            empty = f"r.{f.attribute}"
-            if f.shape.kind is Kind.RECORD and not f.shape.optional:
-                empty += f" != _zero_{f.attribute}"
-            elif f.shape.kind is Kind.SCALAR and f.shape.optional:
-                empty += " is not None"  # Go omits a nil pointer, not a pointer to a zero value
-            lines.append(f"    if {empty}: d[{f.json!r}] = {_field_expression(f, names)}")
-    exec("\n".join([*lines, "    return d"]), names)  # the source is generated only from declarations
+            names |= {f"_zero_{f.attribute}": f.default, f"_shown_{f.attribute}": writers[type(f.default)](f.default)}
+            is_present += f" != _zero_{f.attribute}"
+        elif f.shape.kind is Kind.SCALAR and f.shape.optional:
+            is_present += " is not None"  # Go omits a nil pointer, not a pointer to a zero value
+        value = _field_expression(f, names)
+        values.append(f"{value} if {is_present} else _unset" if f.omit_json else value)
+    exec(f"def f(r): return _object({', '.join(values)})", names)  # the source is generated only from declarations
     compiled = names["f"]
     assert callable(compiled)
     return compiled
@@ -115,9 +139,10 @@ def _field_expression(field: Field, names: dict[str, object]) -> str:
         return f"_time({expression})"
     if field.duration_text:
         return f"_duration({expression})"
+    converted = _shape_expression(field.shape, expression)
     if f"_zero_{field.attribute}" in names:  # most services are not in a mesh, and most checks have no definition
-        return f"(_shown_{field.attribute} if {expression} == _zero_{field.attribute} else _any({expression}))"
-    return _shape_expression(field.shape, expression)
+        return f"(_shown_{field.attribute} if {expression} == _zero_{field.attribute} else {converted})"
+    return converted
 
 
 def _shape_expression(shape: Shape, expression: str) -> str:
@@ -127,7 +152,7 @@ def _shape_expression(shape: Shape, expression: str) -> str:
         return expression
     if shape.kind in (Kind.LIST, Kind.MAP) and shape.of.kind is Kind.SCALAR and shape.of.of is not float:
         return expression
-    return f"_any({expression})"
+    return f"_writers[type({expression})]({expression})"
 
 
 #: Converts the values of one type.
@@ -140,7 +165,7 @@ class _Writers(dict[type, _Writer]):
     def __missing__(self, kind: type) -> _Writer:
         write: _Writer
         if issubclass(kind, Record):
-            write = to_json(kind)
+            write = _compile_encoder(kind, self)
         elif issubclass(kind, dict):
             write = _encode_map
         elif issubclass(kind, float):
@@ -158,7 +183,10 @@ def _identity(value: object) -> object:
 
 
 def _encode_list(values: Iterable[object]) -> list[object]:
-    return [value if type(value) is str else _writers[type(value)](value) for value in values]
+    converted = []
+    for value in values:  # most lists are so short that a comprehension takes longer
+        converted.append(value if type(value) is str else _writers[type(value)](value))
+    return converted
 
 
 def _encode_map(values: dict[object, object]) -> dict[object, object]:

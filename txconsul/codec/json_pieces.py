@@ -192,11 +192,13 @@ def _weigh_map(value: dict[object, object]) -> int:
 def _weigh_list(values: Collection[object]) -> int:
     if len(values) > _LIST_MAX:
         return PIECE_BYTES + 1
+    total = 0
+    if len(values) <= _WEIGHED_AT_ONCE:
+        for item in values:
+            total += _weighers[type(item)](item)
+        return total
     kinds = {*map(type, values)}
     weights = map(_weighers[kinds.pop()] if len(kinds) == 1 else weigh, values)
-    if len(values) <= _WEIGHED_AT_ONCE:
-        return sum(weights)
-    total = 0
     for _ in range(0, len(values), _WEIGHED_AT_ONCE):
         total += sum(islice(weights, _WEIGHED_AT_ONCE))
         if total > PIECE_BYTES:
@@ -220,7 +222,7 @@ _weighers = _Weighers(
 def _compile_estimator(record: type[Record]) -> _Weigher:
     """The function that estimates records of this class, compiled from its declaration."""
     fields = [field for field in fields_of(record) if not field.hide_json]
-    names: dict[str, object] = {"_weigh": weigh} | {f"_{field.attribute}": field.default for field in fields}
+    names: dict[str, object] = {"_weighers": _weighers} | {f"_{field.attribute}": field.default for field in fields}
     parts = [str(_FIELD_BYTES * len(fields)), *filter(None, map(_size_expression, fields))]
     exec(f"def f(r): return {' + '.join(parts)}", names)  # the source is generated only from declarations
     compiled = names["f"]
@@ -239,4 +241,4 @@ def _size_expression(field: Field) -> str:
     if kind in (Kind.LIST, Kind.MAP) and of.kind is Kind.SCALAR:
         return f"(len({value}) * {_FIELD_BYTES} if {value} else 0)"
     empty = f"{value} == _{field.attribute}" if kind is Kind.RECORD and field.default is not None else f"not {value}"
-    return f"(0 if {empty} else _weigh({value}))"
+    return f"(0 if {empty} else _weighers[type({value})]({value}))"

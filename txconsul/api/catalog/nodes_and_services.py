@@ -178,11 +178,19 @@ def _map_instances(to_json: ToJSON, instances: Iterable[CheckServiceNode]) -> It
     return map_rows(partial(render_instance, to_json) if is_long else to_json, instances)
 
 
-def _instance_json(instance: CheckServiceNode) -> dict[str, object]:
+class _InstanceJSON(Record, frozen=True):
+    """An instance with its fields in the order of Consul's JSON."""
+
+    node: Node | None = None
+    service: NodeService | None = None
+    checks: tuple[HealthCheck, ...] = ()
+
+
+def _instance_json(instance: CheckServiceNode) -> _InstanceJSON:
     service = instance.service
     if service is not None and service.tags is None:
         service = msgspec.structs.replace(service, tags=())
-    return {"Node": instance.node, "Service": service, "Checks": [*map(_check_json, instance.checks or ())]}
+    return _InstanceJSON(node=instance.node, service=service, checks=tuple(map(_check_json, instance.checks or ())))
 
 
 def _streamed_health_json(instances: Iterable[CheckServiceNode]) -> Iterable[object]:
@@ -190,7 +198,7 @@ def _streamed_health_json(instances: Iterable[CheckServiceNode]) -> Iterable[obj
     return _map_instances(_streamed_instance_json, instances)
 
 
-def _streamed_instance_json(instance: CheckServiceNode) -> dict[str, object]:
+def _streamed_instance_json(instance: CheckServiceNode) -> _InstanceJSON:
     node = _without_empty(instance.node, "meta", "tagged_addresses")
     return _instance_json(
         msgspec.structs.replace(instance, node=node, service=_without_empty(instance.service, "meta"))
