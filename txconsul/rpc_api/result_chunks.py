@@ -45,6 +45,8 @@ _ENTRY = Struct(">16sI")
 #: A chunk ends after a row that is chosen by its content, so that an added or removed row does not move the ends of
 #: other chunks. These are the least, about the mean, and the most bytes, not counting the last row.
 _CHUNK_BYTES_MIN, _CHUNK_BYTES_MEAN, _CHUNK_BYTES_MAX = 1 << 12, 1 << 13, 1 << 15
+#: A list with at most this many rows is encoded in one call, and is one chunk if that is not too long.
+_FEW_ROWS = 10
 #: Chunks that are skipped in one step.
 _SKIPPED_AT_ONCE = 64
 
@@ -69,8 +71,14 @@ def encode_changes(form: IndexedReply, response: ReadResponse, validator: bytes)
     if manifest == validator:
         return header
     if isinstance(manifest, bytes) and is_short(manifest):
-        return header + b"".join(_changes(form, value, manifest, validator))
+        if manifest == NO_CHUNKS:
+            return header + _with_length(manifest)
+        return header + _with_length(manifest) + _with_length(typed_msgpack.encode(form.shape, form.to_wire(value)))
     return _encode_in_pieces(header, form, value, manifest, validator)
+
+
+def _with_length(part: bytes) -> bytes:
+    return _LENGTH.pack(len(part)) + part
 
 
 def _encode_in_pieces(
@@ -87,14 +95,13 @@ def _encode_in_pieces(
 
 def _changes(form: IndexedReply, value: object, manifest: bytes, validator: bytes) -> Iterator[bytes]:
     """The manifest, and its chunks that are not in the validator."""
-    yield _LENGTH.pack(len(manifest)) + manifest
+    yield _with_length(manifest)
     known = {digest for digest, _ in entries(validator)} if is_manifest(validator) else set()
     rows, container = _rows(form, value), dict if form.shape.kind is Kind.MAP else list
     for number, (digest, count) in enumerate(entries(manifest), 1):
         if digest not in known:
             known.add(digest)
-            chunk = typed_msgpack.encode(form.shape, container(islice(rows, count)))
-            yield _LENGTH.pack(len(chunk)) + chunk
+            yield _with_length(typed_msgpack.encode(form.shape, container(islice(rows, count))))
         else:
             deque(islice(rows, count), 0)
             if number % _SKIPPED_AT_ONCE == 0:
@@ -110,6 +117,10 @@ def _rows(form: IndexedReply, value: object) -> Iterator[Any]:
 
 def _manifest(form: IndexedReply, value: object) -> bytes | Iterator[bytes]:
     """The manifest of a value; in pieces if it has several chunks."""
+    if type(value) is list and 0 < len(value) <= _FEW_ROWS:
+        data = typed_msgpack.encode(form.shape, form.to_wire(value))
+        if len(data) <= _CHUNK_BYTES_MAX:
+            return CHUNKS_MARK + _entry(data, len(value))
     chunks = _split(_rows(form, value))
     first, second = next(chunks, b""), next(chunks, None)
     return CHUNKS_MARK + first if second is None else chain((CHUNKS_MARK + first + second,), chunks)
@@ -123,14 +134,14 @@ def _split(rows: Iterator[object]) -> Iterator[bytes]:
         chunk.append(data)
         size += len(data)
         if size >= _CHUNK_BYTES_MIN and (crc32(data) % _CHUNK_BYTES_MEAN < len(data) or size >= _CHUNK_BYTES_MAX):
-            yield _entry(chunk)
+            yield _entry(b"".join(chunk), len(chunk))
             chunk, size = [], 0
     if chunk:
-        yield _entry(chunk)
+        yield _entry(b"".join(chunk), len(chunk))
 
 
-def _entry(rows: list[bytes]) -> bytes:
-    return _ENTRY.pack(sha256(b"".join(rows)).digest(), len(rows))
+def _entry(data: bytes, rows: int) -> bytes:
+    return _ENTRY.pack(sha256(data).digest(), rows)
 
 
 def is_manifest(data: bytes) -> bool:
