@@ -141,6 +141,21 @@ class BoundTests(SynchronousTestCase):
         self.assertEqual((cache.size, len(watches)), (0, 0))
 
 
+class FollowedViewTests(SynchronousTestCase):
+    """Addresses are valid as long as their view."""
+
+    def test_dropped(self) -> None:
+        """They need no watch. A dropped view ends them at once, although it is still in memory."""
+        asking = many(3)
+        served = asking.served
+        for touched in ({("service", "many")}, None):
+            asking.ask("many.service.consul")
+            self.assertEqual((asking.server.cache.watched(), len(served.store.watches) <= 1), (1, True))
+            views = [*served.context.views._views.values()]
+            served.context.views.invalidate(touched)  # type: ignore[arg-type]
+            self.assertEqual((asking.server.cache.watched(), len(views)), (0, 1))
+
+
 class LateTests(SynchronousTestCase):
     """The results of reads come later, as at a client agent."""
 

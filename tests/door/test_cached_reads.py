@@ -196,16 +196,17 @@ class SharingTests(SynchronousTestCase):
         return self.successResultOf(result) if isinstance(result, Deferred) else result
 
     def test_wholeResult(self) -> None:
-        """All tokens that may read a whole result share its view, whatever else their rules say."""
+        """Tokens that may read a whole result share two views, by whether they may read the whole catalog."""
         for number in range(40):
             self.served.call("Catalog.Register", register(f"prod-{number}", "web", "passing"))
         tokens = [
             token(rule("node_prefix", ""), rule("service_prefix", "")),
+            token(rule("node_prefix", ""), rule("service_prefix", "", "write")),
             token(rule("node_prefix", ""), rule("service", "web", "write")),
             token(rule("node_prefix", "prod-"), rule("service_prefix", "w"), rule("service", "db", "deny")),
         ]
         views = {id(self.read("Health.ServiceNodes", health(), authorizer)[2]) for authorizer in tokens}
-        self.assertEqual((len(views), len(self.views)), (1, 1))
+        self.assertEqual((len(views), len(self.views)), (2, 2))
 
     def test_sameAsUncached(self) -> None:
         """Each token gets the rows and the flag of a read with its own permissions, at once or in slices."""
@@ -290,6 +291,7 @@ class BoundsTests(SynchronousTestCase):
             views.read(self.endpoint, replace(health(), service_tags=(str(number),)), ALLOW_ALL)
         store.tables.note(("service", "web"))
         store.applied()
+        self.assertFalse(other.generation.is_current)
         other.rendering("json", lambda value: b"x")
         self.assertEqual((len(views), views.size), (0, 0))
         (freeing,) = store.take_leftovers()

@@ -1,7 +1,7 @@
 """
 What is known about each recent question, whatever its letter case and the form of its query.
 
-An entry is either watched or not. A watched entry is dropped when the data from which it was made changes, so it
+An entry is either watched or not. A watched entry is not used after the data from which it was made has changed, so it
 answers without a read. Any other entry answers only after a read has returned the same result again.
 """
 
@@ -103,10 +103,22 @@ class Entry:
     @ivar responses: by their form, and by whether the question is in lower case.
     @ivar instances: the result, if the entry is watched and needs it. Only then does something else keep it in memory.
     @ivar watches: each read that is watched, and the function that ends this; None if the entry is not watched.
+    @ivar followed_view: the entry is valid only while this is current, which is cheaper than a watch of its own.
     @ivar generation: see L{AnswerCache.clear}.
     """
 
-    __slots__ = ("_view", "addresses", "generation", "instances", "key", "responses", "size", "subject", "watches")
+    __slots__ = (
+        "_view",
+        "addresses",
+        "followed_view",
+        "generation",
+        "instances",
+        "key",
+        "responses",
+        "size",
+        "subject",
+        "watches",
+    )
 
     def __init__(
         self, question: bytes, subject: Subject, view: View | None = None, addresses: AddressAnswers | None = None
@@ -119,6 +131,7 @@ class Entry:
         self.responses: dict[tuple[Form, bool], _Responses] | None = None
         self.instances: Instances | None = None
         self.watches: tuple[tuple[Sequence[Read], Callable[[], None]], ...] | None = None
+        self.followed_view: ref[View] | None = None
         self.generation = 0
         self.size = _ENTRY_BYTES + 2 * len(question) + (0 if addresses is None else len(addresses) * _ITEM_BYTES)
 
@@ -151,14 +164,16 @@ class AnswerCache:
 
     def watched(self) -> int:
         """The number of entries that answer without a read."""
-        return sum(
-            entry.watches is not None and entry.generation == self._generation for entry in self._entries.values()
-        )
+        return sum(entry.watches is not None and self.get(key) is entry for key, entry in self._entries.items())
 
     def get(self, question: bytes) -> Entry | None:
         """The entry of a question in any letter case."""
         entry = self._entries.get(question) or self._entries.get(lower_question(question))
-        return entry if entry is not None and entry.generation == self._generation else None
+        if entry is None or entry.generation != self._generation:
+            return None
+        if entry.followed_view is not None and not ((view := entry.followed_view()) and view.generation.is_current):
+            return None
+        return entry
 
     def put(self, entry: Entry) -> None:
         """Add an entry, in place of any other for its question."""
@@ -167,6 +182,12 @@ class AnswerCache:
         entry.generation = self._generation
         self.size += entry.size
         self._evict()
+
+    def follow_view(self, entry: Entry, view: View) -> None:
+        """Use an entry without a read, until a view is dropped or any permission changes."""
+        self._watch_permissions()
+        entry.followed_view = ref(view)
+        entry.watches = entry.watches or ()
 
     def watch(self, entry: Entry, reads: Sequence[Read], instances: Instances | None = None) -> bool:
         """
@@ -185,8 +206,7 @@ class AnswerCache:
             if len(watches) >= WATCHES_MAX:
                 self._remove(key)
                 return False
-            if self._unwatch_permissions is None:
-                self._unwatch_permissions = self._door.watch((), self._on_permissions_changed)
+            self._watch_permissions()
             unwatch = self._door.watch(reads, lambda: self._remove(key))
             if unwatch is None:
                 return False
@@ -196,6 +216,10 @@ class AnswerCache:
             entry.instances = instances
         self._grow(entry, len(reads) * _WATCH_BYTES + len(instances or ()) * _ROW_BYTES)
         return True
+
+    def _watch_permissions(self) -> None:
+        if self._unwatch_permissions is None:
+            self._unwatch_permissions = self._door.watch((), self._on_permissions_changed)
 
     def _on_permissions_changed(self) -> None:
         """The watches of the entries are called too, but so many take several turns."""

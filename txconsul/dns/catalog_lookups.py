@@ -115,7 +115,7 @@ class Reader:
         @raise TxconsulError: see L{ICaller}.
         """
         result = self.door.call(method.name, request, _CONTEXT)
-        if isinstance(result, Deferred):
+        if type(result) is Deferred:
             return result.addCallback(self._check_age, method, request)
         return self._check_age(result, method, request)
 

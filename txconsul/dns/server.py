@@ -173,9 +173,9 @@ class DNSServer:
             response = self._look_up(query, entry)
         except Exception:
             return self._on_failure(Failure(), query)
-        if isinstance(response, Deferred):
-            return response.addCallbacks(self._finish, self._on_failure, (query,), {}, (query,))
-        return self._finish(response, query)
+        if isinstance(response, bytes):
+            return self._finish(response, query)
+        return response.addCallbacks(self._finish, self._on_failure, (query,), {}, (query,))
 
     def _finish(self, response: bytes, query: Query) -> bytes:
         self.times.measure(query.question, query.started)
@@ -196,7 +196,7 @@ class DNSServer:
             result = self._reader.read(health_service_nodes, subject.request)
         except TxconsulError:
             return self._make_response(query, subject, Failure(), None)
-        if isinstance(result, Deferred):
+        if not isinstance(result, ReadResponse):
             return result.addBoth(self._on_instances, query, subject, self._reader)
         may_watch = self._watches and subject.request.datacenter == self._settings.datacenter
         return self._on_instances(result, query, subject, self._reader, may_watch)
@@ -224,7 +224,11 @@ class DNSServer:
             addresses = self._responder.addresses(query.decoded, subject.lookup, result.value)
             entry = Entry(query.question, subject, result.view, addresses)
             self.cache.put(entry)
-        if may_watch:
+        # The agent's cache may return a current view that was made with earlier permissions.
+        view = result.view if may_watch and result.cached is None else None
+        if view is not None and view.generation.is_current and entry.addresses is not None:
+            self.cache.follow_view(entry, view)
+        elif may_watch:
             needed = result.value if entry.addresses is None else None
             self.cache.watch(entry, ((health_service_nodes.name, subject.request),), needed)
         return entry.response(query.question, query.form) or self._make_response(query, subject, result.value, entry)

@@ -12,7 +12,6 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Generator, Hashable, Iterator, Sized
 from functools import partial
 from itertools import islice
-from operator import itemgetter
 from os.path import commonprefix
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -52,12 +51,20 @@ _DROP_STEPS_MAX = 40
 #: If a read checks more names than this, a token needs the permission for their common prefix to share the view.
 _NAMES_MAX = 32
 
-_CATALOG_READS = frozenset({("read", "node"), ("read", "service")})
-_VERB_AND_TYPE = itemgetter(0, 1)
 _ANY = Shape(Kind.ANY, object, False)
 
 #: What a read needs: verbs and types of resources, each with some names or with a prefix.
 _Needs = tuple[tuple[str, str, tuple[str, ...] | str], ...]
+
+
+class _Generation(msgspec.Struct, gc=False):
+    """The views that were made since all were dropped at once."""
+
+    is_current: bool = True
+
+
+#: Of a view that was dropped, or that is not in a server's cache.
+_OUTDATED = _Generation(False)
 
 
 class View:
@@ -69,19 +76,19 @@ class View:
     @ivar derived: renderings and other things that were made from the value, by their form; see L{keep}.
     @ivar filtered: whether rows were left out for the tokens that share this view.
     @ivar needs: the permissions that a token needs to share it.
-    @ivar needs_catalog: whether it is enough to read all nodes and services.
     @ivar size: about how many bytes it takes, with what is derived.
     @ivar waiters: the requests that wait for the value; None when it is there.
     @ivar on_growth: called with the size of each derived thing.
+    @ivar generation: says whether the value is known to be of this server's present state.
     """
 
     __slots__ = (
         "__weakref__",
         "derived",
         "filtered",
+        "generation",
         "index",
         "needs",
-        "needs_catalog",
         "on_growth",
         "size",
         "value",
@@ -95,10 +102,10 @@ class View:
         self.derived: dict[Hashable, Any] = {}
         self.filtered = False
         self.needs: _Needs = ()
-        self.needs_catalog = False
         self.size = len(value) * _ROW_BYTES
         self.waiters: list[Deferred[View]] | None = None
         self.wait: Wait | None = None
+        self.generation = _OUTDATED
         self.on_growth = on_growth
 
     def keep(self, form: Hashable, derived: object, size: int) -> None:
@@ -138,7 +145,7 @@ def _add_size(weak_view: ref[View], size: int) -> None:
 class _RecordingAuthorizer(Authorizer):
     """
     Permits everything, and records what was checked. Each token with these permissions gets the same result, so a
-    cached read must use nothing of a token but these methods and C{default}.
+    cached read must use nothing of a token but these methods, C{default} and C{reads_catalog}.
     """
 
     reads_all: bool = False
@@ -169,6 +176,8 @@ class _RecordingAuthorizer(Authorizer):
 
     def needs(self) -> _Needs:
         """The permissions that were checked."""
+        if not (self._names or self._whole_types):
+            return ()
         return (
             *[("read", resource, "") for resource in self._whole_types],
             *[
@@ -203,8 +212,8 @@ class Views:
     """
     The views of one store.
 
-    For each request, there is one view of the whole result, which all tokens share that may read it. Other tokens have
-    one view for each set of permissions.
+    For each request, the tokens that may read the whole result share a view: one for those that may read the whole
+    catalog, whose rows need no checks, and one for the rest. Other tokens have one view for each set of permissions.
 
     @ivar size: about how many bytes they take.
     @param slices: runs long reads.
@@ -216,7 +225,8 @@ class Views:
         self._views: OrderedDict[Hashable, View] = OrderedDict()
         self._watches = Watches()
         self._bytes_max = bytes_max
-        self._count_growth = partial(self._on_growth, self._watches)
+        self._generation = _Generation()
+        self._count_growth = self._on_growth  # one object for all views
         self.size = 0
         store.caches.append(self)
 
@@ -257,12 +267,14 @@ class Views:
         with the token's permissions, since the token may not be allowed to see the error.
         """
         decision = authorizer.decision
-        view_key = (endpoint.name, request, None if decision is None else authorizer.default)
+        view_key = (endpoint.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
         view = self._views.get(view_key)
         if view is None:
             if decision is not None and (endpoint.name, request, ref(decision)) in self._views:
                 return self._read_filtered(endpoint, request, authorizer, run_steps)
-            reader = authorizer if decision is None else _RecordingAuthorizer(default=authorizer.default)
+            reader = authorizer
+            if decision is not None:
+                reader = _RecordingAuthorizer(default=authorizer.default, reads_catalog=authorizer.reads_catalog)
             try:
                 view = self._create_view(view_key, endpoint, request, reader, run_steps)
             except TxconsulError:
@@ -271,7 +283,7 @@ class Views:
                 return self._read_filtered(endpoint, request, authorizer, run_steps)
             index = view.index
         if view.waiters is None:
-            if decision is None or (view.needs_catalog and authorizer.reads_catalog) or _grants(decision, view.needs):
+            if decision is None or not view.needs or _grants(decision, view.needs):
                 return index, view.value, view, False
             return self._read_filtered(endpoint, request, authorizer, run_steps)
 
@@ -321,9 +333,10 @@ class Views:
         if endpoint.order_keys is not None:
             keys = (*keys, *endpoint.order_keys(request))
         view = self._views[view_key] = View((), self._count_growth)
-        view.waiters = []
+        view.generation = self._generation
         view.wait = self._watches.wait(keys, partial(self._drop, view_key))
-        view.on_growth(view, VIEW_BYTES + len(request_bytes(request)))
+        view.size = VIEW_BYTES + len(request_bytes(request))
+        self.size += view.size
         try:
             result = endpoint.function(endpoint.source(self._store, request), request, authorizer)
             if type(result) is GeneratorType:
@@ -333,6 +346,8 @@ class Views:
                 self._drop(view_key)
             raise
         if type(result) is Deferred:
+            view.waiters = []
+            self._on_growth(view, 0)
             result.addCallbacks(
                 self._finish_view, self._on_read_failed, callbackArgs=(view, authorizer), errbackArgs=(view, view_key)
             )
@@ -345,9 +360,8 @@ class Views:
         view.filtered = authorizer.filtered
         if type(authorizer) is _RecordingAuthorizer:
             view.needs = authorizer.needs()
-            view.needs_catalog = _CATALOG_READS.issuperset(map(_VERB_AND_TYPE, view.needs))
         waiting, view.waiters = view.waiters, None
-        view.on_growth(view, len(view.value) * _ROW_BYTES)
+        self._on_growth(view, len(view.value) * _ROW_BYTES)
         for waiter in waiting or ():
             waiter.callback(view)
 
@@ -358,21 +372,22 @@ class Views:
         for waiter in waiting or ():
             waiter.errback(failure)
 
-    def _on_growth(self, watches: Watches, view: View, size: int) -> None:
-        """@param watches: those of the view; others than the present ones if all views were dropped since."""
-        if view.wait is not None and watches is self._watches:
-            view.size += size
-            self.size += size
-            limit = self._bytes_max + BYTES_PER_INSTANCE * len(self._store.tables.services.rows)
+    def _on_growth(self, view: View, size: int) -> None:
+        if view.generation is not self._generation:
+            return
+        view.size += size
+        self.size += size
+        excess = self.size - self._bytes_max - BYTES_PER_INSTANCE * len(self._store.tables.services.rows)
+        if excess > 0:
             # If the catalog has shrunk, the excess is dropped over several calls.
-            excess = min(self.size - limit, size + _EXCESS_BYTES_AT_ONCE)
-            target = self.size - excess
+            target = self.size - min(excess, view.size + _EXCESS_BYTES_AT_ONCE)
             while self.size > target:
                 self._drop(next(iter(self._views)))
 
     def _drop(self, view_key: Hashable) -> None:
         view = self._views.pop(view_key)
         self.size -= view.size
+        view.generation = _OUTDATED
         if view.wait is not None:
             self._watches.cancel(view.wait)
             view.wait = None
@@ -385,7 +400,8 @@ class Views:
                 return []
         freeing = _free_in_steps(self._views, self._watches)
         self._views, self._watches, self.size = OrderedDict(), Watches(), 0
-        self._count_growth = partial(self._on_growth, self._watches)
+        self._generation.is_current = False
+        self._generation = _Generation()
         return [freeing]
 
 

@@ -300,7 +300,8 @@ def service_nodes(
     node_meta = request.node_meta_filters
     if node_meta:
         instances = [row for row in instances if _has_meta(row.node_meta, node_meta)]
-    instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.service_node)
+    if not authorizer.reads_catalog:
+        instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.service_node)
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, instances, node_name))
 
 
@@ -391,7 +392,8 @@ def health_service_nodes(
         index, instances = with_central_config(store, index, instances)
     if node_meta := request.node_meta_filters:
         instances = [row for row in instances if row.node is not None and _has_meta(row.node.meta, node_meta)]
-    instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
+    if not authorizer.reads_catalog:
+        instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     if request.must_be_passing:
         instances = [*filter(_is_passing, instances)]
     elif request.exclude_critical:
