@@ -21,6 +21,7 @@ class HandshakeQueue:
         self._clock = clock
         self._first_steps: deque[Callable[[], object]] = deque()
         self._later_steps: deque[Callable[[], object]] = deque()
+        #: It adds up over turns until it is too much, which costs less than a call after each turn.
         self._spent = 0.0
         self._next_turn: IDelayedCall | None = None
 
@@ -42,7 +43,7 @@ class HandshakeQueue:
             step()
         finally:
             self._spent += self._clock.seconds() - started_at
-            if (self._spent or self.is_busy) and self._next_turn is None:
+            if self.is_busy and self._next_turn is None:
                 self._next_turn = self._clock.callLater(0, self._start_turn)
 
     def _start_turn(self) -> None:

@@ -97,6 +97,11 @@ class Records:
         return b"".join(pieces) + self.take_output(), data[done:], error
 
     @property
+    def has_input(self) -> bool:
+        """Whether there are received bytes that OpenSSL has not looked at."""
+        return bool(_bio_size(self._incoming, _UNUSED))
+
+    @property
     def has_output(self) -> bool:
         """Whether there are bytes to send."""
         return bool(_bio_size(self._outgoing, _UNUSED))
@@ -111,7 +116,7 @@ class Records:
 
     def shrink(self) -> None:
         """Replace the buffers by new ones, if both are empty."""
-        if _bio_size(self._incoming, _UNUSED) or _bio_size(self._outgoing, _UNUSED):
+        if self.has_input or self.has_output:
             return
         incoming, outgoing = lib.BIO_new(lib.BIO_s_mem()), lib.BIO_new(lib.BIO_s_mem())
         if ffi.NULL in (incoming, outgoing):

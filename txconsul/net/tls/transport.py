@@ -212,7 +212,8 @@ class TLSTransport:
         self._encrypt_unsent()
         if IHandshakeListener.providedBy(self._protocol):
             self._protocol.handshakeCompleted()
-        self.dataReceived(b"")  # what has arrived with the last message of the handshake
+        if self._records.has_input:  # it has arrived with the last message of the handshake
+            self.dataReceived(b"")
         self._records.shrink()
 
     def failVerification(self, reason: Failure) -> None:
