@@ -106,9 +106,9 @@ _TABLE = """
     fsm.system_metadata | sample | op | Applying changes of the system metadata
     fsm.tombstone | sample | op | Applying the removal of tombstones
     fsm.txn | sample | | Applying transactions
-    grpc.client.connection.count | counter | server_type | gRPC connections to cluster peers
-    grpc.client.connections | gauge | server_type | Open gRPC connections to cluster peers
-    grpc.client.request.count | counter | server_type | gRPC requests to cluster peers
+    grpc.client.connection.count | counter | server_type | gRPC connections to servers and cluster peers
+    grpc.client.connections | gauge | server_type | Open gRPC connections to servers and cluster peers
+    grpc.client.request.count | counter | server_type | gRPC requests to servers and cluster peers
     grpc.server.connection.count | counter | server_type | gRPC connections from clients
     grpc.server.connections | gauge | server_type | Open gRPC connections
     grpc.server.request.count | counter | server_type | gRPC requests

@@ -304,7 +304,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         "Read service health by streaming instead of blocking queries.", "UseStreamingBackend", True
     )
     enable_streaming: bool = setting(
-        "Let Consul's client agents read service health by streaming.",
+        "Let client agents read service health by streaming.",
         key="rpc.enable_streaming",
         otherwise="`true` on servers",
     )
