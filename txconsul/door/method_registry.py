@@ -318,7 +318,7 @@ class Read(Declaration[Query]):
 
     def source(self, store: Store, request: Any) -> Store:
         """The store that is read: that of the peer, if the request names one."""
-        return store.of_peer_for_reading(request.peer_name) if self.of_peer else store
+        return store.of_peer_for_reading(request.peer_name) if self.of_peer and request.peer_name else store
 
     def watch_keys(self, store: Store, request: Query) -> Iterable[Key]:
         """The watch keys of all state that the response to a request depends on now."""
