@@ -98,7 +98,8 @@ class MistakeTests(SynchronousTestCase):
                 patch.multiple(agents, REPLICA_SHARE=replicas, FOLLOWER_READS_SHARE=followers),
                 patch.object(ReadIndexes, "wait", lambda indexes, consistent: succeed(True)),
             ):
-                self.assertIn("histories_are_linearizable", self.found(range(40), servers=3))
+                reports = (simulate(seed, 3, kind="agents") or "" for seed in range(40))
+                self.assertTrue(any("histories_are_linearizable" in report for report in reports))
 
     @long_search
     def test_answersTooSoon(self) -> None:

@@ -3,8 +3,8 @@ Linearizable reads at a follower (Raft dissertation 6.4): it asks the leader for
 there, and reads its own state.
 
 One request is in flight at a time. It serves only the reads that arrived before it was sent: the index of an earlier
-request may lack a write that was acknowledged since. A request costs the leader as much as several forwarded
-reads, so a busy server waits a moment until its clients have sent their next reads.
+request may lack a write that was acknowledged since. A request costs the leader as much as several forwarded reads,
+so a busy server waits a moment until its clients have sent their next reads.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from twisted.python.failure import Failure
 
 from txconsul.consensus.consensus import Consensus
 from txconsul.consensus.observers import Observer
-from txconsul.driver import FairQueue
+from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.raft.status import ReadIndex
@@ -60,7 +60,7 @@ class ReadIndexes(Service, Observer):
         self._leaders = leaders
         self._clock = clock
         self._timeout = timeout
-        self._queue = FairQueue(clock, _TURN_SECONDS)
+        self._slices = TimeSlicer(clock, _TURN_SECONDS)
         self._served = metrics.counter("rpc.follower_read.served")
         self._forwarded = metrics.counter("rpc.follower_read.forwarded")
         self._request_time = metrics.sample("rpc.follower_read.index")
@@ -178,9 +178,7 @@ class ReadIndexes(Service, Observer):
 
     def _release(self, reads: list[Deferred[bool]], index: ReadIndex | None) -> None:
         """@param index: the applied read index; None if there is none."""
-        finish = partial(self._finish, index)
-        for read in reads:
-            self._queue.run(None, finish, read)
+        self._slices.run(map(partial(self._finish, index), reads))
 
     def _finish(self, index: ReadIndex | None, read: Deferred[bool]) -> None:
         if read.called:  # it was cancelled
@@ -212,8 +210,7 @@ class ReadIndexes(Service, Observer):
         limit = WATCH_BEHIND_SECONDS if self._is_behind() else self._timeout + CHECK_SECONDS
         if self._clock.seconds() - self._current_at > limit:
             watchers, self._watchers = self._watchers, {}
-            for forward in watchers:
-                self._queue.run_later(None, lambda call: call(), forward)
+            self._slices.run(forward() for forward in watchers)
         elif self._watchers:
             self._checking = self._clock.callLater(CHECK_SECONDS, self._check)
             if self._probe is None and self._may_request():

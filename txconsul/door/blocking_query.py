@@ -33,6 +33,8 @@ R = TypeVar("R")
 
 #: The random part of a wait, at most, as a fraction of it.
 JITTER_SHARE = 1 / 16
+#: Seconds between two attempts of a follower to read a restored state.
+RESTORE_SECONDS = 0.25
 
 
 def bounded_seconds(requested: int, default: float, longest: float) -> float:
@@ -151,9 +153,13 @@ class BlockingQuery:
             waiting.addCallback(self._on_read_index, force)
 
     def _on_read_index(self, is_current: bool, force: bool) -> None:
-        force = force or self._server.store.tables is not self._tables
+        is_replaced = self._server.store.tables is not self._tables
         if is_current:
-            self._read(force)
+            self._read(force or is_replaced)
+        elif is_replaced and self._timer is not None:  # the leader has the old state until a restore is committed
+            if self._timer.active():
+                self._timer.cancel()
+            self._timer = self._server.clock.callLater(RESTORE_SECONDS, self._on_timeout)
         else:
             self._give_up(force)
 
@@ -162,7 +168,8 @@ class BlockingQuery:
         timer, options = self._timer, self._request.options
         if timer is None:
             return
-        seconds = 0.0 if force or not timer.active() else timer.getTime() - self._server.clock.seconds()
+        is_over = force or not timer.active() or self._server.store.tables is not self._tables
+        seconds = 0.0 if is_over else timer.getTime() - self._server.clock.seconds()
         rest = int(seconds / (1 + JITTER_SHARE) * SECOND)  # the leader adds its own jitter
         options = replace(options, max_query_time=rest) if rest > 0 else replace(options, min_query_index=0)
         self.done.callback(Unfinished(replace(self._request, options=options)))

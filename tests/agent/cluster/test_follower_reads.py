@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.defer import CancelledError, Deferred, gatherResults
 
 from tests.agent.cluster.test_read_replicas import FAST, ReplicaTestCase, counter
 from txconsul.net.http.http1 import Response
 from txconsul.net.memory import Conditions
+from txconsul.records.kv.keys import KeyRequest
+from txconsul.records.query import Context, QueryOptions
 from txconsul.testing.memory_agent import MemoryAgent
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
@@ -176,6 +178,34 @@ class BlockingTests(ReadTestCase):
         self.assertEqual(self.cluster.result(unchanged, 8.0).index, index)
         assert self.replica.agent is not None
         self.assertEqual(self.replica.agent.context.blocking, 0)
+
+    def test_clientGone(self) -> None:
+        """Cancelled queries, and reads that are cancelled while they wait for an index, leave nothing behind."""
+        assert self.replica.agent is not None
+        server, request = self.replica.agent.server, KeyRequest(key=b"a", options=QueryOptions(min_query_index=1000))
+        waiting = server.door.call("KVS.Get", request, Context())
+        self.cluster.advance(0.1)
+        self.assertEqual(server.context.blocking, 1)
+        for read in (waiting, server.door.call("KVS.Get", request, Context())):
+            read.cancel()
+            self.failureResultOf(read, CancelledError)
+        self.cluster.advance(2.0)
+        self.assertEqual(server.context.blocking, 0)
+        self.assertEqual(self.replica.ask("GET", "/v1/kv/a?raw").text, "1")
+
+    def test_restored(self) -> None:
+        """They return the restored state."""
+        archive = self.leader.ask("GET", "/v1/snapshot").body
+        self.put("2")
+        waiting = self.watch()
+        self.leader.ask("PUT", "/v1/snapshot", archive)
+        self.assertEqual(self.cluster.result(waiting, 1.0).text, "1")
+
+    def test_stopped(self) -> None:
+        """They return when the replica stops."""
+        waiting = self.watch()
+        self.cluster.result(self.replica.stop(), 10.0)
+        self.assertEqual(self.cluster.result(waiting, 1.0).text, "1")
 
     def test_cutOff(self) -> None:
         """Without a leader they fail, instead of waiting for changes that cannot arrive."""
