@@ -326,7 +326,7 @@ class Stream:
 
     def unregisterProducer(self) -> None:
         self._producer = None
-        self._producer_paused = False
+        self._producer_streaming = self._producer_paused = False
 
     def pauseProducing(self) -> None:
         """See L{IPushProducer}: stop reading."""

@@ -130,6 +130,18 @@ class TransportTests(SynchronousTestCase):
         self.clock.advance(0)
         self.assertIs(self.protocol.reason, ConnectionDone)
 
+    def test_closeWithUnsentData(self) -> None:
+        """A producer that has left is not paused by close_notify, which waits behind much data."""
+        self.establish()
+        producer: Any = Producer()
+        self.tls.registerProducer(producer, True)
+        self.tls.write(b"a" * 1_000_000)
+        self.tls.unregisterProducer()
+        self.tls.loseConnection()
+        self.receive()
+        records = self.client.records()
+        self.assertEqual((len(b"".join(records)), records[-1]), (1_000_000, b""))
+
     def test_closedBelow(self) -> None:
         """What was written is also sent if the connection below TLS is closed in the same turn."""
         self.establish()
