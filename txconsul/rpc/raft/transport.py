@@ -111,6 +111,7 @@ class RaftTransport:
     @ivar id: the server's id.
     @ivar header: identifies this server in each message.
     @ivar consensus: gets the received messages. Incoming connections are refused before it is set.
+    @ivar accepts: whether the requests of a server, by its ID, are passed to C{consensus}.
     @ivar factory: of the protocol for incoming Raft connections, after the first byte.
     @ivar responders: the incoming connections.
     @ivar held: the size of their incomplete requests.
@@ -144,6 +145,7 @@ class RaftTransport:
         self.timeout = timeout
         self.heartbeat_timeout = heartbeat_timeout
         self.consensus: Receiver | None = None
+        self.accepts: Callable[[str], bool] = lambda sender: True
         self.responders: set[RaftResponder] = set()
         self.held = FairQuota(HELD_BYTES_MAX)
         self.warnings = ThrottledLog(clock)
