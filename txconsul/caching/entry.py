@@ -110,6 +110,7 @@ class Entry:
     """
 
     __slots__ = (
+        "__weakref__",
         "_tokens",
         "_tokens_at",
         "failures",

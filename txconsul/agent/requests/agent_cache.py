@@ -8,8 +8,10 @@ in L{txconsul.caching.core}; here are the clock, the door, and the clients that 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sized
+from functools import partial
 from random import Random
 from typing import Any
+from weakref import ref
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -243,7 +245,7 @@ class AgentCache:
         view, size = None, ENTRY_BYTES
         if isinstance(response.value, Sized):
             # Its renderings are shared, and dropped with it.
-            view = View(response.value, lambda _, added: self._on_growth(fetch.entry, response, added))
+            view = View(response.value, partial(self._on_growth, ref(fetch.entry)))
             size += view.size
         else:
             size += ROW_BYTES * len(getattr(response.value, "nodes", None) or ())
@@ -255,9 +257,12 @@ class AgentCache:
         self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
         self._driver.drain()
 
-    def _on_growth(self, entry: Entry, response: ReadResponse[object], added: int) -> None:
-        self._core.on_growth(entry, response, added, self._clock.seconds())
-        self._driver.schedule_drain()
+    def _on_growth(self, entry_ref: ref[Entry], view: View, added: int) -> None:
+        """The reference is weak: a result in a cycle would never be freed once the garbage collector has frozen it."""
+        entry = entry_ref()
+        if entry is not None and isinstance(entry.value, ReadResponse) and entry.value.view is view:
+            self._core.on_growth(entry, entry.value, added, self._clock.seconds())
+            self._driver.schedule_drain()
 
     def _on_fetch_failed(self, failure: Failure, fetch: Fetch) -> None:
         error = failure.value

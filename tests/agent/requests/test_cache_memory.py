@@ -1,0 +1,31 @@
+"""The agent's cache frees its results without the garbage collector, which skips frozen objects."""
+
+from __future__ import annotations
+
+import gc
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.catalog.reads import VIEW_SECONDS
+from txconsul.testing import MemoryCluster
+
+
+class CacheMemoryTests(SynchronousTestCase):
+    """One server."""
+
+    def test_freed(self) -> None:
+        """A result is freed when the next one replaces it, or when it expires."""
+        cluster = MemoryCluster().start()
+        self.addCleanup(cluster.stop)
+        server = cluster["server1"]
+        gc.freeze()  # hides the objects of other tests
+        self.addCleanup(gc.unfreeze)
+        gc.disable()
+        self.addCleanup(gc.enable)
+        for port in range(1, 5):
+            body = {"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "web", "Port": port}}
+            server.ask("PUT", "/v1/catalog/register", body)
+            self.assertIn(b"web", server.ask("GET", "/v1/health/service/web?cached").body)
+        cluster.advance(VIEW_SECONDS + 1)
+        self.assertEqual([item for item in gc.get_objects() if type(item) is ReadResponse], [])
