@@ -19,7 +19,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import AgentStatus
-from txconsul.errors import NoLeader
+from txconsul.errors import NoLeader, PermissionDenied
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,
@@ -31,7 +31,7 @@ from txconsul.records.catalog.services import (
 )
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.rpc_api import service_versions, subscribe_events
-from txconsul.rpc_api.health_subscriptions import HealthSubscriptions, Reset
+from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, HealthSubscriptions, Reset
 from txconsul.rpc_api.subscribe_events import MESSAGES, decode_request, encode_update, update_events
 
 PATH = "/subscribe.StateChangeSubscription/Subscribe"
@@ -204,6 +204,21 @@ class SubscribingTests(SynchronousTestCase):
         headers = self.client.ended[number]
         self.assertEqual((headers["grpc-status"], headers["grpc-message"]), ("10", Reset.text))
         self.assertEqual(self.news(self.subscribe()), ["z:80", ("EndOfSnapshot", 2)])
+
+    def test_refusedLater(self) -> None:
+        """When its token is deleted, a Consul agent is told to forget the instances, and only then refused."""
+
+        def refuse(token: str) -> None:
+            raise PermissionDenied()
+
+        first = self.subscribe()
+        self.news(first)
+        self.server.authorizer = refuse
+        self.clock.advance(CHECK_SECONDS)
+        self.news(first)
+        second = self.subscribe()
+        self.assertEqual(self.news(second), [])
+        self.assertEqual([self.client.ended[number]["grpc-status"] for number in (first, second)], ["10", "7"])
 
     def test_noLeader(self) -> None:
         """Without a leader, clients get an error and use another server."""

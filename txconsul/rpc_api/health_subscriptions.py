@@ -57,7 +57,7 @@ _ServiceKey = tuple[ServiceSpecificRequest, str | None]
 
 
 class Reset(Aborted):
-    """The state was restored from a snapshot."""
+    """The client must forget its instances: the state was restored from a snapshot, or its token is refused."""
 
     text = "subscription closed by server, client must reset state and resubscribe"
 
@@ -201,7 +201,7 @@ class HealthSubscriptions:
                 for subscribers in in_steps([*token.subscribers]):
                     for subscriber in subscribers:
                         if is_leaderless and subscriber.digest is not None:
-                            subscriber.stream.fail(NoLeader())
+                            subscriber.fail(NoLeader())
                         else:
                             subscriber.service.update(subscriber)
                     yield
@@ -360,7 +360,7 @@ class _Service:
 
     def _end_calls(self, error: BaseException) -> Steps[None]:
         for subscriber in [*self._subscribers]:
-            subscriber.stream.fail(error)
+            subscriber.fail(error)
             yield
 
     # ---- the subscribers ----
@@ -420,11 +420,9 @@ class _Service:
         try:
             return subscriber.token.resolve(self._server) if self.is_local else ALLOW_ALL
         except TokenUnresolved as error:
-            error.known.addCallbacks(
-                lambda _: self.update(subscriber), lambda failure: subscriber.stream.fail(failure.value)
-            )
+            error.known.addCallbacks(lambda _: self.update(subscriber), lambda failure: subscriber.fail(failure.value))
         except TxconsulError as error:
-            subscriber.stream.fail(error)
+            subscriber.fail(error)
         return None
 
     def _send_messages(self, subscriber: _Subscriber) -> Steps[None]:
@@ -434,7 +432,7 @@ class _Service:
         try:
             version = yield from self._readable_version(subscriber.token, authorizer)
         except PermissionDenied as error:
-            subscriber.stream.fail(error)
+            subscriber.fail(error)
             return
         yield from subscriber.send(version, version.is_filtered and (authorizer.reports_filtered or not self.is_local))
 
@@ -513,6 +511,14 @@ class _Subscriber:
         self._sent = version
         self.stream.wake()
         self._is_behind = self._messages is not None
+
+    def fail(self, error: BaseException) -> None:
+        """
+        End the call. Consul's agents go on serving their instances after any error but a reset. So they get that first
+        if the token is refused, and the refusal when they subscribe again.
+        """
+        must_forget = self.digest is None and self._sent is not None and isinstance(error, PermissionDenied)
+        self.stream.fail(Reset() if must_forget else error)
 
     def next(self) -> bytes | None:
         if self._messages is None:
