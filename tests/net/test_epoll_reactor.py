@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import select
+from threading import Event
 from typing import Any
 from unittest import skipUnless
+from weakref import ref
 
 from twisted.internet.error import AlreadyCalled, AlreadyCancelled
 from twisted.internet.interfaces import IDelayedCall
@@ -70,6 +72,15 @@ class AgentReactorTests(SynchronousTestCase):
         self.assertRaises(AlreadyCancelled, cancelled.cancel)
         self.advance(20)
         self.assertEqual(self.calls, ["sooner", "later"])
+
+    def test_noCycle(self) -> None:
+        """An object that keeps its timer is freed after the call, without the garbage collector."""
+        owner: Any = Event()
+        owner.timer = self.reactor.callLater(1, owner.set)
+        weak_owner = ref(owner)
+        del owner
+        self.advance(1)
+        self.assertIsNone(weak_owner())
 
     def test_changedWhileDue(self) -> None:
         """A call can cancel or move others that are due in the same turn."""

@@ -133,6 +133,7 @@ class AgentReactor(EPollReactor):
                         timer.func(*timer.args, **timer.kw)
                     except BaseException:
                         _log.failure("unhandled error in a delayed call")
+                    del timer.func, timer.args, timer.kw  # they often refer to the timer, and frozen cycles stay
         if self._justStopped:
             super().runUntilCurrent()
         if self._before_wait:
