@@ -243,6 +243,12 @@ class SharingTests(SynchronousTestCase):
                     _, value, _, hidden = self.read(method, request, authorizer)
                     self.assertEqual((value, hidden), (expected, own.hidden), method)
 
+    def test_filterAfterPermissions(self) -> None:
+        """A filter does not run over rows that the token may not read."""
+        self.served.call("Catalog.Register", register("n1", "web"))
+        self.read("Health.ServiceNodes", health(filter='Service.Service == "web"'), token(rule("service", "db")))
+        self.assertEqual([view.value for view in self.views._views.values()], [[]])
+
     def test_errorNeedsPermission(self) -> None:
         """A token without the permission does not get the error that others get."""
         request = replace(health(filter="not valid ("), connect=True)

@@ -266,6 +266,8 @@ class Views:
         Take the view of the whole result, unless the token may not read all of it. If that read fails, it is repeated
         with the token's permissions, since the token may not be allowed to see the error.
         """
+        if request.options.filter and not authorizer.reads_catalog:  # the filter's time would tell about hidden rows
+            return self._read_filtered(endpoint, request, authorizer, run_steps)
         decision = authorizer.decision
         view_key = (endpoint.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
         view = self._views.get(view_key)
@@ -335,8 +337,7 @@ class Views:
         view = self._views[view_key] = View((), self._count_growth)
         view.generation = self._generation
         view.wait = self._watches.wait(keys, partial(self._drop, view_key))
-        view.size = VIEW_BYTES + len(request_bytes(request))
-        self.size += view.size
+        self._on_growth(view, VIEW_BYTES + len(request_bytes(request)))
         try:
             result = endpoint.function(endpoint.source(self._store, request), request, authorizer)
             if type(result) is GeneratorType:
@@ -347,7 +348,6 @@ class Views:
             raise
         if type(result) is Deferred:
             view.waiters = []
-            self._on_growth(view, 0)
             result.addCallbacks(
                 self._finish_view, self._on_read_failed, callbackArgs=(view, authorizer), errbackArgs=(view, view_key)
             )
@@ -380,7 +380,7 @@ class Views:
         excess = self.size - self._bytes_max - BYTES_PER_INSTANCE * len(self._store.tables.services.rows)
         if excess > 0:
             # If the catalog has shrunk, the excess is dropped over several calls.
-            target = self.size - min(excess, view.size + _EXCESS_BYTES_AT_ONCE)
+            target = self.size - min(excess, size + _EXCESS_BYTES_AT_ONCE)
             while self.size > target:
                 self._drop(next(iter(self._views)))
 
