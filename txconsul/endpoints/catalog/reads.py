@@ -40,33 +40,34 @@ from txconsul.state.store import Store
 VIEW_SECONDS = 20 * 60.0
 
 
-# Indexes of cached responses. Responses to requests with C{?node-meta} are not cached.
+# Indexes of cached responses. Responses to requests with C{?node-meta} are not cached: a map, even an
+# empty one, cannot be part of a key.
 
 
 def _nodes_view_index(store: Store, request: DCSpecificRequest) -> int:
-    return 0 if request.node_meta_filters else store.catalog.nodes_index()
+    return 0 if request.node_meta_filters is not None else store.catalog.nodes_index()
 
 
 def _services_view_index(store: Store, request: DCSpecificRequest) -> int:
-    return 0 if request.node_meta_filters else store.catalog.services_index()
+    return 0 if request.node_meta_filters is not None else store.catalog.services_index()
 
 
 def _instances_view_index(store: Store, request: ServiceSpecificRequest) -> int:
-    if request.node_meta_filters or request.service_address or request.merge_central_config:
+    if request.node_meta_filters is not None or request.service_address or request.merge_central_config:
         return 0
     name = request.service_name
     return store.catalog.mesh_index(name) if request.connect else store.catalog.instances_index(name)
 
 
 def _health_view_index(store: Store, request: ServiceSpecificRequest) -> int:
-    if request.node_meta_filters or request.ingress or request.merge_central_config:
+    if request.node_meta_filters is not None or request.ingress or request.merge_central_config:
         return 0
     name = request.service_name
     return store.catalog.mesh_index(name) if request.connect else store.catalog.health_index(name)
 
 
 def _checks_view_index(store: Store, request: DCSpecificRequest) -> int:
-    return 0 if request.node_meta_filters else store.catalog.checks_index()
+    return 0 if request.node_meta_filters is not None else store.catalog.checks_index()
 
 
 def _is_for_ingress(request: ServiceSpecificRequest) -> bool:
