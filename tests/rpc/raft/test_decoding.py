@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
 from itertools import pairwise
 from random import Random
 from typing import Any
@@ -372,3 +374,13 @@ class ReadingTests(SynchronousTestCase):
                 read_requests(bytes(bad))
             except BadRaft:
                 continue
+
+
+class MemoryTests(SynchronousTestCase):
+    """The end of a connection."""
+
+    def test_noCycle(self) -> None:
+        """A decoder and its buffer are freed without the collector, which skips frozen objects."""
+        self.addCleanup(gc.enable)
+        gc.disable()
+        self.assertIsNone(weakref.ref(raft_decoding._Values(1024))())

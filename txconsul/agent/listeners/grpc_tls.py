@@ -21,7 +21,7 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.listeners.https import grpc_options
 from txconsul.agent.listeners.ports import Ports
 from txconsul.interfaces import INetwork
-from txconsul.net.dialing import TLSHandshake
+from txconsul.net.dialing import TLSHandshake, factory_for
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.contexts import RenewableOptions, wrap
 from txconsul.net.tls.errors import tls_connection
@@ -161,7 +161,12 @@ class _AfterTLS(Factory):
                 return Protocol()
             return server.protocol(addr)
 
-        handshake = TLSHandshake(Factory.forProtocol(make_protocol))
-        # errors of a handshake are the client's
-        handshake.completed.addTimeout(HANDSHAKE_SECONDS, self._port.clock).addErrback(lambda _: None)
+        handshake: TLSHandshake = TLSHandshake(factory_for(make_protocol))
+
+        def forget_handshake(_: object) -> None:
+            """End its reference cycle. Errors of a handshake are the client's."""
+            nonlocal handshake
+            del handshake
+
+        handshake.completed.addTimeout(HANDSHAKE_SECONDS, self._port.clock).addBoth(forget_handshake)
         return handshake

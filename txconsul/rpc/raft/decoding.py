@@ -287,30 +287,36 @@ _READERS: dict[int, Callable[[dict[bytes, object]], Message]] = {
 }
 
 
+class _Containers:
+    """Counts maps and lists. As a method of L{_Values}, it would be in a cycle that keeps the unpacker's buffer."""
+
+    count = 0
+
+    def add(self, value: T) -> T:
+        """
+        Count a complete map or list. A message has only the list of entries, which contain none. An empty one is one
+        byte in the message, but sixty in memory.
+        """
+        self.count += 1
+        if self.count > ENTRIES_MAX + 2:
+            raise ValueError("too many lists and maps")
+        return value
+
+
 class _Values:
     """A stream of msgpack values, with raw bytes between them."""
 
     def __init__(self, bytes_max: int) -> None:
+        self._containers = _Containers()
         self._unpacker = msgpack.Unpacker(
             raw=True,
             strict_map_key=False,
             max_buffer_size=bytes_max,
             max_array_len=ENTRIES_MAX,
             max_map_len=KEYS_MAX,
-            object_hook=self._count_container,
-            list_hook=self._count_container,
+            object_hook=self._containers.add,
+            list_hook=self._containers.add,
         )
-        self._container_count = 0
-
-    def _count_container(self, value: T) -> T:
-        """
-        Count a complete map or list. A message has only the list of entries, which contain none. An empty one is one
-        byte in the message, but sixty in memory.
-        """
-        self._container_count += 1
-        if self._container_count > ENTRIES_MAX + 2:
-            raise ValueError("too many lists and maps")
-        return value
 
     @property
     def position(self) -> int:
@@ -339,7 +345,7 @@ class _Values:
         """
         try:
             value = self._unpacker.unpack()
-            self._container_count = 0
+            self._containers.count = 0
             return value
         except msgpack.OutOfData:
             raise
