@@ -62,7 +62,7 @@ def _view_index(store: Store, request: DCSpecificRequest) -> int:
     The index of a view. Rows are cached one by one anyway; only lists that a filter or a token has reduced are cached
     whole.
     """
-    index = store.catalog.everything_index()
+    index = store.catalog.everything_index() if request.node_meta_filters is None else 0
     return index if request.options.filter else -index
 
 
