@@ -1,6 +1,6 @@
 """
-Fuzz a server port: calls, yamux frames, snapshots, subscriptions and Raft messages with errors in their values, lengths
-and order are sent to a whole in-memory server.
+Fuzz a server port: calls, frames of yamux and txconsul, snapshots, subscriptions and Raft messages with errors in their
+values, lengths and order are sent to a whole in-memory server.
 
     python -m tests.rpc.fuzzing [--connections 20000] [--seed 1]
 """
@@ -17,6 +17,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
+import msgspec
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from twisted.internet.error import ConnectionRefusedError
@@ -25,14 +26,20 @@ from twisted.logger import LogLevel, globalLogPublisher
 
 from txconsul.codec.gomsgpack import pack
 from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, RequestPreVote, RequestVote, TimeoutNow
+from txconsul.records.field_declarations import Kind, fields_of
+from txconsul.records.query import QueryOptions
 from txconsul.records.raft.log import Configuration, Entry
 from txconsul.records.raft.log import Server as RaftServer
+from txconsul.rpc import frames
 from txconsul.rpc.call import request
 from txconsul.rpc.raft.decoding import (
     Header,
 )
 from txconsul.rpc.raft.encoding import RequestEncoder
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc_api.bodies import TYPED_MARK
 from txconsul.rpc_api.methods import SERVED
+from txconsul.rpc_api.result_chunks import NO_CHUNKS
 from txconsul.rpc_api.subscribe_events import MESSAGES
 from txconsul.testing import MemoryCluster
 
@@ -118,6 +125,7 @@ class Target:
         self._kinds: dict[str, Callable[[], bytes]] = {
             "calls": lambda: b"\x00" + self._calls(),
             "streams": lambda: b"\x04" + self._streams(),
+            "frames": lambda: bytes([FirstByte.FRAMES]) + self._frames(),
             "snapshot": lambda: b"\x05" + self._map() + random.randbytes(random.randrange(40)),
             "gRPC": lambda: b"\x08" + self._subscriptions(),
             "raft": lambda: b"\x01" + self._raft(),
@@ -175,6 +183,37 @@ class Target:
                     kind, flags = kind & 7, flags & 15
             sent.append(struct.pack(">BBHII", 0, kind, flags, id, length) + data)
         return self._damaged(b"".join(sent), 0.1)
+
+    def _frames(self) -> bytes:
+        """Return the frames of a txconsul agent, most of which are calls."""
+        random, sent = self.random, []
+        for number in range(1, random.randrange(2, 20)):
+            kind, payload = frames.CALL, b""
+            if random.random() < 0.8:
+                method = random.choice(_METHODS)
+                body = self._typed_body(method) if random.random() < 0.8 else self._map()
+                payload = b"%b %b" % (method.encode(), self._damaged(body, 0.1))
+            else:
+                kind = random.choices((frames.CANCEL, frames.MORE, frames.PING, random.randrange(12)), (4, 2, 2, 1))[0]
+                number = random.randrange(number + 1)
+            sent.append(frames.HEADER.pack(kind, number, len(payload)) + payload)
+        return self._damaged(b"".join(sent), 0.1)
+
+    def _typed_body(self, method: str) -> bytes:
+        """Return a token, a validator, and some fields of a method's request."""
+        random = self.random
+        validator = random.choice((b"", NO_CHUNKS, NO_CHUNKS + random.randbytes(random.choice((3, 20, 40)))))
+        record = self._fields(SERVED[method].request.record)
+        if random.random() < 0.5:
+            record["Options"] = self._fields(QueryOptions)
+        return TYPED_MARK + msgspec.msgpack.encode((b"", validator, record))
+
+    def _fields(self, record: Any) -> dict[str, Any]:
+        return {
+            field.wire: self._fields(field.shape.of) if field.shape.kind is Kind.RECORD else self.random.choice(_VALUES)
+            for field in fields_of(record)
+            if self.random.random() < 0.2
+        }
 
     def _subscriptions(self) -> bytes:
         """Return gRPC calls, and other HTTP/2 frames."""

@@ -15,10 +15,10 @@ class FuzzingTests(SynchronousTestCase):
     def test_connections(self) -> None:
         """There are no unexpected exceptions, valid requests succeed, and the log stays short."""
         target = Target(Random(1))
-        target.attack(200, raft=True)
+        target.attack(240, raft=True)
         self.assertEqual(target.faults, [])
         self.assertLess(target.log_lines, 40)
-        for kind in ("calls", "streams", "snapshot", "gRPC", "raft"):
+        for kind in ("calls", "streams", "frames", "snapshot", "gRPC", "raft"):
             self.assertGreater(target.counts[kind], 20, kind)
             self.assertGreater(target.counts[f"{kind}: cut off"], 0, kind)
         self.assertGreater(target.counts["streams"], target.counts["streams: cut off"])

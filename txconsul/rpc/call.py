@@ -148,7 +148,7 @@ class RequestReader(_Reader):
         header, body = message
         if len(body) > _PLAIN_BYTES_MAX:
             _check_containers(body)
-        method = _string_field(header, b"ServiceMethod")
+        method = _string_field(header, b"ServiceMethod", "replace")  # it may be logged
         if len(method) > METHOD_BYTES_MAX:
             raise BadMessage(f"a method name of more than {METHOD_BYTES_MAX} bytes")
         return Request(_sequence(header), method, body)
@@ -198,8 +198,8 @@ def _sequence(header: dict[bytes, object]) -> int:
     return sequence
 
 
-def _string_field(header: dict[bytes, object], name: bytes) -> str:
+def _string_field(header: dict[bytes, object], name: bytes, errors: str = "surrogateescape") -> str:
     value = header.get(name, b"")
     if type(value) is not bytes:
         raise BadMessage(f"a header whose {name.decode()} is not a string")
-    return value.decode("utf-8", "surrogateescape")
+    return value.decode("utf-8", errors)
