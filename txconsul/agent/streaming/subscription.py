@@ -162,14 +162,16 @@ class Subscription:
 
     # ---- requests ----
 
-    def ask(self, request: ServiceSpecificRequest, context: Context, seconds: float, keeps: bool) -> Deferred[Response]:
+    def read(
+        self, request: ServiceSpecificRequest, context: Context, seconds: float, is_cached: bool
+    ) -> Deferred[Response]:
         """
         Respond when the index is above that of the request, or after some seconds.
 
-        @param keeps: the caller keeps the result, so it must also learn of changes that leave the index as it is.
+        @param is_cached: the caller keeps the result, so it must also learn of changes that leave the index as it is.
         @raise BadExpression: the request's filter is not valid.
         """
-        group = self._group(request, keeps)
+        group = self._group(request, is_cached)
         if group is None:
             return self._shared.query(request, context)
         waiter = _Waiter(group, request, context)
@@ -186,8 +188,8 @@ class Subscription:
                 self._respond(waiter, False)
         return waiter.response
 
-    def _group(self, request: ServiceSpecificRequest, keeps: bool) -> _Group | None:
-        key = (selection_key(request), keeps)
+    def _group(self, request: ServiceSpecificRequest, is_cached: bool) -> _Group | None:
+        key = (selection_key(request), is_cached)
         group = self._groups.pop(key, None)
         if group is None:
             idle = [other for other, known in self._groups.items() if not known.waiters]
@@ -195,7 +197,7 @@ class Subscription:
                 self._groups.pop(other).selection.drop_view()
             if len(self._groups) >= SELECTIONS_MAX:
                 return None
-            group = _Group(Selection(request, self._on_growth), keeps)
+            group = _Group(Selection(request, self._on_growth), is_cached)
         self._groups[key] = group
         return group
 
