@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from unittest.mock import patch
+from uuid import UUID
 
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
@@ -165,6 +166,46 @@ class MembershipTests(ReplicaTestCase):
             self.cluster.until(lambda: server.leads, 10.0)
         self.cluster.advance(AUTOPILOT_SECONDS)
         self.assertIs(self.has_vote(server), False)
+
+
+class LostVotersTests(ReplicaTestCase):
+    """A replica outlives the voters that it knows."""
+
+    def test_newCluster(self) -> None:
+        """It refuses voters that start from nothing, instead of serving a mix of old and new data."""
+        replica, voters = self.add_replica(), self.cluster.servers[:3]
+        self.leader.ask("PUT", "/v1/kv/old", "1")
+        self.cluster.advance(1.0)
+        for number, voter in enumerate(voters):
+            voter.kill()
+            voter.rebuild(str(UUID(int=number + 1)))
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        with capturedLogs() as events:
+            self.cluster.start()
+            for number in range(40):
+                self.leader.ask("PUT", f"/v1/kv/new{number}", "1")
+            self.cluster.advance(2 * AUTOPILOT_SECONDS)
+        self.assertIs(self.has_vote(replica), False)
+        self.assertEqual(replica.ask("GET", "/v1/kv/old?consistent").status, 500)
+        self.assertIn("start it with an empty data directory", "".join(map(formatEvent, events)))
+        replica.kill()
+        replica.rebuild(str(UUID(int=4)))
+        replica.start()
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        self.assertEqual(len(replica.ask("GET", "/v1/kv/?keys").json()), 40)
+
+    def test_unknownLeader(self) -> None:
+        """It follows a leader that was added while it was away."""
+        replica = self.add_replica()
+        replica.kill()
+        added = self.cluster.add()
+        added.start()
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        self.transfer_to(added)
+        added.ask("PUT", "/v1/kv/a", "1")
+        replica.start()
+        self.cluster.advance(10.0)
+        self.assertEqual(replica.ask("GET", "/v1/kv/a?raw&stale").text, "1")
 
 
 class OlderServerTests(ReplicaTestCase):

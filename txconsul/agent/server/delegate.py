@@ -135,9 +135,10 @@ class ServerDelegate(MultiService):
             self.server.consensus,
             network.clock,
         )
-        self._replica = ReadReplica(pools, group.parts, network.clock)
+        self._replica = ReadReplica(pools, group.parts, self.server.consensus, network.clock)
         if configuration.read_replica:
             self._replica.setServiceParent(self)
+            self.port.raft.accepts = self._replica.accepts
         elif configuration.bootstrap_expect > 1:
             self._bootstrap_expect.setServiceParent(self)
         if configuration.auto_encrypt.allow_tls:

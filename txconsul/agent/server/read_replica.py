@@ -4,6 +4,9 @@ A read replica and the other servers: when it joins them, and how it gets read i
 Consul's leaders and those of older releases add every server that they see in gossip, and promote it when it is
 healthy. So a new replica has the tags of a client agent until all servers announce the feature. If such a leader comes
 later, the replica stays, but does not report that it is healthy: see C{Status.RaftStats}.
+
+A replica can outlive all voters. New ones then start another log with the same indexes and terms, which Raft cannot
+tell from the old one. The replica would add that log to its old state, so it refuses their leader.
 """
 
 from __future__ import annotations
@@ -18,8 +21,10 @@ from twisted.logger import Logger
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel
+from txconsul.consensus import Consensus
 from txconsul.endpoints.operator import status
 from txconsul.errors import LeaderNotTracked
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.raft.status import ReadIndex, ReadIndexRequest
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
@@ -54,11 +59,16 @@ class ReadReplica(Service):
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, pools: Pools, servers: Callable[[], Iterable[ServerParts]], clock: IReactorTime) -> None:
+    def __init__(
+        self, pools: Pools, servers: Callable[[], Iterable[ServerParts]], consensus: Consensus, clock: IReactorTime
+    ) -> None:
         """@param servers: returns the servers that gossip knows."""
         self._pools = pools
         self._servers = servers
+        self._consensus = consensus
         self._clock = clock
+        self._warnings = ThrottledLog(clock, "txconsul.agent")
+        self._accepted_leader = ""
         self._next_check: IDelayedCall | None = None
 
     def startService(self) -> None:
@@ -75,6 +85,30 @@ class ReadReplica(Service):
         """Gossip reports a change of a member of the LAN pool."""
         if member.tags.get("role") == "consul":
             self._check_within(SETTLE_SECONDS)
+
+    def accepts(self, leader: str) -> bool:
+        """
+        Whether a leader, by its ID, belongs to the cluster of this replica's data: it is in the replica's Raft
+        configuration, or a server from there is still alive.
+        """
+        if leader == self._accepted_leader:
+            return True
+        known = {server.id for server in self._consensus.configuration.servers}
+        if known and leader not in known:
+            alive = {
+                server.id for server in self._servers() if server.status is Status.ALIVE and not server.read_replica
+            }
+            if alive.isdisjoint({*known, self._accepted_leader}):
+                if leader in alive:  # otherwise gossip has only just started
+                    self._warnings.warn(
+                        "another cluster",
+                        "This read replica refuses the leader {leader}: no server of the replica's cluster is left."
+                        " To join the new servers, start it with an empty data directory",
+                        leader=leader,
+                    )
+                return False
+        self._accepted_leader = leader
+        return True
 
     def _check_within(self, seconds: float) -> None:
         call = self._next_check
