@@ -31,10 +31,11 @@ BEHIND_SECONDS = 0.25
 CHECK_SECONDS = 1.0
 #: A server that is behind for this long forwards its blocking queries too.
 WATCH_BEHIND_SECONDS = 3.0
-#: If at least this many reads were waiting when a read index arrived, the next request waits for as many, but at most
-#: for these seconds.
+#: If at least this many reads were waiting when a read index arrived, the next request waits for as many: at most
+#: some seconds for each of them, and some seconds in all.
 GATHER_READS_MIN = 8
-GATHER_SECONDS = 0.002
+GATHER_SECONDS_PER_READ = 0.0001
+GATHER_SECONDS_MAX = 0.005
 #: Seconds of one turn for the reads that may be served.
 _TURN_SECONDS = 0.004
 
@@ -140,8 +141,8 @@ class ReadIndexes(Service, Observer):
 
     def _schedule_request(self) -> None:
         if self._next and self._request is None and self._sending is None:
-            seconds = GATHER_SECONDS if len(self._next) < self._expected else 0
-            self._sending = self._clock.callLater(seconds, self._send)
+            seconds = min(self._expected * GATHER_SECONDS_PER_READ, GATHER_SECONDS_MAX)
+            self._sending = self._clock.callLater(seconds if len(self._next) < self._expected else 0, self._send)
 
     def _take_next(self) -> list[Deferred[bool]]:
         reads, self._next, self._consistent = self._next, [], False

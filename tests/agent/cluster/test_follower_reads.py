@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from twisted.internet.defer import CancelledError, Deferred, gatherResults
+from twisted.internet.task import deferLater
 
 from tests.agent.cluster.test_read_replicas import FAST, ReplicaTestCase, counter
 from txconsul.net.http.http1 import Response
 from txconsul.net.memory import Conditions
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context, QueryOptions
+from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
@@ -73,6 +75,23 @@ class ReadTests(ReadTestCase):
         self.cluster.result(gatherResults([self.replica.request("GET", "/v1/kv/a") for _ in range(50)]))
         self.assertLessEqual(calls(self.leader, "Status.ReadIndex") - before, 5)
 
+    def test_busy(self) -> None:
+        """Clients that send one read after the other come to share each request, though they did not start together."""
+
+        async def read(times: int) -> None:
+            for _ in range(times):
+                assert self.replica.agent is not None
+                await self.replica.agent.server.door.call("KVS.Get", KeyRequest(key=b"a"), Context())
+                await deferLater(self.cluster.clock, 0.0005)
+
+        self.replica.ask("GET", "/v1/kv/a")
+        before, clients = calls(self.leader, "Status.ReadIndex"), []
+        for _ in range(32):
+            clients.append(Deferred.fromCoroutine(read(50)))
+            self.cluster.advance(0.0001)
+        self.cluster.result(gatherResults(clients))
+        self.assertLess(calls(self.leader, "Status.ReadIndex") - before, 60)
+
     def test_laterRead(self) -> None:
         """A read that arrives while a request is in flight does not use its index."""
         self.replica.ask("GET", "/v1/kv/a")
@@ -120,9 +139,11 @@ class ReadTests(ReadTestCase):
         self.assertEqual(calls(self.leader, "Operator.ServerHealth"), 1)
 
     def test_uncommittedRestore(self) -> None:
-        """A user's snapshot is not read while no majority has it."""
-        leader = self.leader
-        archive = leader.ask("GET", "/v1/snapshot").body
+        """A user's snapshot is not read while no majority has it, also if its index is above the next leader's."""
+        leader, other = self.leader, MemoryCluster().start()["server1"]
+        for _ in range(50):
+            other.ask("PUT", "/v1/kv/a", "never committed")
+        archive = other.ask("GET", "/v1/snapshot").body
         self.put("2")
         voters = [self.cluster[name] for name in ("server1", "server2", "server3") if name != leader.name]
         assert leader.agent is not None and self.replica.agent is not None
@@ -135,9 +156,9 @@ class ReadTests(ReadTestCase):
         self.assertEqual(self.replica.ask("GET", "/v1/kv/a?raw").text, "2")
         leader.kill()
         self.cluster.mend()
+        self.cluster.until(lambda: self.cluster.leader() is not None)
         for _ in range(20):
             self.assertEqual(self.replica.ask("GET", "/v1/kv/a?raw").text, "2")
-            self.cluster.advance(0.2)
 
 
 class BlockingTests(ReadTestCase):
