@@ -111,7 +111,7 @@ class Dialer:
         )
         if secured is not None:
             ready = secured.ready
-            connecting.addCallback(lambda _: ready)
+            connecting.addErrback(secured.on_connect_failed).addCallback(lambda _: ready)
         return connecting.addCallbacks(lambda _: None, _raise_unreachable, errbackArgs=(f"tcp {peer.address}", host))
 
 
@@ -155,6 +155,11 @@ class _Secured(TimeoutMixin, _Announcing):
     def connectionMade(self) -> None:
         """See L{IProtocol}: the handshake starts."""
         self.setTimeout(DIAL_TIMEOUT)
+
+    def on_connect_failed(self, reason: Failure) -> Failure:
+        """There is no connection. End the reference cycle with C{ready}, which would keep the protocol."""
+        self.ready.addErrback(lambda _: None).cancel()
+        return reason
 
     def handshakeCompleted(self) -> None:
         """See L{IHandshakeListener}."""

@@ -95,6 +95,7 @@ class HTTP2Connection(Protocol, ABC):
         self.flush()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self.http.connection_lost()
         self.failed(as_go_error(reason))
 
 

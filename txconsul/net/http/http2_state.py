@@ -38,3 +38,7 @@ class HTTP2State(H2Connection):
         if frame.error_code == ErrorCodes.NO_ERROR:
             return [], [GoingAway(frame.last_stream_id)]
         return super()._receive_goaway_frame(frame)
+
+    def connection_lost(self) -> None:
+        """End the base class's reference cycle, which would keep a frozen object. No more data can be received."""
+        self._frame_dispatch_table.clear()
