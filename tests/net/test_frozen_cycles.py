@@ -1,0 +1,62 @@
+"""Connections that have ended are freed without the cycle collector, which skips the objects that it has frozen."""
+
+from __future__ import annotations
+
+import gc
+
+from twisted.internet.protocol import Protocol
+
+from tests.agent.certificates.test_internal_tls import SERVER, Files
+from txconsul.errors import Unreachable
+from txconsul.net.dialing import TLSHandshake
+from txconsul.net.http.http2_state import HTTP2State
+from txconsul.net.tls.client import ClientTLS
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.testing import MemoryCluster
+
+
+def count(kind: type) -> int:
+    """The number of objects of a class."""
+    return sum(type(instance) is kind for instance in gc.get_objects())
+
+
+class ConnectionTests(Files):
+    """The collector is off."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        configuration = {"ports": {"grpc_tls": 8503}, "tls": {"grpc": self.files(SERVER)}}
+        self.cluster = MemoryCluster(configuration=configuration).start()
+        self.addCleanup(self.cluster.stop)
+        self.server = self.cluster["server1"]
+        self.addCleanup(gc.enable)
+        gc.disable()
+
+    def test_http2(self) -> None:
+        """Both sides of an H2PING check with TLS."""
+        before = count(TLSHandshake), count(HTTP2State)
+        check = {"Name": "ping", "H2PING": f"{self.server.address}:8503", "TLSSkipVerify": True, "Interval": "1s"}
+        self.server.ask("PUT", "/v1/agent/check/register", check)
+        self.cluster.advance(5.0)
+        self.assertEqual(self.server.ask("GET", "/v1/agent/checks").json()["ping"]["Status"], "passing")
+        self.server.ask("PUT", "/v1/agent/check/deregister/ping")
+        self.cluster.advance(60.0)
+        self.assertEqual((count(TLSHandshake), count(HTTP2State)), before)
+
+    def test_failedDial(self) -> None:
+        """The protocol for a server that refuses the connection, if the dial was frozen while it waited."""
+
+        class Unused(Protocol):
+            """Is never connected."""
+
+        dialer = Dialer(self.cluster.client, lambda datacenter: ClientTLS(verify=False).creator(None))
+        dialed = dialer.dial(Peer("server1", f"{self.server.address}:1"), FirstByte.RAFT, Unused())
+        self.addCleanup(gc.unfreeze)
+        gc.freeze()
+        self.cluster.advance(1.0)
+        self.failureResultOf(dialed, Unreachable)
+        del dialed
+        gc.collect()
+        gc.unfreeze()
+        self.assertEqual(count(Unused), 0)
