@@ -267,6 +267,7 @@ class Leadership:
             self._hand_over(self.transfer)
 
     def _start_read_round(self, now: float) -> None:
+        """Reads do not join the round of another message: that may go to a server without a vote, or a dead one."""
         self.reads.start_round(self._rounds.next)
         for progress in self.progress.values():
             if self._members.is_voter(progress.id):
@@ -284,9 +285,7 @@ class Leadership:
         self._emit(Send(progress.id, message, progress.address))
 
     def _start_round(self, now: float) -> int:
-        number = self._rounds.start(now, self._timing.heartbeat)
-        self.reads.start_round(number)
-        return number
+        return self._rounds.start(now, self._timing.heartbeat)
 
     def _heartbeat(self, progress: Progress, now: float) -> None:
         """Send a heartbeat. The next one follows after a random time, a tenth to a fifth of the heartbeat timeout."""

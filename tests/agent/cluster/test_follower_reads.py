@@ -56,6 +56,17 @@ class ReadTests(ReadTestCase):
             self.assertEqual((headers["x-consul-knownleader"], headers["x-consul-lastcontact"]), ("true", "0"))
         self.assertEqual(calls(self.leader, "KVS.Get"), 0)
 
+    def test_overlappingConsistentReads(self) -> None:
+        """Consistent reads never wait for the next regular heartbeat, although the replica gets messages too."""
+        self.cluster.advance(1.0)
+        waiting = []
+        for _ in range(4000):
+            waiting.append(self.leader.request("GET", "/v1/kv/a?consistent"))
+            self.cluster.advance(0.0003)
+            if len(waiting) > 100:
+                self.assertEqual(self.successResultOf(waiting.pop(0)).status, 200)
+        self.cluster.advance(0.1)
+
     def test_followers(self) -> None:
         """A voter forwards reads, unless it has C{performance.follower_reads}."""
         follower = self.follower
