@@ -128,7 +128,9 @@ class Agent(AgentParts):
                 self.pools,
                 self._network,
                 self._check_environment.start,
-                has_leader=lambda: not configuration.server or self.server.context.status.leader_known,
+                has_leader=lambda: (
+                    not configuration.server or self.pools.waits_as_replica or self.server.context.status.leader_known
+                ),
                 exhausted=self._failed,
             )
             joins.setServiceParent(self)

@@ -98,6 +98,7 @@ class Call(HTTP2Connection):
         self.wake()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self.http.connection_lost()
         self._finish(CallLost(f"the connection was lost: {reason.getErrorMessage()}"))
 
     def failed(self, error: Exception | Failure) -> None:

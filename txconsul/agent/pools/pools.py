@@ -350,6 +350,11 @@ class Pools(MultiService):
         requests = [pool.force_leave(member, prune=prune) for pool, member in matches]
         return Deferred.fromCoroutine(_wait_for_all(requests))
 
+    @property
+    def waits_as_replica(self) -> bool:
+        """Whether this is a read replica that may not join the servers yet."""
+        return self._configuration.read_replica and self.lan.core.tags["role"] != "consul"
+
     def announce_server(self) -> None:
         """Give a new read replica the tags of a server, so that the leader adds it to the Raft group."""
         self._change_tags(self.lan, server_tags(self._configuration, self._node_id))
