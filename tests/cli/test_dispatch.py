@@ -187,7 +187,7 @@ class ProcessTests(SynchronousTestCase):
     """The program in a process of its own."""
 
     def test_importsAreFew(self) -> None:
-        """Commands with HTTP requests do not import Twisted, and version does not import HTTP."""
+        """Commands do not import Twisted, nor TLS unless it is configured."""
         script = (
             "import sys; sys.argv = ['txconsul', *sys.argv[1:]]\n"
             "from txconsul.cli.main import run\n"
@@ -197,7 +197,7 @@ class ProcessTests(SynchronousTestCase):
         )
         for words, status, loaded in (
             (["version"], 0, "[]"),
-            (["kv", "get", "-http-addr=unix:///nonexistent/socket", "a"], 1, "['http', 'ssl']"),
+            (["kv", "get", "-http-addr=unix:///nonexistent/socket", "a"], 1, "[]"),
         ):
             done = subprocess.run(
                 [sys.executable, "-c", script, *words], capture_output=True, text=True, check=False, cwd=ROOT

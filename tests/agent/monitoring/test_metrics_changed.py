@@ -25,6 +25,7 @@ ELSEWHERE = {
     "memberlist.tls.*": "tests.transports.tls.test_packets.PacketTests",
     "raft.fsm.lastRestoreDuration": "tests.agent.server.test_state_machine_metrics.RestoreTests.test_duration",
     "raft.wal.*": "tests.storage.test_log_metrics",
+    "rpc.follower_read.*": "tests.agent.cluster.test_follower_reads.ReadTests",
     "rpc.rate_limit.*": "tests.door.test_rate_limits",
     "runtime.*": "tests.agent.monitoring.test_telemetry",
     "serf.snapshot.*": "tests.gossip.test_files.MeasuredTests.test_written",
