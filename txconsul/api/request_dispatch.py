@@ -113,13 +113,17 @@ class API:
         except Exception as error:
             return self._fail(error, call, request, started)
         if type(result) is Deferred:
-            return result.addCallbacks(
-                self._finish, self._on_failure, (call, request, started), errbackArgs=(call, request, started)
-            )
-        return self._finish(result, call, request, started)
+            return result.addBoth(self._finish, call, request, started)
+        return self._finish(result, call, request, started)  # type: ignore[return-value]  # nothing was cancelled
 
-    def _finish(self, result: object, call: Call, request: Request, started: float) -> Response:
-        """Make the response from what an action returned, and measure the request."""
+    def _finish(self, result: object, call: Call, request: Request, started: float) -> Response | Failure:
+        """
+        Make the response from an action's result, or the failure of its Deferred, and measure the request.
+
+        @return: a failure only if that Deferred was cancelled.
+        """
+        if isinstance(result, Failure):
+            return self._on_failure(result, call, request, started)
         try:
             response = result if type(result) is Response else call.action.render(self, call, result)
         except Exception as error:

@@ -205,7 +205,8 @@ class HTTPConnection:
                     self._add_response(request, response, out)
                 else:
                     self._queue_response(request, response)
-                    self._add_ready_responses(out)
+                    if self._queue and self._queue[0].response is not None:
+                        self._add_ready_responses(out)
                 if reader.empty or self._closing:
                     break
                 left -= 1 + (len(out[-1]) // REQUEST_BYTES if out else 0)
