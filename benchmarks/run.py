@@ -32,8 +32,9 @@ from txconsul import __version__
 
 class Benchmark(NamedTuple):
     """
-    A module of this package.
+    A run of a module of this package.
 
+    @ivar name: that of the module. After a dash, a word may follow that names this run of it.
     @ivar quick_arguments: tiny sizes, to see that it works.
     @ivar seconds: roughly how long it takes for one program on two idle cores.
     @ivar compares: whether it also runs with C{--program} for Consul.
@@ -48,9 +49,17 @@ class Benchmark(NamedTuple):
 
 BENCHMARKS = (
     Benchmark("lifelike", "", "--seconds 1 --keys 100 --services 20 --only kv-client,dns-client", 150, compares=True),
+    Benchmark(
+        "lifelike-large",
+        "--keys 1000000 --services 50000 --only kv-client,put-client,health-client,dns-client,services-client,"
+        "kv-random,health-random,dns-random",
+        "--seconds 1 --keys 100 --services 20 --only kv-random",
+        180,
+        compares=True,
+    ),
     Benchmark("server", "--seconds 3", "--seconds 1 --only kv-put,dns,watchers", 35, compares=True),
     Benchmark("cluster", "--seconds 3", "--seconds 1 --only follower-put", 35, compares=True),
-    Benchmark("scale", "", "--agents 25 --seconds 1", 180, compares=True),
+    Benchmark("scale", "", "--agents 25 --seconds 1", 300, compares=True),
     Benchmark("read_replicas", "", "--seconds 1 --keys 100", 35),
     Benchmark("failover", "--kills 12", "--kills 1", 60),
     Benchmark("long_requests", "", "--scale 0.01 --only catalog --only list", 200),
@@ -156,7 +165,8 @@ def run_module(words: list[str], path: Path, timeout: float) -> str:
 
 def run_benchmark(benchmark: Benchmark, consul: str, directory: Path, quick: bool) -> bool:
     """Run a benchmark for txconsul and for Consul, and store and print its tables. @return: whether it succeeded."""
-    words = [f"benchmarks.{benchmark.name}", *(benchmark.quick_arguments if quick else benchmark.arguments).split()]
+    module = benchmark.name.partition("-")[0]
+    words = [f"benchmarks.{module}", *(benchmark.quick_arguments if quick else benchmark.arguments).split()]
     runs = {benchmark.name: words}
     if consul and benchmark.compares:
         runs[f"{benchmark.name}-consul"] = [*words, "--program", consul]

@@ -5,7 +5,7 @@ The load of thousands of client agents on three servers, with TLS and ACLs.
 
 The agents are stand-ins (stand_ins.py). Each registers four instances with a check, and watches ten services of ten
 instances. Then they update coordinates and run anti-entropy as often as real agents do in a pool of this size, and ten
-checks change each second. At the end the leader is killed. The exit status is 1 if a step takes over three minutes.
+checks change each second. At the end the leader is killed. If a step takes over three minutes, the run ends there.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from contextlib import closing
 
 from benchmarks.agents import raise_file_limit
 from benchmarks.load import cpu_seconds_since
-from benchmarks.report import print_header, print_row
+from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 from benchmarks.secured import Datacenter, SecuredAgent, empty_datacenter, wait_for
 from benchmarks.stand_ins import StandIn
 
@@ -185,7 +185,11 @@ class Agents:
 async def measure_step(name: str, step: Awaitable[None], servers: Sequence[SecuredAgent]) -> None:
     """Print the time of a step, and the CPU time of the servers for it."""
     started, before = time.monotonic(), [server.cpu_seconds() for server in servers]
-    await asyncio.wait_for(step, STEP_SECONDS_MAX)
+    try:
+        await asyncio.wait_for(step, STEP_SECONDS_MAX)
+    except TimeoutError:
+        print_row(f"{name}, s", f"over {STEP_SECONDS_MAX}")
+        raise SystemExit(ABOVE_LIMIT) from None
     print_row(f"{name}, s", f"{time.monotonic() - started:.1f}")
     print_row(f"{name}: CPU s of the servers", f"{sum(cpu_seconds_since(servers, before)):.1f}")
 
