@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import subprocess
 import sys
 from pathlib import Path
@@ -9,13 +10,19 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul
+from txconsul.agent.server.endpoint_modules import MODULES
 
 
 def loaded_by(*modules):
     """The names of all modules that a new process has after it has imported these."""
     code = f"import sys, {', '.join(modules)}; print(*sys.modules)"
+    return set(output_of(code).split())
+
+
+def output_of(code, *arguments):
+    """Run code in a new process, and return what it prints."""
     root = Path(txconsul.__file__).parent.parent
-    return set(subprocess.check_output([sys.executable, "-c", code], cwd=root, text=True).split())
+    return subprocess.check_output([sys.executable, "-c", code, *arguments], cwd=root, text=True)
 
 
 class LoadedModulesTests(SynchronousTestCase):
@@ -25,6 +32,48 @@ class LoadedModulesTests(SynchronousTestCase):
         self.assertIn("txconsul.agent.client_delegate", loaded)
         unwanted = {"txconsul.consensus", "txconsul.agent.server.server", "txconsul.xds", "h2", "google.protobuf"}
         self.assertEqual(loaded & unwanted, set())
+
+    def test_running_client_agent(self):
+        """A client agent with a data directory loads neither the state, nor Raft's stores, nor unused options."""
+        code = """
+import sys
+from twisted.internet import reactor
+from txconsul.agent.configuration import AgentFlags, load
+from txconsul.agent.startup import assemble
+from txconsul.agent.startup_validation import validate_configuration
+flags = AgentFlags(hcl=[f'bind_addr = "127.0.0.1" data_dir = "{sys.argv[1]}"'])
+assemble(validate_configuration(load(flags, for_start=True), reactor), reactor, reactor.stop)
+print(*sys.modules)
+"""
+        loaded = set(output_of(code, str(Path(self.mktemp()).absolute())).split())
+        self.assertIn("txconsul.storage.directory", loaded)
+        unwanted = {
+            *MODULES,
+            "txconsul.agent.certificates.auto_encrypt",
+            "txconsul.agent.configuration.host.sockaddr",
+            "txconsul.agent.remote_exec",
+            "txconsul.door.server_context",
+            "txconsul.raft.autopilot",
+            "txconsul.state.schema.tables",
+            "txconsul.state.store",
+            "txconsul.storage.segments",
+            "txconsul.watches.plan",
+        }
+        self.assertEqual(loaded & unwanted, set())
+
+    def test_endpoint_modules(self):
+        """Servers load at their start each module that an endpoint or a config entry imports inside a function."""
+        package = Path(txconsul.__file__).parent
+        imported = {
+            node.module
+            for folder in ("endpoints", "records/config_entry")
+            for path in (package / folder).rglob("*.py")
+            for function in ast.walk(ast.parse(path.read_text()))
+            if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)
+            for node in ast.walk(function)
+            if isinstance(node, ast.ImportFrom)
+        }
+        self.assertEqual(imported, set(MODULES))
 
     def test_command(self):
         """A command without TLS loads none of the slow modules of the standard library."""

@@ -63,7 +63,7 @@ from txconsul.records.mesh.service_config import ServiceConfigRequest
 from txconsul.records.peering import PeeringQuery
 from txconsul.records.query import QueryOptions
 from txconsul.records.txn import TxnReadRequest
-from txconsul.state.catalog.list_cache import Row
+from txconsul.state.catalog.list_rows import Row
 
 EXAMPLES = tries(4)
 

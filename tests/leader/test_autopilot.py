@@ -13,7 +13,8 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot
 from txconsul.leader.raft_membership import ACT_SECONDS, RaftMembership
-from txconsul.raft.autopilot import Change, ChangeKind, Known, NodeStatus, Stats
+from txconsul.raft.autopilot import Change, ChangeKind, Known, NodeStatus
+from txconsul.raft.stats import Stats
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT
 from txconsul.records.raft.log import Configuration, Server, Suffrage
 from txconsul.serf.members import Member

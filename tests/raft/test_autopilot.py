@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.raft.autopilot import (
-    NEVER,
     Change,
     ChangeKind,
     Health,
@@ -27,6 +26,7 @@ from txconsul.raft.autopilot import (
     promotions,
     removals,
 )
+from txconsul.raft.stats import NEVER
 from txconsul.records.raft.log import Configuration, Server, Suffrage
 
 SETTINGS = Settings()

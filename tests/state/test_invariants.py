@@ -18,7 +18,7 @@ from txconsul.records.txn import TxnCheckOp, TxnNodeOp, TxnOp, TxnServiceOp
 from txconsul.state.db.ordered_table import OrderedTable
 from txconsul.state.db.table import Index
 from txconsul.state.machine import StateMachine
-from txconsul.state.schema.tables import PEER
+from txconsul.state.schema.names import PEER
 
 EXAMPLES = tries(15)
 

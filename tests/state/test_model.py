@@ -25,8 +25,8 @@ from tests.state.sequences import (
     settled,
 )
 from txconsul.state.db import watches
+from txconsul.state.db.uuid_keys import query_key
 from txconsul.state.machine import StateMachine
-from txconsul.state.prepared_queries import query_key
 
 EXAMPLES = tries(10)
 

@@ -22,8 +22,8 @@ from txconsul.records.catalog.prepared_queries import (
 )
 from txconsul.records.command import Command
 from txconsul.records.txn import TxnRequest
+from txconsul.state.db.uuid_keys import query_key
 from txconsul.state.db.watches import prepared_query, table
-from txconsul.state.prepared_queries import query_key
 from txconsul.state.query_template import QueryTemplate
 
 SESSION = "99999999-aaaa-4aaa-8aaa-000000000001"

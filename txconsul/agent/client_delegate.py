@@ -1,8 +1,7 @@
 """
 A client agent: it has no state, and sends requests to servers.
 
-Its state store stays empty. The rules that place every request send those that do not concern the agent itself to a
-server.
+The rules that place every request send those that do not concern the agent itself to a server.
 """
 
 from __future__ import annotations
@@ -33,7 +32,6 @@ from txconsul.records.query import Context
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
-from txconsul.state.store import Store
 
 
 class ClientDelegate(MultiService):
@@ -68,7 +66,6 @@ class ClientDelegate(MultiService):
             status=AgentStatus(configuration.datacenter, False, False, False, False),
             ask=self._call_door,
             get_agent=get_agent,
-            store=Store(),
             clock=network.clock,
             rng=environment.fork_random(),
             default_query_time=configuration.default_query_time,

@@ -4,6 +4,8 @@ Construct the parts of an agent from its configuration, and connect them.
 Each part gets what it needs in its constructor. If it needs a part that is made later, because that one depends on it,
 it gets a function that returns or calls the later part. It must not call this function in its constructor.
 
+An optional part is imported where it is made, so that other agents do not load its code.
+
 Everything that touches the machine is an argument: the data directory, the network, randomness and the time of day.
 """
 
@@ -22,7 +24,6 @@ from twisted.python.failure import Failure
 from txconsul.agent import reloading
 from txconsul.agent.auto_reload_config import ChangedFiles, files_of
 from txconsul.agent.catalog_sync import CatalogSync, registration_of
-from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.mesh_roots import MeshRoots
@@ -59,7 +60,6 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
-from txconsul.agent.remote_exec import RemoteExec
 from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.default_token import with_token
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
@@ -82,6 +82,7 @@ from txconsul.rpc.dialer import Dialer
 from txconsul.storage.file_writer import FileWriter
 
 if TYPE_CHECKING:
+    from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
     from txconsul.agent.server.delegate import ServerDelegate
     from txconsul.agent.server.server import Server
 
@@ -240,6 +241,8 @@ class AgentParts(MultiService, ABC):
         self._telemetry.metrics.gauges(expiry.gauges)
 
     def _make_auto_encrypt(self, signing: SigningContext) -> AutoEncrypt:
+        from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
+
         auto_encrypt = AutoEncrypt(
             self._configuration,
             self.tls,
@@ -516,6 +519,8 @@ class AgentParts(MultiService, ABC):
         configuration = self._configuration
         run_command = None
         if not configuration.disable_remote_exec:
+            from txconsul.agent.remote_exec import RemoteExec
+
             commands = RemoteExec(
                 with_token(self.door, lambda: self.tokens.agent, configuration.acl),
                 configuration.datacenter,

@@ -20,7 +20,6 @@ from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.monitoring.long_turns import LongTurns
-from txconsul.agent.server.backends import configured_backend
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.errors import Corrupt, TxconsulError
@@ -78,13 +77,13 @@ def open_stores(configuration: Configuration, reactor: IReactor, new_id: Callabl
     kv_events = configuration.server and configuration.kv_events.enabled
     if not configuration.data_dir:
         return volatile(reactor, configuration.node_id or new_node_id(), kv_events=kv_events)
+    backend = None
+    if configuration.server:
+        from txconsul.agent.server.backends import configured_backend
+
+        backend = configured_backend(configuration)
     return on_disk(
-        configuration.data_dir,
-        reactor,
-        configuration.node_id,
-        configured_backend(configuration),
-        new_id=new_node_id,
-        kv_events=kv_events,
+        configuration.data_dir, reactor, configuration.node_id, backend, new_id=new_node_id, kv_events=kv_events
     )
 
 

@@ -32,8 +32,6 @@ from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.running_checks import validate_check
 from txconsul.agent.logs.file import log_path
 from txconsul.agent.monitoring.metric_sinks import sinks_for
-from txconsul.agent.server.backends import validate_backend
-from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.dns.message import make_name
@@ -185,9 +183,18 @@ def _check_pid_file(configuration: Configuration, *_: object) -> None:
     _check_file_path("pid_file", configuration.pid_file, configuration.data_dir)
 
 
+def _check_backend(configuration: Configuration, _: INetwork, warn: Callable[[str], object]) -> None:
+    if configuration.server:
+        from txconsul.agent.server.backends import validate_backend
+
+        validate_backend(configuration, warn)
+
+
 def _check_scheduled_snapshots(configuration: Configuration, _: INetwork, warn: Callable[[str], object]) -> None:
     if not configuration.server:
         return
+    from txconsul.agent.snapshots.destinations import storages_of
+
     settings = configuration.snapshot_agent
     is_configured = any(key.startswith("snapshot_agent.") for key in configuration.origins)
     if not storages_of(settings) and settings.interval and is_configured:
@@ -199,10 +206,7 @@ _RULES: Rules = (
     (("recursors",), _check_dns),
     (("watches",), lambda configuration, *_: configured_watches(configuration.watches)),
     (("services", "checks"), _check_definitions),
-    (
-        ("raft_logstore.backend", "raft_logstore.options"),
-        lambda configuration, _, warn: validate_backend(configuration, warn),
-    ),
+    (("raft_logstore.backend", "raft_logstore.options"), _check_backend),
     (("telemetry.sinks",), _check_metric_sinks),
 )
 #: Rules that depend on files and users of the machine.

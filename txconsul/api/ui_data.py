@@ -48,7 +48,7 @@ from txconsul.records.query import Context
 from txconsul.records.ui import NodeInfo, ServiceInfo, ServiceListing, ServiceTopology
 
 if TYPE_CHECKING:
-    from txconsul.state.catalog.list_cache import Row
+    from txconsul.state.catalog.list_rows import Row
 
 _VERSION = "consul-version"
 _KINDS = frozenset({"", "ingress-gateway", "api-gateway"})

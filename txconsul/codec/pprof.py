@@ -6,7 +6,6 @@ Source: the format's declaration, C{profile.proto} of github.com/google/pprof.
 
 from __future__ import annotations
 
-import gzip
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -118,6 +117,8 @@ def encode_profile(
         for function, id in functions.items()
     ]
     fields["string_table"] = list(strings)
+    import gzip  # like protobuf, it is only loaded for the first profile
+
     return gzip.compress(profile_message()(**fields).SerializeToString(), mtime=0)
 
 

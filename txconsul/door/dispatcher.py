@@ -9,7 +9,7 @@ is returned directly; only a request that must wait gets a Deferred.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -20,14 +20,11 @@ from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import SLICE_SECONDS, DoorContext
-from txconsul.door.follower_reads import FollowerReads
 from txconsul.door.forwarding import Forwarding
 from txconsul.door.method_registry import Endpoint, Read, ReadResponse, Rule, ServerMethod, T, Write
 from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import Destination, place
 from txconsul.door.retries import Retry
-from txconsul.door.server_context import ReadIndexes, ServerContext
-from txconsul.door.writes import Writes
 from txconsul.driver import TimeSlicer
 from txconsul.errors import (
     NoLeader,
@@ -41,7 +38,10 @@ from txconsul.language.duration import SECOND
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.query import Context, ReadRequest, Relayed
-from txconsul.state.db.watches import Key, table
+from txconsul.state.db.watches import Key, Watches, table
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ReadIndexes
 
 # Enum members that each request needs: looking them up in their class is slow.
 _READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, Destination.HERE
@@ -76,12 +76,17 @@ class Door:
         self._forwarded_slices = TimeSlicer(context.clock, SLICE_SECONDS)
         self._forwarding = Forwarding(context, self._hold)
         self._follower_reads: FollowerReads | None = None
-        if isinstance(context, ServerContext):
-            #: For reads and writes of the state. A client agent forwards them all.
-            self._server = context
-            self._writes = Writes(context, self._timers, self._forwarded_slices, self._route, self._hold)
-            if (indexes := context.read_indexes) is not None:
-                self._follower_reads = FollowerReads(context, indexes, self._evaluate, self._route, self._forwarding)
+        self._watches = Watches()
+        if (server := context.as_server) is not None:
+            from txconsul.door.follower_reads import FollowerReads
+            from txconsul.door.writes import Writes
+
+            #: For reads and writes of the state. A client agent forwards them all, and does not load their code.
+            self._server = server
+            self._watches = server.store.watches
+            self._writes = Writes(server, self._timers, self._forwarded_slices, self._route, self._hold)
+            if (indexes := server.read_indexes) is not None:
+                self._follower_reads = FollowerReads(server, indexes, self._evaluate, self._route, self._forwarding)
         for name, timer in self._timers.items():
             endpoint = methods[name]
             if isinstance(endpoint, Read):
@@ -108,11 +113,12 @@ class Door:
         @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
         keys: list[Key] = []
+        server = self.context.as_server
         for method, request in calls:
             endpoint = self._methods[method]
             call_keys: Iterable[Key] | None = None
-            if isinstance(endpoint, Read):
-                call_keys = endpoint.watch_keys(self.context.store, request)
+            if isinstance(endpoint, Read) and server is not None:
+                call_keys = endpoint.watch_keys(server.store, request)
             elif isinstance(endpoint, ServerMethod) and endpoint.watch is not None:
                 call_keys = endpoint.watch(self.context, request)
             if call_keys is None:
@@ -120,7 +126,7 @@ class Door:
             keys.extend(call_keys)
         if self.context.token_resolver is not None:
             keys.extend(_ACL_KEYS)
-        watches = self.context.store.watches
+        watches = self._watches
         wait = watches.wait(keys, callback)
         return lambda: watches.cancel(wait)
 
@@ -138,9 +144,10 @@ class Door:
         """The server stops: blocking queries return at once, and no new ones wait."""
         self.context.closing = True
         self.leader_changed()
-        self.context.store.watches.wake_all()
-        if isinstance(self.context, ServerContext) and self.context.kv_events is not None:
-            self.context.kv_events.wake_all()
+        self._watches.wake_all()
+        server = self.context.as_server
+        if server is not None and server.kv_events is not None:
+            server.kv_events.wake_all()
 
     # ---- routing ----
 
@@ -248,7 +255,8 @@ class Door:
 
     def _obstacle(self) -> str:
         """Why this server can neither lead nor apply entries; empty if it can, and in a client agent."""
-        return self.context.consensus.obstacle if isinstance(self.context, ServerContext) else ""
+        server = self.context.as_server
+        return "" if server is None else server.consensus.obstacle
 
     def _no_leader_error(self) -> NoLeader:
         obstacle = self._obstacle()

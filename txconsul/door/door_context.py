@@ -1,5 +1,5 @@
 """
-What the door needs in every agent, server or client: to route a request, to check its token, and to read.
+What the door needs in every agent, server or client: to route a request, and to check its token.
 
 L{txconsul.door.server_context.ServerContext} adds what only a server has.
 """
@@ -10,13 +10,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
 from random import Random
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver
-from txconsul.door.cached_reads import View, Views
+from txconsul.door.cached_reads import View
 from txconsul.door.method_registry import Endpoint, ReadResponse, T
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.retries import RequestForwarder
@@ -25,7 +25,9 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.query import ITSELF, Context
 from txconsul.serf.coordinate import ORIGIN
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
 
 #: Seconds for all long reads together, in one turn of the reactor.
 SLICE_SECONDS = 0.004
@@ -47,7 +49,6 @@ class DoorContext:
 
     @ivar status: replaced when the role changes.
     @ivar ask: calls a method of the door that has this context.
-    @ivar store: the state. It stays empty in a client agent.
     @ivar default_query_time: seconds that a blocking query waits by default; C{max_query_time}: at most.
     @ivar hold_timeout: seconds that a request waits for a leader (Consul's C{rpc_hold_timeout}).
     @ivar own_name: the name of this agent's node.
@@ -61,7 +62,6 @@ class DoorContext:
         disabled.
     @ivar get_agent: returns L{agent}. Those parts use the door, so they are made after this context.
     @ivar slices: runs long reads in time slices.
-    @ivar views: the cached values of reads.
     @ivar closing: the agent stops: no blocking query may wait.
     @ivar searching_until: until then, a client agent that has just started may not have found its servers yet, and
         requests wait for them.
@@ -70,7 +70,6 @@ class DoorContext:
 
     status: AgentStatus
     ask: Ask
-    store: Store
     clock: IReactorTime
     rng: Random
     default_query_time: float
@@ -89,10 +88,14 @@ class DoorContext:
 
     def __post_init__(self) -> None:
         self.slices = TimeSlicer(self.clock, SLICE_SECONDS)
-        self.views = Views(self.store, self.slices)
         self.closing = False
         self.searching_until = 0.0
         self.blocking = 0
+
+    @property
+    def as_server(self) -> ServerContext | None:
+        """This context, if it is a server's. Client agents do not load that class."""
+        return None
 
     @cached_property
     def agent(self) -> AgentContext:

@@ -52,7 +52,8 @@ class Forwarding:
         return response.addErrback(self._on_forward_failed, endpoint, request, context, retry, where, started)
 
     def _is_local_token(self, secret: str) -> bool:
-        token = self._agent.store.tables.acl.tokens.rows.get(secret)
+        server = self._agent.as_server
+        token = None if server is None else server.store.tables.acl.tokens.rows.get(secret)
         return token is not None and token.local
 
     def _on_forward_failed(

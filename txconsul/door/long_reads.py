@@ -23,10 +23,11 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import Filter, filter_for
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.sorted_rows import Range
-from txconsul.state.store import Store
 
 if TYPE_CHECKING:
     from _typeshed import SupportsRichComparison
+
+    from txconsul.state.store import Store
 
 R = TypeVar("R")
 T = TypeVar("T")

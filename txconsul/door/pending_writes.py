@@ -8,7 +8,7 @@ owners, so L{txconsul.endpoints.acl.write_permissions} checks their names togeth
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -19,9 +19,11 @@ from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.intentions import IntentionRequest
 from txconsul.records.txn import TxnOp, TxnRequest
+from txconsul.state.db.uuid_keys import query_key
 from txconsul.state.mesh.intentions import KIND as INTENTIONS
-from txconsul.state.prepared_queries import query_key
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 #: The kinds of entries, each followed by the parts of its key. The values are names, unless another type is given.
 NODE = "node"  # node name

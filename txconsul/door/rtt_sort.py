@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from math import inf
+from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from txconsul.records.catalog.coordinates import Position
@@ -22,7 +23,9 @@ from txconsul.records.query import QuerySource
 from txconsul.serf.coordinate import closest_segment, distance, have_same_dimensions
 from txconsul.state.catalog.coordinates import Coordinates
 from txconsul.state.db.watches import Key, table
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 #: The most nodes whose distances are cached. Each takes at most one number for each other node.
 SOURCES_MAX = 16

@@ -14,12 +14,14 @@ from twisted.internet.defer import Deferred
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.cached_reads import View
+from txconsul.door.cached_reads import View, Views
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import ReadResponse, T
 from txconsul.driver import Waiter
+from txconsul.records.base import Record
+from txconsul.records.command import Command
 from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.mesh.certificate_requests import IssuedCert
@@ -28,7 +30,9 @@ from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest
 from txconsul.records.raft.log import Configuration
 from txconsul.state.catalog.overview import Overview
+from txconsul.state.commands import encode_command
 from txconsul.state.kv_events.publisher import Feed
+from txconsul.state.store import Store
 
 
 class Consensus(Protocol):
@@ -218,6 +222,8 @@ class ServerContext(DoorContext):
     """
     What only a server has: Raft, and the parts that work on the replicated state.
 
+    @ivar store: the state.
+    @ivar views: the cached values of reads.
     @ivar node_name: C{server ID -> node name}; empty if it is not known.
     @ivar autopilot: the health of the group of servers.
     @ivar acl: what the ACL methods need.
@@ -232,6 +238,7 @@ class ServerContext(DoorContext):
     @ivar overview: the cached health of the whole catalog.
     """
 
+    store: Store
     consensus: Consensus
     leader: LeaderContext
     node_name: Callable[[str], str]
@@ -251,8 +258,17 @@ class ServerContext(DoorContext):
             self.authority = mesh_authority
         if peering_tokens is not None:
             self.peering = peering_tokens
+        self.views = Views(self.store, self.slices)
         self.selections = Selections()
         self.overview = Overview(self.clock.seconds())
+
+    @property
+    def as_server(self) -> ServerContext:
+        return self
+
+    def propose(self, command: Command, record: Record) -> Deferred[Any]:
+        """Commit a command through Raft, and return its result."""
+        return self.consensus.propose(encode_command(command, record), record)
 
     def read_response(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
         """Wrap the value of a read in a response with this server's freshness. The index is at least 1."""

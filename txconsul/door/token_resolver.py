@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
@@ -18,7 +19,6 @@ from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.request_routing import Destination
-from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
@@ -30,7 +30,10 @@ from txconsul.records.secrets import same_secret
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
 from txconsul.state.schema.acl_tables import expires
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 #: Secrets that had a meaning in old versions.
 ROOT_SECRETS = frozenset({"allow", "deny", "manage"})

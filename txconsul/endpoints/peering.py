@@ -7,15 +7,14 @@ Source: Consul's documentation of cluster peering and its HTTP API.
 from __future__ import annotations
 
 from types import NoneType
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.connect.peering_token import check_peer_name, read_token
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import NoCommit, ReadResponse, Rows, Rule, read, server, write
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
@@ -35,7 +34,11 @@ from txconsul.records.query import ITSELF
 from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.db.watches import table
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 Peerings = ReadResponse[list[Peering]]
 

@@ -7,13 +7,12 @@ Source: Consul's documentation of the transaction HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import NoCommit, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
@@ -34,7 +33,10 @@ from txconsul.records.txn import (
     TxnResult,
     TxnServiceOp,
 )
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 _DELETIONS = ("delete", "delete-cas")
 _CHANGES = ("set", "cas", *_DELETIONS)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -17,7 +18,6 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rows, Rule, read, server
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.mesh.intentions import readable_intentions
 from txconsul.errors import InvalidRequest
@@ -37,13 +37,16 @@ from txconsul.records.ui import (
     ServiceSummary,
     ServiceTopology,
 )
-from txconsul.state.catalog.list_cache import Row
+from txconsul.state.catalog.list_rows import Row
 from txconsul.state.catalog.service_summaries import STEP_CHECKS, ServiceTotals, Summaries, listing_summary, summarize
 from txconsul.state.db.watches import Key, table
 from txconsul.state.db.watches import node as node_key
 from txconsul.state.mesh.exported_services import EXPORTED, services_of_peer
 from txconsul.state.mesh.topology import service_neighbours, service_topology
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 _CATALOG_KEYS = (table("nodes"), table("services"), table("checks"))
 _CATALOG_AND_ENTRY_KEYS = (*_CATALOG_KEYS, table("config-entries"))

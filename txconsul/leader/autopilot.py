@@ -19,7 +19,8 @@ from twisted.python.failure import Failure
 
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.raft.autopilot import NEVER, Health, Known, NodeStatus, ServerHealth, Settings, Stats, assess
+from txconsul.raft.autopilot import Health, Known, NodeStatus, ServerHealth, Settings, assess
+from txconsul.raft.stats import NEVER, Stats
 from txconsul.records.operator.autopilot import AutopilotConfig
 from txconsul.records.operator.raft import (
     READ_REPLICA,

@@ -15,10 +15,8 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
+from txconsul.raft.stats import Stats
 from txconsul.records.raft.log import Configuration, Server, Suffrage
-
-#: C{Stats.last_contact} of a server that never had contact with a leader.
-NEVER = -1.0
 
 
 class TooManyRemovals(Exception):
@@ -77,18 +75,6 @@ class Known(NamedTuple):
     status: NodeStatus
     version: str = ""
     read_replica: bool = False
-
-
-class Stats(NamedTuple):
-    """
-    What a server reports about itself.
-
-    @ivar last_contact: seconds since its last contact with the leader, or L{NEVER}.
-    """
-
-    last_contact: float = 0.0
-    last_term: int = 0
-    last_index: int = 0
 
 
 class ServerHealth(NamedTuple):

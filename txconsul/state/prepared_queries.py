@@ -10,14 +10,17 @@ Source: Consul's documentation of the prepared query HTTP API.
 from __future__ import annotations
 
 import re
+from typing import TYPE_CHECKING
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.state.db.table import with_indexes
-from txconsul.state.db.uuid_keys import uuid_key
+from txconsul.state.db.uuid_keys import query_key
 from txconsul.state.query_template import QueryTemplate
-from txconsul.state.schema.tables import Tables
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Tables
 
 _INDEX = "prepared-queries"
 _UUID = re.compile(r"[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4}-[\da-f]{12}", re.ASCII | re.IGNORECASE)
@@ -30,15 +33,6 @@ class MissingQueryID(InvalidRequest):
     """The request contains no query id."""
 
     text = "Missing Query ID"
-
-
-def query_key(id: str) -> str:
-    """
-    The key of a query: the digits of its id in lower case, without dashes.
-
-    @raise InvalidRequest: the id is not a UUID; the text is Consul's.
-    """
-    return uuid_key(id, "failed prepared query lookup")
 
 
 class PreparedQueries:

@@ -44,9 +44,8 @@ from txconsul.records.operator.autopilot import AutopilotConfig, SystemMetadataE
 from txconsul.records.peering import Peering, PeeringSecrets, PeeringTrustBundle
 from txconsul.state.db.ordered_table import OrderedTable
 from txconsul.state.db.sorted_rows import Range
-from txconsul.state.db.uuid_keys import digits, uuid_key
-from txconsul.state.prepared_queries import query_key
-from txconsul.state.schema.tables import PEER
+from txconsul.state.db.uuid_keys import digits, query_key, uuid_key
+from txconsul.state.schema.names import PEER
 from txconsul.state.store import Store
 
 #: Consul's order of the records: each kind after those to which it refers.

@@ -28,7 +28,8 @@ from txconsul.records.mesh.federation import FederationStateRequest
 from txconsul.state.catalog.registrations import kind_indexes, node_index, service_index
 from txconsul.state.db.table import Table
 from txconsul.state.mesh.config_entries import INDEX
-from txconsul.state.schema.tables import PEER, Tables
+from txconsul.state.schema.names import PEER
+from txconsul.state.schema.tables import Tables
 from txconsul.state.snapshot import PRESERVED, STORED, Stored
 from txconsul.state.store import Store
 

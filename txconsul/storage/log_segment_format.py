@@ -23,8 +23,6 @@ from txconsul.records.raft.log import Entry
 FORMAT_VERSION = 1
 SEGMENT_MAGIC = b"txcraft\n"
 BATCH_MAGIC = b"\xb7tXb"
-#: The default size of a segment. Larger ones are created less often, but deleted later and read longer at a start.
-SEGMENT_BYTES = 16 * 1024 * 1024
 #: The first batch starts here, so that later writes never touch the header's sector (4096 is the largest in use).
 BATCHES_FROM = 4096
 #: Positions and lengths within a segment are 32-bit numbers.

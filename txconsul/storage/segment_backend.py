@@ -10,8 +10,8 @@ from zope.interface import implementer
 
 from txconsul.interfaces import IRaftStoreProvider
 from txconsul.storage.backend import RaftStores, StoreContext
+from txconsul.storage.defaults import SEGMENT_BYTES
 from txconsul.storage.log_metrics import LogCounts
-from txconsul.storage.log_segment_format import SEGMENT_BYTES
 from txconsul.storage.recovery import NOTE_NAME
 from txconsul.storage.segments import SegmentLog
 from txconsul.storage.stable import StableStore

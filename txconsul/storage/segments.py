@@ -30,13 +30,13 @@ from zope.interface import implementer
 from txconsul.errors import Corrupt, DiskFailed, DiskFull, GapInLog
 from txconsul.interfaces import ILogStore
 from txconsul.records.raft.log import Entry
+from txconsul.storage.defaults import SEGMENT_BYTES
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors, Files, write_all
 from txconsul.storage.log_index import LogIndex, Segment, Tail
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.log_segment_format import (
     BATCHES_FROM,
-    SEGMENT_BYTES,
     Cut,
     Damaged,
     SegmentHeader,

@@ -13,7 +13,6 @@ import json
 import os
 from collections.abc import Callable, Mapping
 from html import escape
-from mimetypes import guess_type
 from pathlib import Path
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -73,6 +72,8 @@ def web_routes(
     @param options: what else the page needs from the configuration.
     @param run_blocking: calls a function that reads files with its arguments, in a thread.
     """
+    from mimetypes import guess_type  # only for an agent with the UI
+
     root = Path(directory) if directory else _OWN
     head = b"" if directory else _POLICY
     placeholders = {

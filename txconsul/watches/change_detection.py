@@ -14,11 +14,13 @@ import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from txconsul.errors import TxconsulError
-from txconsul.watches.plan import Params, Plan
 from txconsul.watches.result_json import render
+
+if TYPE_CHECKING:
+    from txconsul.watches.plan import Params, Plan
 
 #: The pause after a failure in seconds: this much times the square of the number of failures, up to the maximum.
 RETRY_SECONDS = 5.0

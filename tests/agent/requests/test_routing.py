@@ -16,7 +16,7 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.door.request_routing import Destination
 from txconsul.errors import NoKnownServers, NoPathToDatacenter, Unreachable
 from txconsul.net.memory import Wire
-from txconsul.raft.autopilot import Stats
+from txconsul.raft.stats import Stats
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context

@@ -16,7 +16,8 @@ from txconsul.leader.autopilot import Autopilot
 from txconsul.leader.catalog.member_registration import own_registration
 from txconsul.leader.catalog.reconcile import INTERVAL_SECONDS, RETRY_SECONDS, Reconcile
 from txconsul.leader.raft_membership import RaftMembership
-from txconsul.raft.autopilot import Known, NodeStatus, Stats
+from txconsul.raft.autopilot import Known, NodeStatus
+from txconsul.raft.stats import Stats
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import Locality
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT

@@ -13,8 +13,6 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from txconsul.agent.configuration.host.network_interfaces import Interface
-from txconsul.agent.configuration.host.sockaddr import expand
-from txconsul.language.template.functions import BadTemplate
 
 #: An argument of a plugin's endpoint string that may be a secret.
 _SECRET_ARGUMENT = re.compile(r"(:\w*(?:pass|secret|token|key)\w*=)(?:[^:\\]|\\.)*", re.IGNORECASE)
@@ -142,8 +140,13 @@ class Expander:
 
     def words(self, key: str, text: str | None) -> list[str]:
         """Expand the templates in a setting, and split it at spaces."""
+        if not text or "{{" not in text:
+            return (text or "").split()
+        from txconsul.agent.configuration.host.sockaddr import expand  # most configurations have no templates
+        from txconsul.language.template.functions import BadTemplate
+
         try:
-            return expand(text or "", self._interfaces).split()
+            return expand(text, self._interfaces).split()
         except BadTemplate as error:
             self.errors.append(f'{key}: error parsing "{text}": {error}')
             return []

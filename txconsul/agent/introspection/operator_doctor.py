@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice, starmap
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from cryptography.x509 import Certificate
 from twisted.internet.defer import Deferred, DeferredList
@@ -22,7 +22,6 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import is_waiting_replica
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.door_context import DoorContext
-from txconsul.door.server_context import Consensus
 from txconsul.errors import NO_SPACE, RemoteError, Unreachable
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
@@ -44,6 +43,9 @@ from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts, server_of, without_replica_support
 from txconsul.swim.messages import State
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import Consensus
 
 T = TypeVar("T")
 
@@ -146,8 +148,10 @@ class Examiner:
 
     def _mesh_root_lifetime(self) -> list[CertificateLife]:
         """The root certificate of the service mesh, which only the leader reports."""
-        context = self._context
-        return _active_root(context.store.tables.ca_roots.rows.values()) if context.status.is_leader else []
+        server = self._context.as_server
+        if server is None or not server.status.is_leader:
+            return []
+        return _active_root(server.store.tables.ca_roots.rows.values())
 
     def _silent_members(self) -> dict[str, int]:
         """Return the number of unanswered direct pings of each member that is alive."""

@@ -10,7 +10,6 @@ import signal
 import sys
 import threading
 import time
-import tracemalloc
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from types import CodeType, FrameType
@@ -192,6 +191,8 @@ class Profiles:
 
     async def _profile_memory(self, seconds: int, as_text: bool) -> bytes:
         """Trace allocations for a time. If tracemalloc runs already (C{PYTHONTRACEMALLOC}), return at once."""
+        import tracemalloc  # like protobuf, it is only loaded for the first profile
+
         started, was_tracing = self._now_ns(), tracemalloc.is_tracing()
         if not was_tracing:
             tracemalloc.start(FRAMES_MAX)

@@ -15,7 +15,6 @@ from twisted.python.failure import Failure
 
 from txconsul.agent import reloading
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
 from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.listen_addresses import datagram_addresses
@@ -35,7 +34,6 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.request_log import RequestLog
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
-from txconsul.door.server_context import ServerContext
 from txconsul.errors import Unavailable
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.server import Application, HTTPFactory
@@ -46,7 +44,9 @@ from txconsul.process import CannotStart
 from txconsul.records.operator.doctor import RequestCounts
 
 if TYPE_CHECKING:
+    from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
     from txconsul.agent.mesh.xds_server import XDSServer
+    from txconsul.door.server_context import ServerContext
 
 #: Seconds for pending responses when the agent stops.
 STOP_SECONDS = 5.0
@@ -129,6 +129,8 @@ class Listeners:
         if config.https_addresses:
             self._https = HTTPSOptions(config, self._tls.issued_identity)
             if self._server is not None and config.connect.enabled and not config.tls.https.cert_file:
+                from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
+
                 self._https_renewal = ServerCertificateRenewal(self._server, self._environment.now_utc, self._https.use)
                 self._https_renewal.startService()
             secure = wrap(self._https, http, self._network.clock)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import maybeDeferred
 from twisted.internet.error import CannotListenError
@@ -13,9 +14,11 @@ from twisted.logger import Logger
 from txconsul.agent.configuration.addresses import Address
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.sections.agent import UnixSockets
-from txconsul.agent.listeners.proxy_protocol import ProxyHeaders
 from txconsul.interfaces import INetwork
 from txconsul.process import CannotStart
+
+if TYPE_CHECKING:
+    from txconsul.agent.listeners.proxy_protocol import ProxyHeaders
 
 #: Seconds for which an agent goes on working after it has closed its inherited sockets. A client that it accepted last
 #: can still send its request; all later ones wait for the next agent.
@@ -30,7 +33,8 @@ class Ports:
     def __init__(self, network: INetwork, configuration: Configuration) -> None:
         self._network = network
         self._sockets = configuration.unix_sockets
-        self._proxy_headers = ProxyHeaders(configuration.allow_proxy_protocol_from, network.clock)
+        self._balancers = configuration.allow_proxy_protocol_from
+        self._proxy_headers: ProxyHeaders | None = None
         self._open: list[IListeningPort] = []
         self._inherited: dict[IAddress, Address] = {}
 
@@ -47,6 +51,9 @@ class Ports:
         @raise CannotStart: the agent cannot listen here. The text has the reason.
         """
         if address.is_proxied:
+            from txconsul.agent.listeners.proxy_protocol import ProxyHeaders
+
+            self._proxy_headers = self._proxy_headers or ProxyHeaders(self._balancers, self._network.clock)
             factory = self._proxy_headers.apply_to(factory)
         try:
             port = await self._network.listen(address.endpoint(self._sockets.mode), factory)
@@ -82,7 +89,8 @@ class Ports:
         if drain and inherited:
             self._log.info("Closed the inherited sockets; new connections wait for the next agent")
             await deferLater(self._network.clock, DRAIN_SECONDS)
-        self._proxy_headers.abort_unfinished()
+        if self._proxy_headers is not None:
+            self._proxy_headers.abort_unfinished()
 
 
 def _cannot_listen(protocol: str, address: Address, error: Exception) -> CannotStart:

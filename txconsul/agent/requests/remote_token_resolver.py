@@ -10,7 +10,7 @@ Source: Consul's documentation of C{acl.token_ttl}, C{policy_ttl}, C{role_ttl} a
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -40,7 +40,9 @@ from txconsul.records.query import Context, QueryOptions
 from txconsul.records.secrets import same_secret
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.schema.acl_tables import expires
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 R = TypeVar("R", ACLPolicy, ACLRole)
 

@@ -22,7 +22,7 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, parse_duration
 from txconsul.metrics.metrics import Metrics
-from txconsul.raft.autopilot import NEVER, Stats
+from txconsul.raft.stats import NEVER, Stats
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.status import RaftStats
 from txconsul.rpc.dialer import Dialer, Peer

@@ -12,7 +12,8 @@ from txconsul import CONSUL_VERSION
 from txconsul.agent.pools.tags import BUILD
 from txconsul.errors import NoKnownServers
 from txconsul.gossip.pool import GossipPool
-from txconsul.raft.autopilot import Known, NodeStatus, Stats
+from txconsul.raft.autopilot import Known, NodeStatus
+from txconsul.raft.stats import Stats
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts, release_of, server_of

@@ -26,6 +26,7 @@ from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
 from txconsul.agent.server.bootstrap_expect import BootstrapExpect
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
 from txconsul.agent.server.datacenter_members import ServersOfPool
+from txconsul.agent.server.endpoint_modules import load_endpoint_modules
 from txconsul.agent.server.port import OwnPort
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
 from txconsul.agent.server.server import Server
@@ -92,6 +93,7 @@ class ServerDelegate(MultiService):
         @param failed: called once if the server cannot continue.
         """
         super().__init__()
+        load_endpoint_modules()
         self._configuration = configuration
         self._now_utc = environment.now_utc
         self._pools = pools

@@ -14,7 +14,6 @@ from twisted.logger import Logger
 
 from txconsul.errors import DiskFailed, RequestRefused, TxconsulError
 from txconsul.language.text_file_decoding import BadText, decode_text
-from txconsul.raft.configuration import check
 from txconsul.records.raft.log import Configuration, Server, Suffrage
 from txconsul.storage.directory import replace_text, sync_directory
 from txconsul.storage.file_system import DiskErrors
@@ -22,6 +21,7 @@ from txconsul.storage.file_system import DiskErrors
 #: The most bytes of a valid file.
 _BYTES_MAX = 1 << 20
 
+INFO_NAME = "peers.info"
 INFO = """\
 A file peers.json in this directory defines the members of the Raft group at the server's next start. Use it only if
 more than half of the servers are lost for good, so that the others cannot elect a leader. Otherwise there is no such
@@ -81,6 +81,8 @@ class PeersFile:
             format, get their IDs from it.
         @raise BadPeers: the file is not valid.
         """
+        from txconsul.raft.configuration import check  # client agents do not load Raft
+
         ids = {server.address: server.id for server in latest.servers}
 
         def to_raft_server(peer: Peer | str) -> Server:
@@ -138,7 +140,7 @@ def find_peers_file(raft: Path) -> PeersFile | None:
     @param raft: the directory of the log.
     @raise DiskFull, DiskFailed: C{peers.info} cannot be written.
     """
-    info = raft / "peers.info"
+    info = raft / INFO_NAME
     with DiskErrors(str(info)):
         if not info.exists():
             replace_text(info, INFO)

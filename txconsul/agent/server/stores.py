@@ -11,12 +11,11 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.logger import Logger
 
-from txconsul.agent.server.backends import Backend, OpenBackend
-from txconsul.agent.server.peers_file import find_peers_file
+from txconsul.agent.server.peers_file import INFO_NAME, find_peers_file
 from txconsul.agent.snapshots.archive_verification import Verify, verify_in_child, verify_in_process
 from txconsul.errors import Corrupt
 from txconsul.interfaces import ILogStore, IMetricSink, ISnapshotStore, IStableStore
@@ -26,10 +25,11 @@ from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_nod
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
-from txconsul.storage.segments import SegmentLog
 
 if TYPE_CHECKING:
+    from txconsul.agent.server.backends import Backend, OpenBackend
     from txconsul.consensus.startup import Recovery
+    from txconsul.storage.segments import SegmentLog
 
 #: Seconds that a stopping server waits for an archive of a scheduled snapshot to be given up.
 ARCHIVES_SECONDS = 2.0
@@ -158,7 +158,7 @@ def on_disk(
         gossip_thread = DiskThread(reactor, "gossip")
         threads = _Threads(reactor)
         vote_thread = DiskThread(reactor, "raft vote")
-        raft = OpenBackend(directory, backend, reactor, partial(DiskThread, reactor))
+        raft = _open_raft(directory, backend, reactor)
         on_error.callback(raft.close)
         recovery = find_peers_file(directory.raft)
         effective_id = node_id.lower() or stored_id
@@ -206,6 +206,32 @@ def on_disk(
     )
 
 
+class _NoBackend:
+    """Empty stores in place of an L{OpenBackend}."""
+
+    def __init__(self, reactor: IReactor) -> None:
+        disk = MemoryDisk(reactor)
+        self.log, self.stable, self.snapshots = MemoryLogStore(disk), MemoryStableStore(disk), MemorySnapshotStore(disk)
+        self.publish_metrics = LogCounts().publish
+
+    def close(self) -> Deferred[None]:
+        return succeed(None)
+
+
+def _open_raft(directory: DataDirectory, backend: Backend | None, reactor: IReactor) -> OpenBackend | _NoBackend:
+    """Open Raft's stores. A client agent loads their code only if a server has left data in its directory."""
+    if backend is None and not _has_raft_data(directory):
+        return _NoBackend(reactor)
+    from txconsul.agent.server.backends import OpenBackend
+
+    return OpenBackend(directory, backend, reactor, partial(DiskThread, reactor))
+
+
+def _has_raft_data(directory: DataDirectory) -> bool:
+    names = {path.name for path in directory.raft.iterdir()} - {INFO_NAME, directory.snapshots.name}
+    return bool(names) or any(directory.snapshots.iterdir())
+
+
 def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | None:
     """
     Read the file C{node-id}; None if it has no ID.
@@ -230,6 +256,8 @@ def _delete_history(directory: DataDirectory) -> None:
 
 def _open_history(directory: DataDirectory, reactor: IReactor) -> SegmentLog:
     """Open the history of the keys' changes. A damaged one is deleted, so that the server can start."""
+    from txconsul.storage.segments import SegmentLog  # only for servers
+
     path = directory.kv_events
     thread = DiskThread(reactor, "kv events")
     path.mkdir(mode=0o700, exist_ok=True)

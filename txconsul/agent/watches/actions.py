@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import CancelledError
 from twisted.logger import Logger
@@ -21,8 +22,10 @@ from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.records.health import PASSING
 from txconsul.watches.change_detection import Change
-from txconsul.watches.plan import HTTPHandler
 from txconsul.watches.result_json import render
+
+if TYPE_CHECKING:
+    from txconsul.watches.plan import HTTPHandler
 
 #: The last bytes of a handler's output, or of an HTTP response, that are logged.
 OUTPUT_BYTES_MAX = 4096

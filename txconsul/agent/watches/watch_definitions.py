@@ -10,8 +10,10 @@ import hashlib
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from txconsul.watches.plan import BadWatch, Plan, parse
+if TYPE_CHECKING:
+    from txconsul.watches.plan import Plan
 
 #: Types with secret data. A configured watch has no access control.
 _SECRET = "connect_"
@@ -53,6 +55,8 @@ def _hash_definition(values: Mapping[str, object]) -> str:
 
 
 def _parse_watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
+    from txconsul.watches.plan import BadWatch, parse  # most agents have no watches
+
     kind, type = values.get("handler_type", "script"), values.get("type")
     if kind not in ("http", "script"):
         raise BadWatch(f"Handler type '{kind}' not recognized")
@@ -70,6 +74,8 @@ def _parse_watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
     if handler is not None and not isinstance(handler, str):
         raise BadWatch("Watch handler must be a string")
     words = None if args is None else _parse_args(args)
+    if args is not None and words is None:
+        raise BadWatch("Watch args must be a list of strings")
     handlers = sum((handler is not None, words is not None, plan.http is not None))
     if handlers > 1:
         raise BadWatch("Only one watch handler allowed")
@@ -82,9 +88,9 @@ def _parse_watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
     return ConfiguredWatch(key, plan, words or ())
 
 
-def _parse_args(args: object) -> tuple[str, ...]:
-    """Return a handler's C{args} as strings. HCL returns a list with one element as that element."""
+def _parse_args(args: object) -> tuple[str, ...] | None:
+    """Return a handler's C{args} as strings, or None. HCL returns a list with one element as that element."""
     words = (args,) if isinstance(args, str) else args
     if not isinstance(words, list | tuple) or not all(isinstance(word, str) for word in words):
-        raise BadWatch("Watch args must be a list of strings")
+        return None
     return tuple(words)

@@ -7,7 +7,7 @@ Source: Consul's documentation of the snapshot HTTP API.
 from __future__ import annotations
 
 from io import BytesIO
-from typing import IO
+from typing import IO, TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
@@ -15,11 +15,13 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.responses import meta_head
 from txconsul.api.route_definition import IGNORED, Action, Call, Route, V, call_door, datacenter, render_result, respond
 from txconsul.door.method_registry import ReadResponse
-from txconsul.door.server_context import SnapshotDownload
 from txconsul.endpoints.operator import snapshot
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import SnapshotDownload
 
 
 def _serve_save(api: API, call: Call, request: Request) -> Response | Deferred[Response]:

@@ -7,12 +7,12 @@ Source: Consul's documentation of binding rules; errors as clients of its HTTP A
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
 
 from txconsul.acl.name_validation import is_identity, is_policy, is_role
 from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.quote import quote
-from txconsul.language.query_template import interpolate
 from txconsul.records.acl.builtin_policies import TEMPLATES
 from txconsul.records.acl.objects import (
     ACLBindingRule,
@@ -25,7 +25,9 @@ from txconsul.records.acl.objects import (
 )
 from txconsul.records.filter import filter_for
 from txconsul.state.acl.links import variable_problem
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 SERVICE, NODE, ROLE, POLICY, TEMPLATED_POLICY = "service", "node", "role", "policy", "templated-policy"
 #: Checks the name that a rule binds, by its type.
@@ -72,6 +74,8 @@ class _InvalidBinding(InvalidRequest):
 
 
 def _interpolate(template: str, variables: Mapping[str, str]) -> str:
+    from txconsul.language.query_template import interpolate  # loaded by servers at their start
+
     return interpolate(template, {name: value.lower() for name, value in variables.items()})
 
 

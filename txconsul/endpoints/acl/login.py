@@ -8,6 +8,8 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 from msgspec.structs import replace
 
@@ -15,7 +17,6 @@ from txconsul.acl.name_validation import is_auth_method
 from txconsul.door.acl_context import require_tokens
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
-from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, validate_binding_rule
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, prepare_create
@@ -39,6 +40,9 @@ from txconsul.records.acl.requests import (
     ACLLogoutRequest,
 )
 from txconsul.records.command import Command
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
 
 # ---- binding rules ----
 

@@ -7,7 +7,7 @@ Source: Consul's documentation of the ACL HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
@@ -15,7 +15,6 @@ from txconsul.acl.name_validation import check_policy_name, is_role
 from txconsul.acl.rules import read_rules
 from txconsul.door.acl_context import require_acls
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Rule, write
 from txconsul.endpoints.acl.validation import Find, failure_prefix, first_of, is_uuid, normalize_role, resolve_links
 from txconsul.errors import InvalidRequest
@@ -25,7 +24,10 @@ from txconsul.records.acl.objects import ACLPolicy, ACLPolicyBatchSetRequest, AC
 from txconsul.records.acl.requests import ACLPolicySetRequest, ACLRoleSetRequest
 from txconsul.records.command import Command
 from txconsul.state.acl.hashes import policy_hash, role_hash
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 R = TypeVar("R", ACLPolicy, ACLRole)
 

@@ -11,12 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from txconsul.door import long_reads
 from txconsul.door.acl_context import require_acls, require_tokens
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Method, ReadResponse, Redirect, Row, Rows, Rule, read, write
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.validation import failure_prefix
@@ -28,7 +27,10 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.watches import Key, table
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 R = TypeVar("R", bound=Record)
 

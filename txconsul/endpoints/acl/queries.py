@@ -6,7 +6,7 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
@@ -15,7 +15,6 @@ from txconsul.door.acl_context import redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import ReadResponse, Rows, Rule, server
-from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import BadRequest, PermissionDenied
 from txconsul.language.go.quote import quote
@@ -33,7 +32,10 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.state.acl.hashes import policy_hash
 from txconsul.state.acl.links import variable_problem
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 R = TypeVar("R", bound=ACLPolicy | ACLRole)
 

@@ -6,9 +6,10 @@ Source: Consul's documentation of the ACL token HTTP API; errors as its clients 
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec.structs import replace
 
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.token_resolver import ROOT_SECRETS
 from txconsul.endpoints.acl.validation import is_uuid, normalize_token, resolve_links
 from txconsul.errors import InvalidRequest, PermissionDenied
@@ -20,7 +21,10 @@ from txconsul.records.raft.log import NO_TIME
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import token_hash
 from txconsul.state.schema.acl_tables import expires
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 #: The shortest lifetime of a token that expires, in ns.
 TTL_MIN = MINUTE

@@ -8,7 +8,7 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -17,9 +17,7 @@ from txconsul.acl.token_policies import synthetic_policy, templated_policies
 from txconsul.door import long_reads
 from txconsul.door.acl_context import ACLDisabled, redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Method, ReadResponse, Result, Rows, Rule, call_method, read, server, write
-from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.objects import stub_of
 from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
@@ -54,10 +52,13 @@ from txconsul.records.command import Command
 from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import policy_hash, token_hash
-from txconsul.state.commands import encode_command
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 W = TypeVar("W", bound=WriteRequest)
 
@@ -75,7 +76,7 @@ async def propose(server: ServerContext, command: Command, request: Record, acti
     @raise InvalidRequest: the state refused it.
     """
     try:
-        return await server.consensus.propose(encode_command(command, request), request)
+        return await server.propose(command, request)
     except RequestRefused as error:
         raise InvalidRequest(f"{failure_prefix(action)}: {error}") from None
 
@@ -121,7 +122,7 @@ async def bootstrap(
         create_time=pack_time(server.leader.wall()),
     )
     command = ACLTokenBootstrapRequest(token=replace(token, hash=token_hash(token)), reset_index=reset_index)
-    written: ACLToken = await server.consensus.propose(encode_command(Command.ACL_BOOTSTRAP, command), command)
+    written: ACLToken = await server.propose(Command.ACL_BOOTSTRAP, command)
     return written
 
 

@@ -7,13 +7,12 @@ Source: Consul's documentation of the ACL HTTP API; errors as its clients know t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 from uuid import UUID
 
 from msgspec.structs import replace
 
 from txconsul.acl.name_validation import is_identity
-from txconsul.door.leader_context import LeaderContext
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import TEMPLATES
@@ -27,6 +26,9 @@ from txconsul.records.acl.objects import (
     ACLToken,
 )
 from txconsul.state.acl.links import variable_problem
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
 
 R = TypeVar("R")
 

@@ -9,6 +9,7 @@ do not say whose rows it changes. C{docs/internals/acl.md} lists the exceptions 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from txconsul.door import pending_writes
 from txconsul.door.authorizer import Authorizer
@@ -18,8 +19,10 @@ from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.health import HealthCheck
-from txconsul.state.prepared_queries import query_key
-from txconsul.state.store import Store
+from txconsul.state.db.uuid_keys import query_key
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 
 def require_service_write(authorizer: Authorizer, service: NodeService) -> None:

@@ -10,12 +10,12 @@ Source: Consul's documentation of the coordinate HTTP API.
 from __future__ import annotations
 
 from types import NoneType
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, Rule, read, server
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import TxconsulError
@@ -24,7 +24,10 @@ from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificReq
 from txconsul.serf.coordinate import have_same_dimensions
 from txconsul.state.db.watches import coordinate as coordinate_key
 from txconsul.state.db.watches import table
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 
 @server("Coordinate.Update", CoordinateUpdateRequest, Rule.WRITE, reply=NoneType)

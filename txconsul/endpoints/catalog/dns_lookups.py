@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heapify, heappop
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
@@ -15,8 +15,10 @@ from txconsul.door.method_registry import Row, read
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.state.db.watches import table
-from txconsul.state.schema.tables import PEER
-from txconsul.state.store import Store
+from txconsul.state.schema.names import PEER
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 K = TypeVar("K", str, tuple[str, str])
 R = TypeVar("R")

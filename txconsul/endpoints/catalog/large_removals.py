@@ -7,13 +7,17 @@ would stall every server. So the leader first removes such rows with a command f
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.command import Command
 from txconsul.records.health import CRITICAL
 from txconsul.records.kv.sessions import Session, SessionRequest
-from txconsul.state.schema.tables import Pair, Tables
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Pair, Tables
+    from txconsul.state.store import Store
 
 #: The most services, checks and sessions that one entry removes. Each takes 12 to 25 us.
 ROWS_MAX = 400

@@ -6,10 +6,11 @@ Source: Consul's documentation of the prepared query HTTP API.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec.structs import replace
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Rows, read, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest, NotFound, PermissionDenied
@@ -24,10 +25,13 @@ from txconsul.records.catalog.prepared_queries import (
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.state.catalog.metadata_validation import check_metadata_filter
+from txconsul.state.db.uuid_keys import query_key
 from txconsul.state.db.watches import prepared_query as query_watch
 from txconsul.state.db.watches import table
-from txconsul.state.prepared_queries import query_key
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 #: Replaces a token in responses to those who may not see it. It is refused as a token in writes.
 REDACTED = "<hidden>"

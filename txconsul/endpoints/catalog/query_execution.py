@@ -9,7 +9,7 @@ Source: Consul's documentation of the prepared query HTTP API.
 
 from __future__ import annotations
 
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -24,7 +24,6 @@ from txconsul.door.instance_selection import Instances
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import METHODS, Read, ReadResponse, Rule, call_method, server
 from txconsul.door.rtt_sort import distance_of, instance_node
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, readable_query
 from txconsul.endpoints.catalog.reads import health_service_nodes
@@ -42,6 +41,9 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import NOWHERE, Context, QuerySource
 from txconsul.state.db.watches import Key, mesh, table
 from txconsul.state.db.watches import service as service_watch
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
 
 #: Special node names in C{?near}: the agent that was called, and the node with the client's address.
 AGENT, IP = "_agent", "_ip"
@@ -127,8 +129,11 @@ def execute_remote(
     return _run(server, request.query, request.connect, request.limit, NOWHERE, authorizer)
 
 
-def _watch_keys(server: DoorContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
-    """The watch keys of a prepared query's local result; None if it also depends on the client's address."""
+def _watch_keys(agent: DoorContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
+    """The watch keys of a prepared query's local result; None in a client agent, or if it depends on the address."""
+    server = agent.as_server
+    if server is None:
+        return None
     queries = table("prepared-queries")
     query = server.store.prepared_queries.resolve(request.query_id_or_name, request.agent.segment)
     if query is None:

@@ -10,17 +10,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, read, server
 from txconsul.door.rtt_sort import instance_node, node_name, order
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.mesh.central_config import entry_keys, with_central_config
 from txconsul.errors import PermissionDenied
-from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode, with_node
 from txconsul.records.catalog.requests import (
     ChecksInStateRequest,
     DCSpecificRequest,
@@ -30,10 +30,12 @@ from txconsul.records.catalog.requests import (
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import Filter
 from txconsul.records.health import ANY, CRITICAL, PASSING, HealthCheck
-from txconsul.state.catalog.reads import with_node
 from txconsul.state.db import watches
 from txconsul.state.db.watches import Key, table
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 #: How long agents cache a service's instances after the last request. Consul has these from a stream rather than by
 #: polling, and drops them sooner.

@@ -8,12 +8,12 @@ Source: Consul's documentation of the catalog HTTP API.
 from __future__ import annotations
 
 from types import NoneType
+from typing import TYPE_CHECKING
 from uuid import UUID
 
 import msgspec
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import NoCommit, write
 from txconsul.door.pending_writes import node_of
 from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
@@ -24,7 +24,10 @@ from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import NodeService, with_default_port
 from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 _ANY_ADDRESSES = frozenset({"0.0.0.0", "::", "[::]"})
 _UUID_LENGTH = 36

@@ -7,18 +7,21 @@ The permissions of the token are looked up for every response, as it may be chan
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.method_registry import Rule, server
-from txconsul.door.server_context import ServerContext
 from txconsul.errors import IndexNotReached, InvalidRequest, NoLeader, NotCaughtUp, TxconsulError
 from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.state.kv_events.history import progress_line
-from txconsul.state.kv_events.publisher import Feed, Group
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.kv_events.publisher import Feed, Group
 
 #: How long a request without C{wait} waits for events. Then it gets the present index.
 QUIET_SECONDS = 10.0

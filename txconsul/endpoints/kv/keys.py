@@ -7,12 +7,12 @@ Source: Consul's documentation of the KV HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import NoCommit, Rows, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded
@@ -29,7 +29,10 @@ from txconsul.records.kv.keys import (
 from txconsul.state.db.watches import Key, kv_key, kv_prefix
 from txconsul.state.kv.empty_prefix_watches import extra_watch_keys
 from txconsul.state.kv.keys import Entries, Names, cut
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 #: Verbs that change a key, here and in transactions.
 WRITE_VERBS = frozenset({"set", "delete", "delete-cas", "delete-tree", "cas", "lock", "unlock"})

@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -22,7 +23,9 @@ from txconsul.errors import BadRequest
 from txconsul.records.kv.keys import DirEntry, KeyPage, KeyPageRequest
 from txconsul.state.db.sorted_rows import after
 from txconsul.state.db.watches import kv_prefix
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 #: The most keys in a page.
 PAGE_KEYS_MAX = 1000

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.kv.pages import readable_ranges
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.kv.replication import KeyReplications
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
 
 
 @server("KVS.Replications", DCSpecificRequest, Rule.READ, reply=KeyReplications)

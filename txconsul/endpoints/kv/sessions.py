@@ -6,13 +6,13 @@ Source: Consul's documentation of the session HTTP API.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import NoCommit, ReadResponse, Rows, Rule, read, server, write
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest
@@ -23,7 +23,11 @@ from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecifi
 from txconsul.state.db.watches import node_sessions as node_sessions_key
 from txconsul.state.db.watches import session as session_key
 from txconsul.state.db.watches import table
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 #: The longest TTL, in ns: a day, as in Consul.
 TTL_MAX = 24 * HOUR

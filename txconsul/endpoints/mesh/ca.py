@@ -7,6 +7,8 @@ Source: Consul's documentation of its certificate authority's HTTP API, and of C
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
@@ -16,7 +18,6 @@ from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import ReadResponse, Rule, call_method, read, server
-from txconsul.door.server_context import ServerContext
 from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, Unavailable
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -32,7 +33,10 @@ from txconsul.records.query import Context
 from txconsul.records.raft.log import NO_TIME
 from txconsul.state.db.watches import table
 from txconsul.state.mesh.ca import ROOTS
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 
 class ConnectDisabled(InvalidRequest):

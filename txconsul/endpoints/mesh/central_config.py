@@ -7,7 +7,7 @@ Source: Consul's documentation of C{?merge-central-config}, of proxy defaults an
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
@@ -29,7 +29,9 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.mesh.service_config import OpaqueUpstreamConfig, ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
 from txconsul.state.db.watches import Key, config_entry
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 R = TypeVar("R", NodeService, ServiceNode, CheckServiceNode)
 Settings = TypeVar("Settings", bound=Record)

@@ -8,17 +8,14 @@ Source: Consul's documentation of the configuration HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
 from txconsul.codec.gohash import hash_in_steps
 from txconsul.connect.certificate_parsing import BadCertificate
-from txconsul.connect.envoy_validation import validate_entry
-from txconsul.connect.key_pair_validation import check_key_pair
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import NoCommit, Rule, read, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
@@ -38,7 +35,10 @@ from txconsul.records.config_entry.requests import (
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.state.db.watches import config_entries, config_entry, table
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 #: Only the API gateway controller writes these.
 ONLY_CONTROLLERS = "bound-api-gateway"
@@ -65,6 +65,8 @@ def apply(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> Steps[ConfigEntryRequest | NoCommit]:
     """Write an entry. Returns false if C{?cas} prevented that. An entry that is there already is not written again."""
+    from txconsul.connect.envoy_validation import validate_entry  # loaded by servers at their start
+
     entry = request.entry.normalize()
     yield
     yield from entry.validate_in_steps()
@@ -84,6 +86,8 @@ def apply(
 
 
 def _validate_certificate(entry: ConfigEntry) -> None:
+    from txconsul.connect.key_pair_validation import check_key_pair  # loaded by servers at their start
+
     if isinstance(entry, InlineCertificateConfigEntry):
         try:
             check_key_pair(entry.certificate, entry.private_key)

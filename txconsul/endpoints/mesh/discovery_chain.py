@@ -6,6 +6,8 @@ Source: Consul's documentation of the discovery chain's HTTP API.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec.structs import replace
 
 from txconsul.caching.entry import CachedType
@@ -18,7 +20,9 @@ from txconsul.door.method_registry import read
 from txconsul.errors import InvalidRequest, NotYetWritten
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest
 from txconsul.state.db.watches import Key, config_entry, table, virtual_ip
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 
 def _chain_index(store: Store, request: DiscoveryChainRequest) -> int:

@@ -8,10 +8,11 @@ Source: Consul's documentation of WAN federation through mesh gateways.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec.structs import replace
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Rule, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
@@ -22,7 +23,10 @@ from txconsul.records.command import Command
 from txconsul.records.mesh.federation import FederationState, FederationStateOf, FederationStateRequest
 from txconsul.records.raft.log import NO_TIME
 from txconsul.state.db.watches import table
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 _STATES = table("federation-states")
 

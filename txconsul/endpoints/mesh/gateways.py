@@ -7,9 +7,9 @@ Source: Consul's documentation of transparent proxy, of gateways, and of the cat
 from __future__ import annotations
 
 from ipaddress import IPv6Address, ip_address
+from typing import TYPE_CHECKING
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import NoCommit, Rows, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
@@ -25,7 +25,10 @@ from txconsul.records.mesh.virtual_ip import (
     ServiceVirtualIP,
 )
 from txconsul.state.db.watches import instances_of_kind, mesh, service_names, table, virtual_ip
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
 
 #: The most virtual IPs that can be assigned to a service by hand, as in Consul.
 MANUAL_MAX = 8

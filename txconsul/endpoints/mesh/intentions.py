@@ -9,20 +9,18 @@ Source: Consul's documentation of the intentions HTTP API and of C{/v1/agent/con
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.caching.entry import CachedType
-from txconsul.connect.envoy_validation import validate_permissions
 from txconsul.connect.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiffe_id
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import NoCommit, ReadResponse, Rule, call_method, read, server, write
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, PermissionDenied, several
 from txconsul.language.go.quote import quote
@@ -48,7 +46,11 @@ from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.db.watches import Key, config_entries, config_entry
 from txconsul.state.mesh.intentions import KIND, precedence_order
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 _CONSUL = "consul"
 _DESCRIPTION_BYTES_MAX = 512
@@ -144,6 +146,8 @@ def _mutation_for_update(
 
 
 def _mutation_for_upsert(store: Store, intention: Intention, permissions: WritePermissions) -> Steps[IntentionMutation]:
+    from txconsul.connect.envoy_validation import validate_permissions  # loaded by servers at their start
+
     if intention.id:
         raise InvalidRequest("ID must not be specified")
     _require_write(intention, permissions)

@@ -7,7 +7,7 @@ Source: Consul's documentation of the operator HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredList
@@ -16,9 +16,7 @@ from twisted.python.failure import Failure
 from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import ReadResponse, Rule, call_method, read, server, write
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.operator.diagnosis_rules import diagnose
 from txconsul.errors import InvalidRequest, NotYetWritten, RequestRefused
 from txconsul.language.go.quote import quote
@@ -39,7 +37,11 @@ from txconsul.records.raft.log import Server, Suffrage
 from txconsul.records.raft.status import RaftConfigurationResponse, RaftServer
 from txconsul.state.db.watches import Key, table
 from txconsul.state.schema.usage import BILLABLE, MESH
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
 
 #: The version of hashicorp/raft's protocol that servers speak.
 RAFT_PROTOCOL = "3"

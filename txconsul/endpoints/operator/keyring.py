@@ -9,6 +9,7 @@ Source: Consul's documentation of the keyring HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import msgspec
 from twisted.internet.defer import Deferred, FirstError, gatherResults, succeed
@@ -17,12 +18,14 @@ from twisted.python.failure import Failure
 from txconsul.door.agent_context import Pool, Pools, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import ReadResponse, call_method, server
-from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.records.operator.keyring import KeyringRequest, KeyringResponse, KeyringResponses
 from txconsul.records.query import Context
 from txconsul.serf.keyring_queries import KeyResults
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
 
 _CHANGES = ("install", "use", "remove")
 

@@ -6,14 +6,18 @@ Source: Consul's documentation of the snapshot HTTP API.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
-from txconsul.door.server_context import ServerContext, SnapshotDownload
 from txconsul.errors import InvalidRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext, SnapshotDownload
 
 
 @server("Snapshot.Save", SnapshotRequest, Rule.READ)

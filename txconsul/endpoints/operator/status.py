@@ -6,14 +6,18 @@ Source: Consul's documentation of the status HTTP API.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from twisted.internet.defer import Deferred
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import server
-from txconsul.door.server_context import ServerContext
 from txconsul.errors import NotReadyForConsistentReads
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.status import RaftStats, ReadIndex, ReadIndexRequest
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
 
 
 @server("Status.Leader", DCSpecificRequest, checks_token=False, reply=str)

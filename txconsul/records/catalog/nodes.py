@@ -120,3 +120,34 @@ class DeregisterRequest(WriteRequest, frozen=True):
     node: str = ""
     peer_name: str = ""
     service_id: str = ""
+
+
+def with_node(row: tuple[Node, NodeService]) -> ServiceNode:
+    """An instance with its node, as one record."""
+    node, service = row
+    return ServiceNode(
+        id=node.id,
+        node=node.node,
+        address=node.address,
+        datacenter=node.datacenter,
+        tagged_addresses=node.tagged_addresses,
+        node_meta=node.meta,
+        service_kind=service.kind,
+        service_id=service.id,
+        service_name=service.service,
+        service_tags=service.tags or (),
+        service_address=service.address,
+        service_tagged_addresses=service.tagged_addresses,
+        service_weights=service.weights or Weights(),
+        service_meta=service.meta or {},
+        service_port=service.port,
+        service_ports=service.ports,
+        service_socket_path=service.socket_path,
+        service_enable_tag_override=service.enable_tag_override,
+        service_proxy=service.proxy,
+        service_connect=service.connect,
+        service_locality=service.locality,
+        peer_name=service.peer_name,
+        create_index=service.create_index,
+        modify_index=service.modify_index,
+    )

@@ -22,7 +22,6 @@ from txconsul.records.catalog.services import (
     TransparentProxyConfig,
 )
 from txconsul.records.config_entry.base import ConfigEntry, refuse, refuse_if
-from txconsul.records.config_entry.envoy.extensions import check_extensions
 from txconsul.records.config_entry.locality import (
     ServiceResolverFailoverPolicy,
     ServiceResolverPrioritizeByLocality,
@@ -86,7 +85,12 @@ class ProxyConfigEntry(ConfigEntry, frozen=True):
         length = len(folder.encode("utf-8", "surrogateescape")) if isinstance(folder, str) else 0
         if length > _SOCKET_FOLDER_BYTES_MAX:
             raise InvalidRequest(f"Config: {_SOCKET_FOLDER} length {length} exceeds max {_SOCKET_FOLDER_BYTES_MAX}")
-        refuse(check_extensions(self.envoy_extensions))
+        if self.envoy_extensions:
+            from txconsul.records.config_entry.envoy.extensions import (
+                check_extensions,  # loaded by servers at their start
+            )
+
+            refuse(check_extensions(self.envoy_extensions))
         policy = self.failover_policy
         if policy is not None and policy.mode not in ("", "sequential", "order-by-locality"):
             raise InvalidRequest("Failover-policy mode must be one of '', 'sequential', or 'order-by-locality'")

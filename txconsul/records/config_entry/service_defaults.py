@@ -17,7 +17,6 @@ from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import DURATION_INPUT, OMIT_JSON, UINT, Duration, Record, Uint
 from txconsul.records.catalog.services import EnvoyExtension, ExposeConfig, MeshGatewayConfig, TransparentProxyConfig
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
-from txconsul.records.config_entry.envoy.extensions import check_extensions
 from txconsul.records.config_entry.proxy_defaults import check_mutual_tls_mode
 
 _PROTOCOLS = ("", "http", "http2", "grpc", "tcp")
@@ -209,7 +208,12 @@ class ServiceConfigEntry(ConfigEntry, frozen=True):
             problems += _destination_problems(self.destination)
         if self.rate_limits is not None:
             problems.append("invalid rate_limits config. Rate limiting is a consul enterprise feature")
-        problems += check_extensions(self.envoy_extensions)
+        if self.envoy_extensions:
+            from txconsul.records.config_entry.envoy.extensions import (
+                check_extensions,  # loaded by servers at their start
+            )
+
+            problems += check_extensions(self.envoy_extensions)
         check_mutual_tls_mode(self.mutual_tls_mode)
         refuse(problems)
 

@@ -7,6 +7,7 @@ Source: Consul's documentation of the ACL system and its HTTP API. The error mes
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -23,7 +24,9 @@ from txconsul.records.acl.objects import (
 )
 from txconsul.state.acl.links import check_identities, refresh_links, resolve_links, with_template_ids
 from txconsul.state.db.uuid_keys import uuid_key
-from txconsul.state.schema.tables import Tables
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Tables
 
 
 class ACLPolicies:

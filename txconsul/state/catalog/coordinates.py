@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from txconsul.records.catalog.coordinates import Coordinate, Position
-from txconsul.state.schema.tables import Tables
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Tables
 
 
 class Coordinates:

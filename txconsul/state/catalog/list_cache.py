@@ -13,22 +13,21 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from operator import attrgetter
-from types import GeneratorType
-from typing import Any
+from typing import TYPE_CHECKING
 
-from msgspec import Raw
-
-from txconsul.codec import json
-from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.ui import NodeInfo, ServiceSummary
-from txconsul.state.catalog.reads import Catalog
+from txconsul.state.catalog.list_rows import Row
 from txconsul.state.catalog.service_summaries import Summaries, listing_summary
 from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.watches import Key
-from txconsul.state.schema.tables import Tables, mesh_name
+from txconsul.state.schema.names import mesh_name
+
+if TYPE_CHECKING:
+    from txconsul.state.catalog.reads import Catalog
+    from txconsul.state.schema.tables import Tables
 
 #: A list is dropped after this many rows have changed since its last request. Clients that poll request it far more
 #: often.
@@ -39,54 +38,6 @@ STEP_NAMES = 100
 
 _VERSION = "consul-version"
 _NAME = attrgetter("name")
-
-
-class Row:
-    """
-    One row of a list, built when it is first needed.
-
-    @ivar name: the sort key.
-    @param make: C{name -> record}, or None if the object no longer exists. If this may take long, a generator that
-        returns the record.
-    """
-
-    __slots__ = ("_json", "_make", "_record", "name")
-
-    def __init__(self, name: str, make: Callable[[str], object]) -> None:
-        self.name = name
-        self._make: Callable[[str], object] | None = make
-        self._record: object = None
-        self._json: Raw | None = None
-
-    @property
-    def is_built(self) -> bool:
-        """Whether the record is built."""
-        return self._make is None
-
-    def build_in_steps(self) -> Iterator[None]:
-        """Build the record in small steps."""
-        if self._make is not None:
-            record = self._make(self.name)
-            if type(record) is GeneratorType:
-                record = yield from record
-            self._record, self._make = record, None
-
-    @property
-    def record(self) -> Any:
-        """The record; None if the object no longer exists."""
-        if self._make is not None:
-            for _ in self.build_in_steps():
-                pass
-        return self._record
-
-    def json_value(self) -> object:
-        """The row for the JSON encoder, rendered once unless it is long; None if the object no longer exists."""
-        if self._json is None:
-            record = self.record
-            if record is None or weigh(record) > PIECE_BYTES:
-                return record
-            self._json = Raw(json.encode(record))
-        return self._json
 
 
 class Listing:

@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterable, Iterator
 
 from txconsul.language.ip_addresses import canonical_address
-from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
-from txconsul.records.catalog.services import NodeService, Weights
+from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode, with_node
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import ANY, HealthCheck
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.state.catalog.instance_cache import Instances
@@ -25,7 +25,8 @@ from txconsul.state.catalog.registrations import (
     service_index,
 )
 from txconsul.state.db.sorted_rows import Range
-from txconsul.state.schema.tables import PEER, Pair, Tables
+from txconsul.state.schema.names import PEER
+from txconsul.state.schema.tables import Pair, Tables
 
 #: A service instance, after its node.
 Placed = tuple[Node, NodeService]
@@ -303,37 +304,6 @@ class Catalog:
         if SERVICE_EXTINCTION in rows and name.lower() not in self._tables.services_by_name:
             return rows[SERVICE_EXTINCTION]
         return rows.get(service_index(name)) or self._index(*otherwise)
-
-
-def with_node(row: Placed) -> ServiceNode:
-    """An instance with its node, as one record."""
-    node, service = row
-    return ServiceNode(
-        id=node.id,
-        node=node.node,
-        address=node.address,
-        datacenter=node.datacenter,
-        tagged_addresses=node.tagged_addresses,
-        node_meta=node.meta,
-        service_kind=service.kind,
-        service_id=service.id,
-        service_name=service.service,
-        service_tags=service.tags or (),
-        service_address=service.address,
-        service_tagged_addresses=service.tagged_addresses,
-        service_weights=service.weights or Weights(),
-        service_meta=service.meta or {},
-        service_port=service.port,
-        service_ports=service.ports,
-        service_socket_path=service.socket_path,
-        service_enable_tag_override=service.enable_tag_override,
-        service_proxy=service.proxy,
-        service_connect=service.connect,
-        service_locality=service.locality,
-        peer_name=service.peer_name,
-        create_index=service.create_index,
-        modify_index=service.modify_index,
-    )
 
 
 def _has_tags(service: NodeService, tags: set[str]) -> bool:

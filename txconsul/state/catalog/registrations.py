@@ -28,7 +28,8 @@ from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.catalog.virtual_ips import TAG, VirtualIPs
 from txconsul.state.kv.sessions import Sessions
 from txconsul.state.schema.gateways import TERMINATING
-from txconsul.state.schema.tables import NAMELESS_CHECK, PEER, Pair, Tables, kinds_and_names, mesh_name
+from txconsul.state.schema.names import PEER, mesh_name
+from txconsul.state.schema.tables import NAMELESS_CHECK, Pair, Tables, kinds_and_names
 
 _NODES = ("nodes", PEER + "nodes")
 _SERVICES = ("services", PEER + "services")

@@ -38,3 +38,12 @@ def _uuid_problem(id: str) -> str:
         return "Input (without hyphens) must be even length"
     wrong = next((byte for byte in data if byte not in _DIGITS_AND_DASH), None)
     return "" if wrong is None else f"Invalid UUID: encoding/hex: invalid byte: U+{wrong:04X} '{chr(wrong)}'"
+
+
+def query_key(id: str) -> str:
+    """
+    The key of a query: the digits of its id in lower case, without dashes.
+
+    @raise InvalidRequest: the id is not a UUID; the text is Consul's.
+    """
+    return uuid_key(id, "failed prepared query lookup")

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -26,7 +27,9 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.sorted_rows import Range, after
-from txconsul.state.schema.tables import Tables
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Tables
 
 # Defined here, because inside the class C{list} is a method.
 Entries = list[DirEntry] | Range[DirEntry]

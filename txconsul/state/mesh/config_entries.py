@@ -6,7 +6,7 @@ Source: Consul's documentation of configuration entries; docs/internals/wire/raf
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -18,7 +18,9 @@ from txconsul.records.config_entry.terminating_gateway import TerminatingGateway
 from txconsul.state.catalog.registrations import Registrations, raise_mesh_indexes
 from txconsul.state.catalog.virtual_ips import ADDRESSED_KINDS, VirtualIPs
 from txconsul.state.mesh.config_entry_validation import Change, check_change
-from txconsul.state.schema.tables import Tables
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Tables
 
 #: The entry of the index table.
 INDEX = "config-entries"

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, PROXY_DEFAULTS, entries_of_chain
 from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
@@ -34,7 +35,9 @@ from txconsul.state.schema.chain_summaries import (
     has_permissions,
     summary_of,
 )
-from txconsul.state.schema.tables import Tables
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Tables
 
 #: Kinds of gateways that must not have the same name.
 _RIVALS = {"ingress-gateway": "terminating-gateway", "terminating-gateway": "ingress-gateway"}

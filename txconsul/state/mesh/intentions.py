@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from itertools import chain
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -26,8 +27,10 @@ from txconsul.records.mesh.intentions import ANY, DEFAULT_NAMESPACE, Intention, 
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.ui import IntentionDecision
 from txconsul.state.db.uuid_keys import digits, uuid_key
-from txconsul.state.mesh.config_entries import ConfigEntries
-from txconsul.state.schema.tables import Tables
+
+if TYPE_CHECKING:
+    from txconsul.state.mesh.config_entries import ConfigEntries
+    from txconsul.state.schema.tables import Tables
 
 KIND = ServiceIntentionsConfigEntry.KIND
 #: The key and value in the system metadata which mean that intentions are config entries.

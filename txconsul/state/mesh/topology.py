@@ -23,11 +23,12 @@ from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry, Bou
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceTopology, TopologySummary
-from txconsul.state.catalog.reads import Catalog
 from txconsul.state.catalog.service_summaries import summarize
-from txconsul.state.schema.tables import Tables, mesh_name, upstream_names
+from txconsul.state.schema.names import mesh_name, upstream_names
 
 if TYPE_CHECKING:
+    from txconsul.state.catalog.reads import Catalog
+    from txconsul.state.schema.tables import Tables
     from txconsul.state.store import Store
 
 _REGISTERED = "proxy-registration"

@@ -38,12 +38,9 @@ from txconsul.state.schema.chain_summaries import ChainSummaries
 from txconsul.state.schema.chunked_commands import Chunks
 from txconsul.state.schema.expiring_keys import ExpiringKeys
 from txconsul.state.schema.gateways import ANY, TERMINATING, Gateways, linked_services
+from txconsul.state.schema.names import PEER, mesh_name, upstream_names
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.usage import Usage
-
-#: The prefix of index names in Consul's catalog, which has separate indexes for each peer; C{~} is this cluster. Here,
-#: the tables of imported data have their own index table with the same names.
-PEER = "peer.~:"
 
 #: The type of a check that shows whether a session with a certain name exists.
 SESSION_CHECK = "session"
@@ -478,26 +475,8 @@ def _virtual_ip_watch_keys(key: Pair, before: ServiceVirtualIP | None, after: Se
     yield ("virtual-ip", key)
 
 
-def mesh_name(service: NodeService) -> str | None:
-    """The service that an instance makes reachable in the mesh; None for an instance outside the mesh."""
-    if service.kind == "connect-proxy":
-        return service.proxy.destination_service_name
-    return service.service if service.connect.native else None
-
-
 def _names(service: NodeService) -> tuple[str, str, str | None]:
     return service.kind, service.service, mesh_name(service)
-
-
-def upstream_names(service: NodeService) -> tuple[str, ...]:
-    """The upstreams of a proxy, by their names in lower case."""
-    upstreams = service.proxy.upstreams
-    if not upstreams or service.kind != "connect-proxy":
-        return ()
-    names = [
-        upstream.destination_name.lower() for upstream in upstreams if upstream.destination_type != "prepared_query"
-    ]
-    return tuple(dict.fromkeys(names))
 
 
 def kinds_and_names(service: NodeService) -> tuple[Pair, ...]:

@@ -19,7 +19,7 @@ from txconsul.agent.configuration.setting_declaration import (
     section,
     setting,
 )
-from txconsul.storage.log_segment_format import SEGMENT_BYTES
+from txconsul.storage.defaults import SEGMENT_BYTES
 
 _MIB = 1024 * 1024
 #: How CA providers' keys are spelled once they are configuration of the CA.

@@ -1,0 +1,23 @@
+"""
+Loads what endpoints import inside their functions.
+
+Client agents load all endpoints for their declarations, but do not run those of servers. So large modules that only
+these need are imported where they are used. A server loads them at its start, so that no request waits for the disk.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+
+MODULES = (
+    "txconsul.connect.envoy_validation",
+    "txconsul.connect.key_pair_validation",
+    "txconsul.language.query_template",
+    "txconsul.records.config_entry.envoy.extensions",
+)
+
+
+def load_endpoint_modules() -> None:
+    """Import L{MODULES}."""
+    for name in MODULES:
+        import_module(name)
