@@ -49,6 +49,7 @@ print(*sys.modules)
         self.assertIn("txconsul.storage.directory", loaded)
         unwanted = {
             *MODULES,
+            "twisted.internet.endpoints",
             "txconsul.agent.certificates.auto_encrypt",
             "txconsul.agent.configuration.host.sockaddr",
             "txconsul.agent.remote_exec",

@@ -12,7 +12,9 @@ import errno
 import os
 import socket
 import stat
+import sys
 from collections.abc import Mapping
+from importlib import import_module
 from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
@@ -26,6 +28,7 @@ from twisted.internet.interfaces import (
     IReadDescriptor,
 )
 from twisted.internet.protocol import DatagramProtocol
+from twisted.internet.threads import deferToThreadPool
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -46,6 +49,8 @@ TURN_ACCEPTS_MAX = 64
 ACCEPT_PAUSE_SECONDS = 1.0
 #: Errors of accept when the process or the system is out of resources.
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
+#: Takes 0.4 MB, so it is loaded for the first connection that needs it.
+_ENDPOINTS = "twisted.internet.endpoints"
 
 _log = Logger()
 
@@ -177,6 +182,7 @@ class DirectNetwork:
         # Outgoing connections are few, and some are Raft's: none waits behind others for a poller's share of a turn.
         self._outgoing = poller or ReactorPoller(reactor)
         self._others = ReactorNetwork(reactor)
+        self._has_endpoints = _ENDPOINTS in sys.modules
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         early = self._early.pop(description, None)
@@ -194,10 +200,22 @@ class DirectNetwork:
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         destination = parse_destination(description)
         if destination is None:
-            return self._others.connect(description, factory)
+            return self._connect_by_endpoint(description, factory)
         attempt = ConnectionAttempt(destination, factory, self.clock, self._outgoing)
         attempt.start()
         return attempt.connected
+
+    def _connect_by_endpoint(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
+        """Connect with Twisted's endpoints. A thread loads them, so that no turn waits for the disk."""
+        if self._has_endpoints:
+            return self._others.connect(description, factory)
+
+        def connect(_: object) -> Deferred[IProtocol]:
+            self._has_endpoints = True
+            return self._others.connect(description, factory)
+
+        reactor = self._others.clock
+        return deferToThreadPool(reactor, reactor.getThreadPool(), import_module, _ENDPOINTS).addCallback(connect)
 
     def resolve(self, name: str) -> Deferred[str]:
         return self._others.resolve(name)

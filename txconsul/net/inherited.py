@@ -17,7 +17,6 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from twisted.internet.endpoints import _SystemdParser
 from twisted.internet.error import CannotListenError
 
 from txconsul.net.listeners import set_keepalive_times
@@ -30,7 +29,9 @@ _UNNAMED = "unknown"
 @cache
 def inherited_names() -> Sequence[str]:
     """The names of the inherited descriptors, in their order."""
-    # Twisted removes the variables from the environment when it is imported.
+    # This import removes the variables from the environment.
+    from twisted.internet.endpoints import _SystemdParser
+
     names = _SystemdParser._sddaemon._names or _unnamed_descriptors()
     for index in range(len(names)):
         with suppress(OSError):  # reported if it is used

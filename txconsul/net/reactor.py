@@ -10,7 +10,6 @@ from typing import Any
 
 from twisted.internet.abstract import isIPAddress, isIPv6Address
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
-from twisted.internet.endpoints import clientFromString, serverFromString
 from twisted.internet.error import DNSLookupError
 from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IResolutionReceiver, ITCPTransport
 from twisted.internet.protocol import DatagramProtocol
@@ -97,9 +96,13 @@ class ReactorNetwork:
         self.clock = reactor
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
+        from twisted.internet.endpoints import serverFromString  # most agents need no endpoints
+
         return maybeDeferred(lambda: serverFromString(self.clock, description).listen(factory))
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
+        from twisted.internet.endpoints import clientFromString
+
         return maybeDeferred(lambda: clientFromString(self.clock, description).connect(factory)).addCallback(_no_delay)
 
     def resolve(self, name: str) -> Deferred[str]:
