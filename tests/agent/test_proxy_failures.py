@@ -15,8 +15,8 @@ from tests.xds.envoy import Envoy
 from txconsul.agent.mesh import xds_stream
 from txconsul.agent.mesh.proxy_state import ProxyState
 from txconsul.agent.mesh.xds_stream import RESUME_SECONDS
+from txconsul.connect import envoy_validation
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.mesh import config_entries as config_entry
 from txconsul.errors import CallLost, Unavailable
 from txconsul.grpc.client import Call, CallFailed
 from txconsul.grpc.server import Status
@@ -306,7 +306,7 @@ class InvalidValueTests(MeshTestCase):
 
     def test_stored(self) -> None:
         """If it is stored already, it costs its source or its route."""
-        self.patch(config_entry, "validate_entry", lambda entry: ())
+        self.patch(envoy_validation, "validate_entry", lambda entry: ())
         sources = [
             {"Name": name, "Permissions": [{"Action": "deny", "HTTP": {"PathRegex": regex}}]}
             for name, regex in (("bad", LOOKAHEAD), ("good", "/admin.*"))
