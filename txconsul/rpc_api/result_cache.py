@@ -184,6 +184,9 @@ class PendingRead:
             yield
         result = self._cache.find(key, manifest) or self._cache.add(key, manifest, chunks, value)
         if result is None:
+            while chunks:  # freeing those of a million keys at once would take 60 ms
+                chunks.popitem()
+                yield
             return replace(metadata, value=value)
         return replace(metadata, value=result.view.value, view=result.view)
 
