@@ -92,7 +92,7 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
                 for pool in pools:
                     pool.on_event = lambda event, pool=pool: on_event(pool, event)
                     if pool.address != (rest[0], int(rest[1])):
-                        pool.join(rest[0], int(rest[1]))
+                        join(pool, rest[0], int(rest[1]))
                     else:
                         on_event(pool)
             elif word == "idle" and profiler is not None:
@@ -106,6 +106,10 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
         def connectionLost(self, reason: Any = None) -> None:
             if reactor.running:
                 reactor.stop()
+
+    def join(pool: GossipPool, host: str, port: int) -> None:
+        """Try again as C{retry_join} does: with TLS, the first member cannot do all handshakes in time."""
+        pool.join(host, port).addErrback(lambda _: reactor.callLater(1.0, join, pool, host, port))
 
     def count_alive(pool: GossipPool) -> int:
         return sum(1 for member in pool.core.members if member.status is Status.ALIVE)

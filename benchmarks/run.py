@@ -69,7 +69,7 @@ BENCHMARKS = (
     Benchmark("http_edge", "--seconds 2", "--seconds 1", 12),
     Benchmark("watchers", "", "--watchers 100", 15),
     Benchmark("clients", "--seconds 15", "--clients 4 --processes 1 --settle 0 --seconds 1", 65),
-    Benchmark("transports", "", "--members 4 --processes 1 --settle 0 --idle 1 --seconds 1", 145),
+    Benchmark("transports", "", "--members 4 --processes 1 --settle 0 --idle 1 --seconds 1", 280),
 )
 
 Table = list[list[str]]

@@ -102,9 +102,9 @@ class TimedPoller:
 
 
 def main(path: str, *flags: str) -> None:
-    from twisted.internet import epollreactor
+    from txconsul.process import install_agent_reactor
 
-    epollreactor.install()  # type: ignore[no-untyped-call]
+    install_agent_reactor()
     from twisted.internet import reactor
 
     from txconsul.cli.main import run
