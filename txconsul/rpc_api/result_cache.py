@@ -184,7 +184,7 @@ class PendingRead:
             yield
         result = self._cache.find(key, manifest) or self._cache.add(key, manifest, chunks, value)
         if result is None:
-            while chunks:  # freeing those of a million keys at once would take 60 ms
+            while chunks:  # they may have a million rows, so they are freed in steps
                 chunks.popitem()
                 yield
             return replace(metadata, value=value)
