@@ -127,6 +127,9 @@ class Autopilot(Protocol):
 class Authority(Protocol):
     """The mesh's certificate authority; L{txconsul.leader.mesh.ca.CertificateAuthority} implements it."""
 
+    #: Whether a new leader is still writing the first configuration, or the defaults that the stored one lacks.
+    is_configuring: bool
+
     async def parse_request(self, csr: str) -> LeafSubject:
         """
         Read a certificate signing request.

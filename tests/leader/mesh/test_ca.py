@@ -112,6 +112,20 @@ class AuthorityTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(asked[0]).value, self.roots())
         self.assertEqual(self.successResultOf(asked[1]).config, FIRST)
 
+    def test_configurationOfNewLeader(self) -> None:
+        """A new leader responds with the configuration only when it has written the missing defaults."""
+        self.authority.startService()
+        self.successResultOf(self.configure(LeafCertTTL="72h"))
+        self.authority.stopService()
+        disk, propose = Deferred[None](), self.served.consensus.propose
+        self.patch(self.served.consensus, "propose", lambda *command: disk.addCallback(lambda _: propose(*command)))
+        self.make().startService()
+        answer = self.served.call("ConnectCA.ConfigurationGet", DCSpecificRequest())
+        self.assertNoResult(answer)
+        disk.callback(None)
+        self.served.clock.pump([0.1] * 30)
+        self.assertIn("IntermediateCertTTL", self.successResultOf(answer).config)
+
     def test_neverBegun(self) -> None:
         """If the initialization takes too long, the error has the reason."""
         answer = self.served.call("ConnectCA.Roots", DCSpecificRequest())

@@ -100,7 +100,7 @@ def configuration(server: ServerContext, request: DCSpecificRequest, authorizer:
     """
     authorizer.require("write", "operator")
     tables = server.store.tables
-    if not tables.ca_roots.rows:
+    if not tables.ca_roots.rows or server.authority.is_configuring:
         raise NotYetWritten("CA has not finished initializing")
     return tables.ca_config.rows[""]
 

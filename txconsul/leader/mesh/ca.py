@@ -114,6 +114,7 @@ class CertificateAuthority(Service):
         )
         #: Held during each change of the CA.
         self._changing = DeferredLock()
+        self.is_configuring = False
         self._timer: IDelayedCall | None = None
         self._next_turn = 0.0
         self._parsing = ConcurrencyLimit(SIGNING_MAX, clock)
@@ -124,6 +125,7 @@ class CertificateAuthority(Service):
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
+        self.is_configuring = True
         self._try_initialize()
 
     def stopService(self) -> None:
@@ -131,6 +133,7 @@ class CertificateAuthority(Service):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+        self.is_configuring = False
         super().stopService()
 
     def _try_initialize(self) -> None:
@@ -166,11 +169,14 @@ class CertificateAuthority(Service):
 
     async def _ensure_configuration(self) -> None:
         configuration = self._configuration()
-        if configuration is None:
-            await self._propose_change(CARequest(op="set-config", config=self._first_configuration()))
-        elif "IntermediateCertTTL" not in (configuration.config or {}):
-            settings = {**(configuration.config or {}), "IntermediateCertTTL": format_duration(INTERMEDIATE_TTL)}
-            await self._propose_change(CARequest(op="set-config", config=replace(configuration, config=settings)))
+        try:
+            if configuration is None:
+                await self._propose_change(CARequest(op="set-config", config=self._first_configuration()))
+            elif "IntermediateCertTTL" not in (configuration.config or {}):
+                settings = {**(configuration.config or {}), "IntermediateCertTTL": format_duration(INTERMEDIATE_TTL)}
+                await self._propose_change(CARequest(op="set-config", config=replace(configuration, config=settings)))
+        finally:
+            self.is_configuring = False
 
     def _first_configuration(self) -> CAConfiguration:
         first = replace(self._first, cluster_id=self._first.cluster_id or self._new_id())
