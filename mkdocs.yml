@@ -52,7 +52,14 @@ nav:
       - docs/filter.md
       - docs/queries.md
       - docs/watches.md
-      - docs/mesh.md
+      - Service mesh:
+          - docs/mesh/index.md
+          - docs/mesh/envoy.md
+          - docs/mesh/intentions.md
+          - docs/mesh/traffic.md
+          - docs/mesh/gateways.md
+          - docs/mesh/certificates.md
+          - docs/mesh/datacenters.md
       - docs/peering.md
       - docs/cli.md
   - Python:
