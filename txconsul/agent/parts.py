@@ -365,6 +365,7 @@ class AgentParts(MultiService, ABC):
             self._environment.fork_random(),
             lambda: self.delegate.leader_address(),
             self._telemetry.metrics,
+            self._stores.configuration,
         )
 
     def _make_introspection(self) -> Introspection:

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.connect.peering_token import check_peer_name, read_token
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, ReadResponse, Rows, Rule, read, server, write
+from txconsul.door.method_registry import NoCommit, ReadResponse, Row, Rows, Rule, read, server, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
@@ -27,13 +27,17 @@ from txconsul.records.peering import (
     PeeringEstablishRequest,
     PeeringGenerateTokenRequest,
     PeeringQuery,
+    PeeringTrustBundle,
     PeeringWriteRequest,
     PeerTrust,
+    TrustBundleListByServiceRequest,
 )
 from txconsul.records.query import ITSELF
 from txconsul.state.catalog.metadata_validation import check_service_metadata
-from txconsul.state.db.watches import table
+from txconsul.state.db.watches import Key, table
+from txconsul.state.mesh.exported_chains import CHAIN_ENTRIES, exported_to, is_in_mesh, peers_reaching
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
+from txconsul.state.peerings import BUNDLES
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -130,7 +134,7 @@ def stored_peerings(store: Store, request: PeeringQuery, authorizer: Authorizer)
 def trust_bundles(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[PeerTrust]]:
     """
     The trust bundles of all peers, and the services that are exported to each, for tokens that may read imported
-    services. Consul has no such method.
+    services. Only client agents of earlier versions of txconsul call this.
     """
     bundles, exports = store.tables.trust_bundles.rows, peers_by_service(store)
     if not authorizer.for_imported().may("read", "service"):
@@ -150,6 +154,70 @@ def trust_bundles(store: Store, request: DCSpecificRequest, authorizer: Authoriz
     ]
     index = store.tables.index("peering-trust-bundles")
     return max(index, store.config_entries.index, store.catalog.services_index()), bundles_by_peer
+
+
+@read(
+    "Peering.TrustBundleRead",
+    PeeringQuery,
+    lambda request: (table(BUNDLES),),
+    absent=lambda bundle: bundle is None,
+    reply=Row("Bundle", PeeringTrustBundle),
+)
+def trust_bundle(store: Store, request: PeeringQuery, authorizer: Authorizer) -> tuple[int, PeeringTrustBundle | None]:
+    """The trust bundle of one peer, with which proxies verify its services; None if it has sent none."""
+    if not authorizer.for_imported().may("read", "service"):
+        authorizer.require("write", "service", "any service")
+    return store.tables.index(BUNDLES) or 1, store.peerings.trust_bundle(request.name)
+
+
+def _chain_keys_with_peers(store: Store, request: TrustBundleListByServiceRequest) -> tuple[Key, ...]:
+    """Every sidecar has this query. Without peers, config entries do not wake it."""
+    return CHAIN_ENTRIES if store.tables.trust_bundles.rows else ()
+
+
+@read(
+    "Peering.TrustBundleListByService",
+    TrustBundleListByServiceRequest,
+    lambda request: (table(BUNDLES),),
+    watch_state=_chain_keys_with_peers,
+    reply=Rows("Bundles", PeeringTrustBundle),
+)
+def trust_bundles_of_service(
+    store: Store, request: TrustBundleListByServiceRequest, authorizer: Authorizer
+) -> tuple[int, list[PeeringTrustBundle]]:
+    """The trust bundles of the peers that can reach a service, for its proxies. A mesh gateway gets all."""
+    authorizer.require("write", "service", request.service_name)
+    if not request.service_name:
+        raise InvalidRequest("missing service name")
+    index = store.tables.index(BUNDLES) or 1
+    bundles = [bundle for _, bundle in sorted(store.tables.trust_bundles.rows.items())]
+    if request.kind == "mesh-gateway" or not bundles:
+        return index, bundles
+    peers = peers_reaching(store, request.service_name)
+    return max(index, store.config_entries.index), [bundle for bundle in bundles if bundle.peer_name in peers]
+
+
+def _export_keys_with_peers(store: Store, request: DCSpecificRequest) -> tuple[Key, ...]:
+    return (table("config-entries"), *EXPORTED) if store.tables.peerings.rows else ()
+
+
+@read(
+    "Internal.ExportedPeeredServices",
+    DCSpecificRequest,
+    lambda request: (table("peering"),),
+    watch_state=_export_keys_with_peers,
+)
+def exported_chains(
+    store: Store, request: DCSpecificRequest, authorizer: Authorizer
+) -> tuple[int, dict[str, list[str]]]:
+    """The services in the mesh that are exported to each peer, for mesh gateways."""
+    peerings, services = store.peerings.all(), {}
+    for peering in peerings:
+        names = [name for name in exported_to(store, peering.name) if is_in_mesh(store, name)]
+        if peering.is_active and (readable := authorizer.filter_readable(names, acl_filters.service_name)):
+            services[peering.name] = readable
+    indexes = (store.config_entries.index, store.catalog.services_index()) if peerings else ()
+    return max([store.peerings.index, *indexes]), services
 
 
 @server("Peering.List", PeeringQuery, Rule.WRITE, changes=False, reply=Rows("Peerings", Peering))

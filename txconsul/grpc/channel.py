@@ -6,7 +6,7 @@ Source: gRPC's "gRPC over HTTP2".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Protocol
 
@@ -77,12 +77,15 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
         self.send_greeting({http2.ENABLE_PUSH: 0})
 
-    def call(self, path: str, authority: str, request: bytes, listener: Listener) -> StreamingCall:
+    def call(
+        self, path: str, authority: str, request: bytes, listener: Listener, metadata: Iterable[tuple[str, str]] = ()
+    ) -> StreamingCall:
         """
         Call a method.
 
         @param path: C{/package.Service/Method}.
         @param authority: the name of the server.
+        @param metadata: further headers.
         """
         call = self.streams[self._next_number] = StreamingCall(self, self._next_number, request, listener)
         call.incoming = Incoming(
@@ -93,7 +96,8 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
             self.accepts_calls = False
         self._metrics.requested()
         headers = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", authority)]
-        self.send_headers(call, encode_headers([*headers, ("content-type", "application/grpc"), ("te", "trailers")]))
+        headers += [("content-type", "application/grpc"), ("te", "trailers"), *metadata]
+        self.send_headers(call, encode_headers(headers))
         self.on_window(call)
         self.flush()
         return call
@@ -170,7 +174,7 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
 
     def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
         if number in self.streams:
-            self.streams[number].headers = {name.encode(): value.encode() for name, value in headers.items()}
+            self.streams[number].headers |= {name.encode(): value.encode() for name, value in headers.items()}
 
     def on_data(self, stream: StreamingCall, data: bytes, size: int) -> None:
         stream.incoming.feed(data, size)

@@ -65,9 +65,14 @@ class Peering(Record, frozen=True):
     manual_server_addresses: tuple[str, ...] = ()
 
     @property
+    def addresses(self) -> tuple[str, ...]:
+        """The addresses at which the peer is called."""
+        return self.manual_server_addresses or self.peer_server_addresses
+
+    @property
     def dials(self) -> bool:
         """Whether this side calls the peer."""
-        return bool(self.peer_server_addresses or self.manual_server_addresses)
+        return bool(self.addresses)
 
     @property
     def is_active(self) -> bool:
@@ -230,6 +235,17 @@ class PeeringQuery(ReadRequest, frozen=True):
     """Read a peering, or all if the name is empty."""
 
     name: str = ""
+
+
+class TrustBundleListByServiceRequest(ReadRequest, frozen=True):
+    """
+    Read the trust bundles of the peers that can reach a service.
+
+    @ivar kind: C{mesh-gateway} for the bundles of all peers.
+    """
+
+    kind: str = ""
+    service_name: str = ""
 
 
 # ---- commands ----

@@ -20,6 +20,7 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import blocking_seconds
 from txconsul.driver import finish
+from txconsul.endpoints import peering
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import snapshot
 from txconsul.metrics.metrics import Metrics
@@ -46,6 +47,14 @@ LONG_BYTES = 1 << 16
 _NO_CONNECTION = "rpc error getting client: "
 #: Looking up an enum member in its class is slow.
 _SERVER = Destination.SERVER
+#: Consul's servers have these methods only in their gRPC service.
+_BY_GRPC = frozenset(
+    method.name
+    for method in (
+        *(peering.list_, peering.generate_token, peering.establish, peering.delete),
+        *(peering.trust_bundle, peering.trust_bundles_of_service),
+    )
+)
 
 
 class Calls(Protocol):
@@ -81,6 +90,7 @@ class Forwarder:
         *,
         leader_address: Callable[[], str],
         snapshots: Snapshots | None = None,
+        call_by_grpc: Callable[[Peer, str, Record, str, float], Deferred[object]] | None = None,
         hold_timeout: float = 7.0,
         default_query_time: float = 300.0,
         max_query_time: float = 600.0,
@@ -92,6 +102,8 @@ class Forwarder:
         @param peer_of: converts a server of the router for C{calls}.
         @param leader_address: returns the address of the leader's Raft; empty if there is no leader.
         @param snapshots: without it, snapshots can be saved and restored at the leader only.
+        @param call_by_grpc: for the methods of cluster peering at Consul's servers; see
+            L{txconsul.rpc_api.peering_calls.PeeringCalls.call}.
         @param hold_timeout: seconds for which a server may hold a request while it has no leader.
         @param do_long: runs long work in steps, as L{Slices.result<txconsul.driver.TimeSlicer.result>}; without it,
             long replies are decoded at once.
@@ -105,6 +117,7 @@ class Forwarder:
         self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str], Deferred[Any]]] = {}
         if snapshots is not None:
             self._snapshot_calls = {snapshot.save.name: snapshots.save, snapshot.restore.name: snapshots.restore}
+        self._call_by_grpc = call_by_grpc
         self._hold_timeout = hold_timeout
         self._default_query_time = default_query_time
         self._max_query_time = max_query_time
@@ -128,6 +141,9 @@ class Forwarder:
             if snapshot_call is None:
                 raise errors.NoLeader()  # only the leader itself can serve it
             return snapshot_call(peer, request, context.token).addErrback(self._on_failure, server)
+        if not framed and self._call_by_grpc is not None and method in _BY_GRPC:
+            result = self._call_by_grpc(peer, method, request, context.token, self._timeout(request))
+            return result.addErrback(self._on_failure, server)
         read = None
         if type(context) is Relayed:
             name, body = context.method, context.body

@@ -27,18 +27,27 @@ from txconsul.language.duration import BadDuration, format_duration, parse_durat
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.config_entry.exported_services import ResolvedExportedService
-from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest, PeeringQuery
+from txconsul.records.peering import (
+    Peering,
+    PeeringEstablishRequest,
+    PeeringGenerateTokenRequest,
+    PeeringQuery,
+    PeeringTrustBundle,
+    TrustBundleListByServiceRequest,
+)
 from txconsul.records.query import Context, QueryOptions
 
-_MESSAGES = declare_messages(
+MESSAGES = declare_messages(
     "asked",
     """
 PeeringQuery: 1 Name
 PeeringGenerateTokenRequest: 1 PeerName, 2 Partition, 5 Meta map, 6 ServerExternalAddresses *
 PeeringEstablishRequest: 1 PeerName, 2 PeeringToken, 3 Partition, 4 Meta map
+TrustBundleListByServiceRequest: 1 ServiceName, 4 Kind
 DCSpecificRequest
 Text: 1 Text
 Encoded: 1 Items bytes*
+Bundles: 2 Items bytes*
 Resolved: 1 Services ResolvedExportedService*
 ResolvedExportedService: 1 Service, 3 Consumers Consumers
 Consumers: 1 Peers *
@@ -59,7 +68,7 @@ class _Row(NamedTuple):
 
 
 def _message(name: str, **fields: object) -> bytes:
-    return _MESSAGES[name](**fields).SerializeToString()
+    return MESSAGES[name](**fields).SerializeToString()
 
 
 def _encode_peerings(peerings: list[Peering]) -> bytes:
@@ -67,24 +76,35 @@ def _encode_peerings(peerings: list[Peering]) -> bytes:
     return _message("Encoded", Items=[coder(Peering).encode(peering) for peering in peerings])
 
 
-_write_exported = writer(_MESSAGES["ResolvedExportedService"], ResolvedExportedService)
+def _encode_bundles(bundles: list[PeeringTrustBundle]) -> bytes:
+    """Encode trust bundles, for C{TrustBundleRead} and C{TrustBundleListByService}."""
+    return _message("Bundles", Items=[coder(PeeringTrustBundle).encode(bundle) for bundle in bundles])
 
-_PEERING = "/hashicorp.consul.internal.peering.PeeringService/"
+
+_write_exported = writer(MESSAGES["ResolvedExportedService"], ResolvedExportedService)
+
+PEERING_SERVICE = "/hashicorp.consul.internal.peering.PeeringService/"
 _ROWS = {
-    f"{_PEERING}PeeringList": _Row(peering_methods.list_, PeeringQuery, _encode_peerings),
-    f"{_PEERING}PeeringRead": _Row(peering_methods.list_, PeeringQuery, _encode_peerings),
-    f"{_PEERING}PeeringDelete": _Row(peering_methods.delete, PeeringQuery, lambda _: b""),
-    f"{_PEERING}GenerateToken": _Row(
+    f"{PEERING_SERVICE}PeeringList": _Row(peering_methods.list_, PeeringQuery, _encode_peerings),
+    f"{PEERING_SERVICE}PeeringRead": _Row(peering_methods.list_, PeeringQuery, _encode_peerings),
+    f"{PEERING_SERVICE}PeeringDelete": _Row(peering_methods.delete, PeeringQuery, lambda _: b""),
+    f"{PEERING_SERVICE}GenerateToken": _Row(
         peering_methods.generate_token, PeeringGenerateTokenRequest, lambda token: _message("Text", Text=token)
     ),
-    f"{_PEERING}Establish": _Row(peering_methods.establish, PeeringEstablishRequest, lambda _: b""),
+    f"{PEERING_SERVICE}Establish": _Row(peering_methods.establish, PeeringEstablishRequest, lambda _: b""),
+    f"{PEERING_SERVICE}TrustBundleRead": _Row(
+        peering_methods.trust_bundle, PeeringQuery, lambda bundle: _encode_bundles([] if bundle is None else [bundle])
+    ),
+    f"{PEERING_SERVICE}TrustBundleListByService": _Row(
+        peering_methods.trust_bundles_of_service, TrustBundleListByServiceRequest, _encode_bundles
+    ),
     "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices": _Row(
         config_entries.exported_services,
         DCSpecificRequest,
         lambda services: _message("Resolved", Services=[_write_exported(service) for service in services]),
     ),
 }
-_READERS = {row.request: Coder(_MESSAGES[row.request.__name__], row.request) for row in _ROWS.values()}
+_READERS = {row.request: Coder(MESSAGES[row.request.__name__], row.request) for row in _ROWS.values()}
 
 
 class GRPCMethods:

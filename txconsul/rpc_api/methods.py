@@ -15,7 +15,7 @@ from typing import Never
 
 from txconsul.door import method_registry
 from txconsul.door.method_registry import Reply, Row, Rows
-from txconsul.endpoints import txn, ui
+from txconsul.endpoints import peering, txn, ui
 from txconsul.endpoints.acl import queries
 from txconsul.endpoints.catalog import coordinates
 from txconsul.endpoints.catalog import reads as catalog
@@ -124,6 +124,7 @@ METHODS = (
     _row(intentions.get, replies.INTENTIONS),
     _row(intentions.list_, replies.ALL_INTENTIONS),
     _row(intentions.match, replies.INTENTION_MATCHES),
+    _row(peering.exported_chains, replies.SERVICE_NAMES_BY_PEER),
     _row(ui.exported_services, replies.rows("Services", ServiceName), requests.OF_PEER),
     _row(ui.gateway_intentions, replies.INTENTIONS, requests.DESTINATION),
     _row(ui.service_dump, replies.SERVICE_DUMP),

@@ -158,6 +158,12 @@ SERVICES = IndexedReply(
     inward=lambda services: {name: list(tags) for name, tags in services.items()},
     by_items=True,
 )
+SERVICE_NAMES_BY_PEER = IndexedReply(
+    "Services",
+    _map_of(_list_of(ServiceName)),
+    lambda by_peer: {peer: [ServiceName(name=name) for name in names] for peer, names in by_peer.items()},
+    lambda by_peer: {peer: [service.name for service in _without_nil(names)] for peer, names in by_peer.items()},
+)
 SERVICE_NAMES = IndexedReply(
     "Services",
     _list_of(ServiceName),

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import base64
+import json
+from collections.abc import Callable
 from typing import Any
 
+from twisted.internet.protocol import Factory, Protocol, connectionDone
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.testing import MemoryCluster
@@ -11,17 +16,20 @@ from txconsul.testing import MemoryCluster
 SHARED = {"Kind": "exported-services", "Name": "default", "Services": [{"Name": "web", "Consumers": [{"Peer": "two"}]}]}
 
 
-class PeeringTests(SynchronousTestCase):
+class TwoClusters(SynchronousTestCase):
     """The cluster C{one} has a service C{web} that C{two} may use, and another one."""
 
     def setUp(self) -> None:
-        """They are peers."""
         self.cluster = MemoryCluster(3, 1, datacenters=("dc1", "dc2")).start()
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(5)
+
+    def peer(self) -> list[str]:
+        """Make them peers; C{two} dials. Return the addresses in the token."""
         token = self.ask("server2", "POST", "peering/token", {"PeerName": "two"})["PeeringToken"]
         self.ask("dc2-server3", "POST", "peering/establish", {"PeerName": "one", "PeeringToken": token})
         self.cluster.advance(1)
+        return list(json.loads(base64.b64decode(token))["ServerAddresses"])
 
     def ask(self, agent: str, method: str, path: str, body: Any = b"") -> Any:
         """A request that is answered well."""
@@ -47,6 +55,14 @@ class PeeringTests(SynchronousTestCase):
         found = self.ask(agent, "GET", f"peering/{name}")
         return found["State"], found["StreamStatus"]["ImportedServices"], found["StreamStatus"]["ExportedServices"]
 
+
+class PeeringTests(TwoClusters):
+    """The servers connect directly."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.peer()
+
     def test_shared(self) -> None:
         """
         Exported services are visible at every agent of the other cluster, with each change, until the export ends.
@@ -68,6 +84,7 @@ class PeeringTests(SynchronousTestCase):
     def test_gateways(self) -> None:
         """In the mesh, the way to a service is by the other cluster's gateways, as soon as there are any."""
         self.share()
+        self.ask("server3", "PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"Native": True}})
         path = "health/connect/web?peer=one&stale"
         self.assertEqual(self.ask("dc2-client1", "GET", path), [])
         gateway = {"Kind": "mesh-gateway", "Name": "mesh", "Address": "10.0.0.9", "Port": 8443}
@@ -113,3 +130,193 @@ class PeeringTests(SynchronousTestCase):
         self.assertEqual(self.ask("server1", "GET", "peerings"), [])
         self.assertEqual(self.state("dc2-server1", "one")[0], "TERMINATED")
         self.assertEqual(self.seen(), [])
+
+
+class _Pipe(Protocol):
+    """One of the two connections of a relay."""
+
+    def __init__(self) -> None:
+        self.other: _Pipe | None = None
+        self.early = b""
+
+    def dataReceived(self, data: bytes) -> None:
+        if self.other is None:
+            self.early += data
+        else:
+            self.other.send(data)
+
+    def send(self, data: bytes) -> None:
+        assert self.transport is not None
+        self.transport.write(data)
+
+    def close(self) -> None:
+        assert self.transport is not None
+        self.transport.loseConnection()
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self.connected = False
+        if self.other is not None:
+            self.other.close()
+
+
+class Gateway:
+    """In place of Envoy: a host that relays each connection to the next of some addresses."""
+
+    def __init__(self, cluster: MemoryCluster, host: str, targets: Callable[[], list[str]]) -> None:
+        self.address = f"{host}:8443"
+        self.works = True
+        self._targets = targets
+        self._pipes: list[_Pipe] = []
+        self._network = cluster.wire.host(host, host)
+        self._network.listen("tcp:8443", Factory.forProtocol(self._accept))  # type: ignore[arg-type]
+
+    @property
+    def connections(self) -> int:
+        return sum(pipe.connected and pipe.other is not None for pipe in self._pipes)
+
+    def fail(self) -> None:
+        """Close all connections, and each new one."""
+        self.works = False
+        for pipe in self._pipes:
+            pipe.close()
+
+    def _accept(self) -> _Pipe:
+        near, targets = _Pipe(), self._targets()
+        self._pipes.append(near)
+
+        def join(far: Any) -> None:
+            near.other, far.other = far, near
+            far.send(near.early)
+
+        target = targets[len(self._pipes) % len(targets)] if self.works else "10.0.0.1:1"
+        self._network.connect(f"tcp:{target}", Factory.forProtocol(_Pipe)).addCallbacks(join, lambda _: near.close())
+        return near
+
+
+class ThroughGatewaysTests(TwoClusters):
+    """Each cluster has two mesh gateways: C{inbound} in the one that is called, C{outbound} in the one that dials."""
+
+    SERVERS = ["10.0.0.1:8503", "10.0.0.2:8503", "10.0.0.3:8503"]
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.inbound = [Gateway(self.cluster, f"10.0.9.{n}", lambda: self.SERVERS) for n in (1, 2)]
+        self.outbound = [Gateway(self.cluster, f"10.1.9.{n}", self.known_addresses) for n in (1, 2)]
+
+    def known_addresses(self) -> list[str]:
+        """The addresses that the dialing cluster has of its peer."""
+        leader = self.cluster.leader("dc2")
+        assert leader is not None
+        assert leader.agent is not None
+        return list(leader.agent.server.store.peerings.all()[0].addresses)
+
+    def register(self) -> None:
+        """Register the gateways. Those that are called are reachable only at their WAN addresses."""
+        for number, (inbound, outbound) in enumerate(zip(self.inbound, self.outbound, strict=True)):
+            for agent, lan, wan in (
+                ("client1", "10.7.7.7", inbound.address),
+                ("dc2-client1", outbound.address, "10.7.7.7"),
+            ):
+                gateway = {"Kind": "mesh-gateway", "Name": "mesh", "ID": f"mesh{number}", "Port": 8443}
+                tagged = {"wan": {"Address": wan.partition(":")[0], "Port": 8443}}
+                check = {"TTL": "1h", "Status": "passing"}
+                details = {"Address": lan.partition(":")[0], "TaggedAddresses": tagged, "Check": check}
+                self.ask(agent, "PUT", "agent/service/register", gateway | details)
+        self.cluster.advance(2)
+
+    def switch(self, on: bool, *agents: str) -> None:
+        for agent in agents:
+            self.ask(agent, "PUT", "config", {"Kind": "mesh", "Peering": {"PeerThroughMeshGateways": on}})
+        self.cluster.advance(1)
+
+    def forbid_direct_calls(self) -> None:
+        for caller in self.cluster.agents:
+            for server in ("server1", "server2", "server3"):
+                self.cluster.wire.block(caller, server, "TCP", 8503)
+
+    def connections(self) -> list[int]:
+        """The open connections through the outbound and the inbound gateways."""
+        return [sum(gateway.connections for gateway in side) for side in (self.outbound, self.inbound)]
+
+    def assertStreams(self) -> None:
+        """A change reaches the peer."""
+        if self.seen():
+            self.ask("server1", "PUT", "agent/service/deregister/web")
+        self.cluster.advance(1)
+        self.assertEqual(self.seen(), [])
+        self.share()
+        self.assertEqual(self.seen(), [("server1", "passing")])
+
+    def peer_through_gateways(self) -> None:
+        self.register()
+        self.switch(True, "server1", "dc2-server1")
+        self.assertEqual(self.peer(), [gateway.address for gateway in self.inbound])
+        self.assertEqual(self.connections(), [1, 1])
+
+    def test_through(self) -> None:
+        """Servers that cannot call each other become peers, and find each new leader behind the gateways."""
+        self.forbid_direct_calls()
+        self.peer_through_gateways()
+        for datacenter in ("dc1", "dc2"):
+            leader = self.cluster.leader(datacenter)
+            assert leader is not None
+            leader.kill()
+            self.cluster.advance(20)
+            leader.start()
+            self.cluster.advance(15)
+            self.assertStreams()
+            self.assertEqual(self.connections(), [1, 1])
+
+    def test_noGateways(self) -> None:
+        """Without gateways there is no token, and the previous one stays valid. A peer keeps the addresses it has."""
+        token = self.ask("server2", "POST", "peering/token", {"PeerName": "two"})["PeeringToken"]
+        self.switch(True, "server1", "dc2-server1")
+        refused = self.cluster["client1"].ask("POST", "/v1/peering/token", {"PeerName": "two"})
+        self.assertIn(b"no mesh gateway instances are registered", refused.body)
+        self.ask("dc2-client1", "POST", "peering/establish", {"PeerName": "one", "PeeringToken": token})
+        self.assertStreams()
+        self.assertEqual(self.known_addresses(), self.SERVERS)
+
+    def test_switching(self) -> None:
+        """A running peering moves to the gateways, and back."""
+        self.register()
+        self.assertEqual((self.peer(), self.connections()), (self.SERVERS, [0, 0]))
+        self.switch(True, "server1")
+        self.assertEqual(self.known_addresses(), [gateway.address for gateway in self.inbound])
+        self.switch(True, "dc2-server1")
+        self.assertEqual(self.connections(), [1, 1])
+        self.assertStreams()
+        self.switch(False, "server1", "dc2-server1")
+        self.assertEqual((self.known_addresses(), self.connections()), (self.SERVERS, [0, 0]))
+        self.assertStreams()
+
+    def test_gatewayFails(self) -> None:
+        """The other gateway takes over on each side, before a check has noticed."""
+        self.peer_through_gateways()
+        for side in (self.outbound, self.inbound):
+            next(gateway for gateway in side if gateway.connections).fail()
+            self.cluster.advance(15)
+            self.assertEqual(self.connections(), [1, 1])
+            self.assertStreams()
+
+    def test_allLocalGatewaysFail(self) -> None:
+        """The peer's gateways are called directly, until a local one is healthy again."""
+        self.peer_through_gateways()
+        for number, gateway in enumerate(self.outbound):
+            gateway.fail()
+            self.ask("dc2-client1", "PUT", f"agent/check/fail/service:mesh{number}")
+        self.cluster.advance(15)
+        self.assertEqual(self.connections(), [0, 1])
+        self.assertStreams()
+        self.outbound[1].works = True
+        self.ask("dc2-client1", "PUT", "agent/check/pass/service:mesh1")
+        self.cluster.advance(2)
+        self.assertEqual(self.connections(), [1, 1])
+        self.assertStreams()
+
+    def test_deleted(self) -> None:
+        """The end of a peering reaches the peer, and no connection stays."""
+        self.peer_through_gateways()
+        self.ask("dc2-server1", "DELETE", "peering/one")
+        self.cluster.advance(10)
+        self.assertEqual((self.state("server1", "two")[0], self.connections()), ("TERMINATED", [0, 0]))

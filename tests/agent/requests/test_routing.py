@@ -15,6 +15,7 @@ from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.request_routing import Destination
 from txconsul.errors import NoKnownServers, NoPathToDatacenter, Unreachable
+from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Wire
 from txconsul.raft.stats import Stats
 from txconsul.records.catalog.coordinates import Position
@@ -28,6 +29,7 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, UserEventReceived
 from txconsul.serf.server_members import server_of
+from txconsul.storage.disk_thread import Inline
 
 AT = Context()
 
@@ -76,7 +78,9 @@ class RoutingTests(SynchronousTestCase):
         self.pools = FakePools()
         self.leader = ""
         pools: Any = self.pools
-        self.routing = Routing(configuration, here, Dialer(here), pools, Random(1), lambda: self.leader)
+        self.routing = Routing(
+            configuration, here, Dialer(here), pools, Random(1), lambda: self.leader, Metrics(), Inline()
+        )
         self.routing.startService()
 
     def pass_time(self, seconds: float = 1.0) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.clients.consul.test_gossip import BesideConsul
-from tests.real.process import Answer
+from tests.real.process import LISTENING, Answer, Process
 
 Ask = Callable[..., Answer]
 
@@ -94,6 +94,32 @@ class PeerTests(BesideConsul):
         self.until(lambda: self.ask_them("GET", "/v1/peerings").json() == [])
         self.check(self.ask, self.ask_them)
         self.check_end(self.ask, self.ask_them)
+
+
+class OurClientTests(BesideConsul):
+    """A client agent of ours, whose server is theirs."""
+
+    theirs = {"server": True, "bootstrap": True, "ports": {"dns": -1, "grpc": -1, "grpc_tls": 8503}}
+
+    def started(self, **more: Any) -> Process:
+        """Start ours as a client agent."""
+        process = self.run_agent("-config-file", self.configuration(server=False, bootstrap_expect=0, **more))
+        process.wait_for(LISTENING)
+        return process
+
+    def test_asked(self) -> None:
+        """It shows the peerings of their server, and forwards changes to it."""
+        self.until(lambda: self.ask("PUT", f"/v1/agent/join/{self.their_host}").status == 200)
+        body = json.dumps({"PeerName": "far", "Meta": {"a": "b"}})
+        self.until(lambda: self.ask("POST", "/v1/peering/token", body).status == 200)
+        for path in ("peerings", "peering/far"):
+            self.assertEqual(self.ask("GET", f"/v1/{path}").json(), self.ask_them("GET", f"/v1/{path}").json())
+        self.assertEqual(self.ask("GET", "/v1/peering/other").status, 404)
+        token = self.ask("POST", "/v1/peering/token", body).json()["PeeringToken"]
+        refused = self.ask("POST", "/v1/peering/establish", json.dumps({"PeerName": "other", "PeeringToken": token}))
+        self.assertIn(b"within the same cluster", refused.body)
+        self.assertEqual(self.ask("DELETE", "/v1/peering/far").status, 200)
+        self.until(lambda: self.ask_them("GET", "/v1/peerings").json() == [])
 
 
 class ClientTests(BesideConsul):

@@ -97,6 +97,7 @@ from txconsul.records.peering import (
     PeeringTrustBundle,
     PeeringTrustBundleWriteRequest,
     PeeringWriteRequest,
+    TrustBundleListByServiceRequest,
 )
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnOp, TxnReadRequest, TxnRequest, TxnSessionOp
@@ -199,6 +200,8 @@ REQUESTS: dict[str, Any] = {
     "Peering.Delete": PeeringQuery(name="hush-peer"),
     "Peering.Establish": PeeringEstablishRequest(peer_name="other", peering_token=_TOKEN),
     "Peering.GenerateToken": PeeringGenerateTokenRequest(peer_name="other"),
+    "Peering.TrustBundleListByService": TrustBundleListByServiceRequest(service_name="hush"),
+    "Peering.TrustBundleRead": PeeringQuery(name="hush-peer"),
     "PreparedQuery.Apply": PreparedQueryRequest(datacenter="dc1", op="update", query=QUERY),
     "PreparedQuery.Execute": _RUN_QUERY,
     "PreparedQuery.ExecuteRemote": PreparedQueryExecuteRemoteRequest(datacenter="dc1", query=QUERY),

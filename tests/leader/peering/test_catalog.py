@@ -7,7 +7,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
-from txconsul.leader.peering.exports import ALL_SERVICES, present_state, resources_of, server_addresses
+from txconsul.leader.peering.addresses import advertised_addresses
+from txconsul.leader.peering.exports import ALL_SERVICES, present_state, resources_of
 from txconsul.leader.peering.imports import of_list, of_service
 from txconsul.records.catalog.nodes import DeregisterRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceAddress
@@ -19,7 +20,6 @@ from txconsul.records.config_entry.exported_services import (
 )
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.health import HealthCheck
-from txconsul.records.mesh.ca import CAConfiguration, CARequest
 
 NODES, NAMES = ("n1", "n2"), ("web", "db")
 STATUSES = ("passing", "warning", "critical")
@@ -42,13 +42,13 @@ class Clusters:
 
     def send_updates(self) -> int:
         """Send all updates. @return: the number of commands."""
-        shared = present_state(self.here.store, "east", ALL_SERVICES).services  # type: ignore[attr-defined]
+        shared = present_state(self.here.store, "east", ALL_SERVICES, "dc1").services  # type: ignore[attr-defined]
         changes = of_list(self.there.store, "far", shared)
         for command, record in changes:
             self.there.apply(command, record)
         count = len(changes)
         for name in shared:
-            found = present_state(self.here.store, "east", resources_of(name)[0])
+            found = present_state(self.here.store, "east", resources_of(name)[0], "dc1")
             changes = of_service(self.there.store, "far", name, found.nodes)  # type: ignore[attr-defined]
             for command, record in changes:
                 self.there.apply(command, record)
@@ -84,33 +84,15 @@ class CatalogTests(SynchronousTestCase):
         it.here.register("n1", service=proxy)
         it.here.check("n1", "node", "warning")
         it.here.check("n1", "web", "critical", service_id="w")
-        (one,) = present_state(it.here.store, "east", resources_of("web")[0]).nodes  # type: ignore[attr-defined]
+        (one,) = present_state(it.here.store, "east", resources_of("web")[0], "dc1").nodes  # type: ignore[attr-defined]
         self.assertEqual(one.service.tagged_addresses, {"lan": ServiceAddress(address="10.0.0.1")})
         self.assertEqual([(check.check_id, check.status) for check in one.checks], [("w:overall-check", "critical")])
         it.here.check("n1", "_node_maintenance", "critical")
-        (one,) = present_state(it.here.store, "east", resources_of("web")[0]).nodes  # type: ignore[attr-defined]
+        (one,) = present_state(it.here.store, "east", resources_of("web")[0], "dc1").nodes  # type: ignore[attr-defined]
         self.assertEqual(one.checks[0].status, "maintenance")
         it.share("*")
-        self.assertEqual(present_state(it.here.store, "east", ALL_SERVICES).services, ("web",))  # type: ignore[attr-defined]
-        self.assertEqual(present_state(it.here.store, "west", ALL_SERVICES).services, ())  # type: ignore[attr-defined]
-
-    def test_gateways(self) -> None:
-        """In the mesh, a service is reached through the gateways, which are exported as its proxies."""
-        it = Clusters()
-        way = resources_of("web")[1]
-        self.assertEqual(present_state(it.here.store, "east", way).nodes, ())  # type: ignore[attr-defined]
-        cluster = CAConfiguration(cluster_id="11111111-2222-3333-4444-555555555555", provider="consul")
-        it.here.apply(Command.CONNECT_CA, CARequest(op="set-config", config=cluster))
-        gateway = NodeService(id="m", service="mesh", kind="mesh-gateway", port=8443, address="10.0.0.9")
-        it.here.register("n1", service=gateway)
-        it.here.check("n1", "mesh", "warning", service_id="m")
-        (one,) = present_state(it.here.store, "east", way).nodes  # type: ignore[attr-defined]
-        self.assertEqual((one.service.service, one.service.kind), ("web-sidecar-proxy", "connect-proxy"))
-        self.assertEqual((one.service.address, one.service.port, one.checks[0].status), ("10.0.0.9", 8443, "warning"))
-        meta = one.service.connect.peer_meta
-        trust = f"{cluster.cluster_id}.consul"
-        self.assertEqual((meta.sni, meta.protocol), ((f"web.default.default.east.external.{trust}",), "tcp"))
-        self.assertEqual(len(meta.spiffe_id), 2)
+        self.assertEqual(present_state(it.here.store, "east", ALL_SERVICES, "dc1").services, ("web",))  # type: ignore[attr-defined]
+        self.assertEqual(present_state(it.here.store, "west", ALL_SERVICES, "dc1").services, ())  # type: ignore[attr-defined]
 
     def test_otherCase(self) -> None:
         """A node or instance that comes back with its name in another case is not removed as the former one."""
@@ -128,7 +110,7 @@ class CatalogTests(SynchronousTestCase):
         it.register("s1", address="10.0.0.1", service=service)
         it.register("s2", address="::1", tagged_addresses={"wan": "2001:db8::1"}, service=service)
         it.register("s3", service=NodeService(id="consul", service="consul", port=8300))
-        self.assertEqual(server_addresses(it.store), ("10.0.0.1:8503", "[2001:db8::1]:8503"))
+        self.assertEqual(advertised_addresses(it.store), ("10.0.0.1:8503", "[2001:db8::1]:8503"))
 
     @given(
         st.lists(

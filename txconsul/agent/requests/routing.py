@@ -5,7 +5,9 @@ The servers that this agent can call, as gossip knows them.
 from __future__ import annotations
 
 from collections.abc import Callable
+from importlib import import_module
 from random import Random
+from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
@@ -18,11 +20,13 @@ from txconsul.door.method_registry import Read
 from txconsul.driver import Driver
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import status
+from txconsul.errors import CallLost
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, parse_duration
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.stats import NEVER, Stats
+from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.status import RaftStats
 from txconsul.rpc.dialer import Dialer, Peer
@@ -36,6 +40,10 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.storage.disk_thread import Worker
+
+if TYPE_CHECKING:
+    from txconsul.rpc_api.peering_calls import PeeringCalls
 
 #: Idle streams of a client agent: half as many as a server's, and kept longer, as in Consul.
 _CLIENT_STREAMS_MAX = 32
@@ -63,13 +71,18 @@ class Routing(Service):
         pools: Pools,
         random: Random,
         leader_address: Callable[[], str],
-        metrics: Metrics | None = None,
+        metrics: Metrics,
+        importer: Worker,
     ) -> None:
         """
         @param dialer: opens connections to server ports.
         @param pools: their member events are followed.
         @param leader_address: returns the Raft address of this datacenter's leader; empty while there is none.
+        @param importer: imports the modules for gRPC when they are first needed.
         """
+        self._importer = importer
+        self._peering_calls: PeeringCalls | None = None
+        self._peering_arguments = (dialer, network.clock, metrics)
         self._configuration = configuration
         self._pools = pools
         self._clock = network.clock
@@ -93,6 +106,7 @@ class Routing(Service):
             _peer_of,
             leader_address=leader_address,
             snapshots=SnapshotClient(network.clock, dialer),
+            call_by_grpc=self._call_by_grpc,
             hold_timeout=configuration.performance.rpc_hold_timeout,
             default_query_time=configuration.default_query_time,
             max_query_time=configuration.max_query_time,
@@ -108,6 +122,8 @@ class Routing(Service):
         super().stopService()
         self._driver.stop()
         self._long_replies.stop()
+        if self._peering_calls is not None:
+            self._peering_calls.close()
         return self.calls.stop()
 
     def change(self, configuration: Configuration) -> None:
@@ -115,6 +131,19 @@ class Routing(Service):
         self.forwarder.call_timeout = configuration.limits.rpc_client_timeout
 
     # ---- calls to one server ----
+
+    def _call_by_grpc(self, peer: Peer, method: str, request: Record, token: str, timeout: float) -> Deferred[object]:
+        async def call() -> object:
+            if self._peering_calls is None:
+                await self._importer.run(import_module, "txconsul.rpc_api.peering_calls")
+            from txconsul.rpc_api.peering_calls import PeeringCalls
+
+            if not self.running:
+                raise CallLost("the agent stops")
+            self._peering_calls = self._peering_calls or PeeringCalls(*self._peering_arguments)
+            return await self._peering_calls.call(peer, method, request, token, timeout)
+
+        return Deferred.fromCoroutine(call())
 
     def stats(self, server: ServerParts) -> Deferred[Stats]:
         """The Raft statistics of a server."""

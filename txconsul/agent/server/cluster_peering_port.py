@@ -10,6 +10,7 @@ Source: Consul's documentation of cluster peering.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.protocol import Factory
@@ -72,12 +73,11 @@ class PeerPort(StateWatcher):
         @param now_utc: the time of day, in seconds since 1970.
         """
         super().__init__(server.store, port.clock)
-        self._door = door
         self._port = port
         performance = configuration.performance
         self._grpc = GRPCServer(
             port.clock,
-            {EXCHANGE: self._exchange_secret},
+            {EXCHANGE: partial(serve_secret_exchange, door)},
             ThrottledLog(port.clock),
             {STREAM: peers.accept},
             Keepalive(performance.grpc_keepalive_interval, performance.grpc_keepalive_timeout),
@@ -136,17 +136,17 @@ class PeerPort(StateWatcher):
         if not self.running:  # otherwise streams are still sending the end of their peering
             self._grpc.close()
 
-    # ---- what is served ----
 
-    def _exchange_secret(self, body: bytes, stream: Stream) -> UnaryResponse:
-        try:
-            request = decode(ExchangeSecretRequest, body)
-        except BadMessage as error:
-            raise BadRequest(str(error)) from None
-        secret = call_method(self._door.call, exchange_secret, request, Context())
-        return UnaryResponse(
-            stream, secret.addCallback(lambda secret: encode(ExchangeSecretResponse(stream_secret=secret)))
-        )
+def serve_secret_exchange(door: ICaller, body: bytes, stream: Stream) -> UnaryResponse:
+    """Serve the gRPC method L{EXCHANGE}."""
+    try:
+        request = decode(ExchangeSecretRequest, body)
+    except BadMessage as error:
+        raise BadRequest(str(error)) from None
+    secret = call_method(door.call, exchange_secret, request, Context())
+    return UnaryResponse(
+        stream, secret.addCallback(lambda secret: encode(ExchangeSecretResponse(stream_secret=secret)))
+    )
 
 
 def call_peer(

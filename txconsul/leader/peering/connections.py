@@ -10,19 +10,20 @@ Source: Consul's documentation of cluster peering.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import deferLater
-from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
-from txconsul.errors import BadRequest, PermissionDenied, TxconsulError
-from txconsul.grpc.client import Call, CallFailed
-from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, Status, Stream
+from txconsul.errors import BadRequest, PermissionDenied
+from txconsul.grpc.client import Call
+from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, Stream
+from txconsul.leader.peering.addresses import DIAL_KEYS, dial_addresses
+from txconsul.leader.peering.dialing import PeerDialer
 from txconsul.leader.peering.stream import MESSAGE_BYTES_MAX, PeerStatus, PeerStream, StreamTransport
 from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
@@ -55,11 +56,6 @@ if TYPE_CHECKING:
 
 #: The gRPC method of the stream.
 STREAM = "/hashicorp.consul.internal.peerstream.PeerStreamService/StreamResources"
-
-#: Seconds before the next call after a failure, doubled each time up to the second value.
-RETRY_SECONDS, RETRY_SECONDS_MAX = 2.0, 64.0
-#: The same after a call to a follower, which refuses at once.
-FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX = 0.01, 8.0
 
 #: Opens a connection: C{(address, peering, call) -> Deferred}, which fails with a L{TxconsulError}.
 Dial = Callable[[str, Peering, Call], Deferred[None]]
@@ -94,6 +90,7 @@ class Peers(StateWatcher):
         self._wall = wall
         self.dial = dial
         self._links: dict[str, PeerStatus] = {}
+        self._dialers: dict[str, PeerDialer] = {}
         self._forgetting: set[str] = set()
         metrics.gauges(self._gauges)
 
@@ -111,20 +108,22 @@ class Peers(StateWatcher):
         """Leadership was lost: the peers find the next leader."""
         super().stopService()
         links, self._links = self._links, {}
+        while self._dialers:
+            self._dialers.popitem()[1].stop()
         for link in links.values():
-            if link.calling is not None:
-                link.calling.cancel()
             if link.exchange is not None:
                 link.exchange.give_up(Misplaced("node is not a leader anymore; cannot continue streaming"))
 
     def _check(self) -> None:
         """Start, keep or end the stream of every peering."""
-        self._watch_keys(table("peering"), table("peering-secrets"))
+        self._watch_keys(table("peering"), table("peering-secrets"), *DIAL_KEYS)
         for peering in self._store.peerings.all():
             if not peering.is_active:
                 self._end_peering(peering)
             elif peering.dials:
                 self._ensure_calling(peering)
+        for key in [key for key in self._dialers if self._store.peerings.get(key) is None]:  # after a restore
+            self._dialers.pop(key).stop()
 
     # ---- status ----
 
@@ -144,50 +143,25 @@ class Peers(StateWatcher):
     # ---- outgoing calls ----
 
     def _ensure_calling(self, peering: Peering) -> None:
-        """Call the peer until the peering ends. With a new secret, call again at once."""
-        secret = self._stream_secrets(peering.id).active_secret_id
-        link = self._links.setdefault(digits(peering.id), PeerStatus())
-        if not secret or (link.calling is not None and (link.exchange is not None or link.secret == secret)):
+        """Call the peer until the peering ends."""
+        key, secret = digits(peering.id), self._stream_secrets(peering.id).active_secret_id
+        link = self._links.setdefault(key, PeerStatus())
+        if not secret:
             return
-        if link.calling is not None:
-            link.calling.cancel()
-        link.calling = Deferred.fromCoroutine(self._call_until_deleted(peering.id, link))
-        link.calling.addErrback(self._log_call_failure, peering)
-
-    def _log_call_failure(self, reason: Failure, peering: Peering) -> None:
-        if not reason.check(CancelledError):
-            self._log.failure("Stopped calling peer {name} after an error", reason, name=peering.name)
-
-    async def _call_until_deleted(self, id: str, link: PeerStatus) -> None:
-        failures, turn = 0, 0
-        while (peering := self._store.peerings.get(id)) is not None and peering.is_active:
-            addresses = peering.manual_server_addresses or peering.peer_server_addresses
-            address = addresses[turn % len(addresses)]
-            turn += 1
-            started = self._clock.seconds()
-            is_follower = True
-            try:
-                await self._stream(address, peering, link)
-            except TxconsulError as error:
-                is_follower = isinstance(error, CallFailed) and error.status == Status.FAILED_PRECONDITION
-                if is_follower:
-                    link.error = ""
-                else:
-                    self._log.warn(
-                        "Peer {name} at {address}: {error}", name=peering.name, address=address, error=str(error)
-                    )
-            if self._clock.seconds() - started > RETRY_SECONDS_MAX:
-                failures = 0
-            await deferLater(self._clock, _pause(failures, is_follower))
-            failures += 1
+        if key not in self._dialers:
+            self._dialers[key] = PeerDialer(peering.name, link, partial(self._stream, peering.id, link), self._clock)
+        self._dialers[key].update(dial_addresses(self._store, peering), secret)
 
     def _stream_secrets(self, id: str) -> StreamSecrets:
         return self._store.peerings.secrets(id).stream or StreamSecrets()
 
-    async def _stream(self, address: str, peering: Peering, link: PeerStatus) -> None:
+    async def _stream(self, id: str, link: PeerStatus, address: str) -> None:
         """Call one server, and exchange resources until the stream ends."""
-        link.secret = self._stream_secrets(peering.id).active_secret_id
-        open_message = Open(peer_id=peering.peer_id, stream_secret_id=link.secret, remote=self._remote)
+        peering = self._store.peerings.get(id)
+        if peering is None or not peering.is_active:
+            return
+        secret = self._stream_secrets(id).active_secret_id
+        open_message = Open(peer_id=peering.peer_id, stream_secret_id=secret, remote=self._remote)
 
         def create_exchange(call: Call) -> PeerStream:
             exchange = self._exchange(peering, link, call)
@@ -199,7 +173,8 @@ class Peers(StateWatcher):
         await call.ended
 
     def _exchange(self, peering: Peering, link: PeerStatus, transport: StreamTransport) -> PeerStream:
-        return PeerStream(peering, link, transport, self._store, self.apply, self._wall, self._clock)
+        datacenter = self._remote.datacenter
+        return PeerStream(peering, link, transport, self._store, datacenter, self.apply, self._wall, self._clock)
 
     # ---- incoming calls ----
 
@@ -252,12 +227,13 @@ class Peers(StateWatcher):
     # ---- deleted peerings ----
 
     def _end_peering(self, peering: Peering) -> None:
-        link = self._links.pop(digits(peering.id), None)
-        if link is not None:
-            if link.exchange is not None:
-                link.exchange.terminate()
-            elif link.calling is not None:
-                link.calling.cancel()
+        link, dialer = self._links.pop(digits(peering.id), None), self._dialers.pop(digits(peering.id), None)
+        if link is not None and link.exchange is not None:
+            if dialer is not None:
+                dialer.stop_after_stream()
+            link.exchange.terminate()
+        elif dialer is not None:
+            dialer.stop()
         if peering.id not in self._forgetting:
             self._forgetting.add(peering.id)
             problem = f"Cannot delete the data of peer {peering.name} yet"
@@ -279,17 +255,6 @@ class Peers(StateWatcher):
     async def apply(self, command: Command, record: Record) -> None:
         """Replicate a change of the state."""
         await self._propose(encode_command(command, record), record)
-
-
-def _pause(failures: int, is_follower: bool) -> float:
-    """
-    Seconds before the next call.
-
-    @param failures: how many short calls came before this one.
-    @param is_follower: whether the called server refused only because it is a follower.
-    """
-    first, most = (FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX) if is_follower else (RETRY_SECONDS, RETRY_SECONDS_MAX)
-    return min(first * 2.0 ** min(failures, 16), most)
 
 
 class _Caller:

@@ -11,23 +11,27 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, SERVICE, SERVICES
+from txconsul.connect.discovery_chain import HTTP_LIKE
 from txconsul.connect.sni import exported_name
 from txconsul.connect.spiffe import GatewayID, ServiceID, trust_domain
+from txconsul.errors import TxconsulError
+from txconsul.leader.peering.addresses import ADVERTISED_KEYS, MESH_GATEWAY, advertised_addresses
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, PeeringServiceMeta, ServiceConnect
+from txconsul.records.filter import filter_for
 from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING, HealthCheck
+from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.records.peer_stream import ExportedService, ExportedServiceList, PeeringServerAddresses
 from txconsul.records.peering import PeeringTrustBundle
-from txconsul.state.db.watches import Key, instances_of_kind, service, table
+from txconsul.state.db.watches import Key, instances_of_kind, mesh, service, table
 from txconsul.state.mesh.ca import ROOTS
-from txconsul.state.mesh.exported_services import EXPORTED, services_of_peer
+from txconsul.state.mesh.exported_chains import CHAIN_ENTRIES, exported_chain, exported_to, is_in_mesh, local_targets
+from txconsul.state.mesh.exported_services import EXPORTED
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
-_SERVERS = "consul"
-_GATEWAY = "mesh-gateway"
 #: The suffix for the service name of mesh gateways that lead to an exported service. Exported services cannot have it.
 _PROXY_SUFFIX = "-sidecar-proxy"
 #: In increasing order of severity.
@@ -42,7 +46,7 @@ class ExportedResource(NamedTuple):
 
     @ivar kind: see L{txconsul.codec.peer_stream}.
     @ivar way_to: if the resource is the mesh gateways that lead to a service, its name. Nothing is sent if there are no
-        gateways.
+        gateways, or if the service is not in the mesh.
     """
 
     kind: str
@@ -60,35 +64,39 @@ def resources_of(name: str) -> tuple[ExportedResource, ...]:
     return ExportedResource(SERVICE, name), ExportedResource(SERVICE, f"{name}{_PROXY_SUFFIX}", way_to=name)
 
 
-def keys(resource: ExportedResource) -> tuple[Key, ...]:
-    """The keys to watch for changes of a resource."""
+def keys(store: Store, resource: ExportedResource, datacenter: str) -> tuple[Key, ...]:
+    """The keys to watch for the next change of a resource."""
     if resource.way_to:
-        return instances_of_kind(_GATEWAY), table("config-entries")
+        chain = exported_chain(store, resource.way_to, datacenter)
+        services = {resource.way_to, *([] if chain is None else [target.service for target in chain.targets.values()])}
+        return instances_of_kind(MESH_GATEWAY), table("config-entries"), *map(mesh, sorted(services))
     if resource.kind == SERVICE:
         return (service(resource.id),)
     if resource.kind == SERVICES:
-        return EXPORTED
-    return (table(ROOTS),) if resource.kind == BUNDLE else (service(_SERVERS),)
+        return *EXPORTED, *CHAIN_ENTRIES
+    return (table(ROOTS),) if resource.kind == BUNDLE else ADVERTISED_KEYS
 
 
-def present_state(store: Store, peer: str, resource: ExportedResource) -> Record:
+def present_state(store: Store, peer: str, resource: ExportedResource, datacenter: str) -> Record:
     """
     The present state of a resource.
 
     @param peer: the peer's local name.
+    @param datacenter: this cluster's.
+    @raise InvalidRequest: there are no addresses for the peer to call.
     """
     if resource.way_to:
-        return ExportedService(nodes=_gateways(store, peer, resource.way_to))
+        return ExportedService(nodes=_gateways(store, peer, resource.way_to, datacenter))
     if resource.kind == SERVICE:
         instances = store.catalog.check_service_nodes(resource.id)[1]
         return ExportedService(
             nodes=tuple([_exported_instance(instance) for instance in instances if _is_exported(instance)])
         )
     if resource.kind == SERVICES:
-        return ExportedServiceList(services=tuple(services_of_peer(store, peer)))
+        return ExportedServiceList(services=tuple(exported_to(store, peer)))
     if resource.kind == BUNDLE:
         return _trust_bundle(store)
-    return PeeringServerAddresses(addresses=server_addresses(store))
+    return PeeringServerAddresses(addresses=advertised_addresses(store))
 
 
 def _trust_bundle(store: Store) -> PeeringTrustBundle:
@@ -97,18 +105,6 @@ def _trust_bundle(store: Store) -> PeeringTrustBundle:
         trust_domain="" if configuration is None else trust_domain(configuration.cluster_id),
         root_pems=tuple([root.root_cert for _, root in sorted(store.tables.ca_roots.rows.items())]),
     )
-
-
-def server_addresses(store: Store) -> tuple[str, ...]:
-    """The addresses of this cluster's servers for peers, C{host:port}."""
-    addresses = []
-    for node in store.catalog.service_nodes(_SERVERS)[1]:
-        meta = node.service_meta or {}
-        host = (node.tagged_addresses or {}).get("wan") or node.address
-        port = meta.get("grpc_tls_port") or meta.get("grpc_port")
-        if port:
-            addresses.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
-    return tuple(addresses)
 
 
 # ---- services ----
@@ -140,23 +136,27 @@ def _exported_instance(instance: CheckServiceNode) -> CheckServiceNode:
     )
 
 
-def _gateways(store: Store, peer: str, name: str) -> tuple[CheckServiceNode, ...]:
-    """The mesh gateways, represented as proxies of the service, with the metadata that the peer's proxies need."""
+def _gateways(store: Store, peer: str, name: str, datacenter: str) -> tuple[CheckServiceNode, ...]:
+    """
+    The mesh gateways, represented as proxies of the service, with the metadata that the peer's proxies need. They are
+    critical while no target of the service has a healthy instance, so that the peer's proxies fail over.
+    """
     configuration = store.tables.ca_config.rows.get("")
-    if configuration is None:
+    chain = exported_chain(store, name, datacenter) if is_in_mesh(store, name) else None
+    if configuration is None or chain is None:
         return ()
-    trust, proxies = trust_domain(configuration.cluster_id), []
-    protocol = store.tables.gateways.protocol(name)
-    for number, gateway in enumerate(store.catalog.instances_of_kind(_GATEWAY)):
+    trust, targets = trust_domain(configuration.cluster_id), local_targets(chain, datacenter)
+    identities = [str(ServiceID(trust, datacenter, name)), str(GatewayID(trust, datacenter))]
+    if chain.protocol not in HTTP_LIKE:  # gateways pass TLS through, so the peer sees the certificates of the targets
+        identities += [str(ServiceID(trust, datacenter, target.service)) for target in targets]
+    meta = PeeringServiceMeta(
+        sni=(exported_name(trust, peer, name),), spiffe_id=tuple(dict.fromkeys(identities)), protocol=chain.protocol
+    )
+    is_healthy = any(_has_healthy_instance(store, target) for target in targets)
+    proxies = []
+    for number, gateway in enumerate(store.catalog.instances_of_kind(MESH_GATEWAY)):
         exported = _exported_instance(gateway)
-        assert exported.node is not None
         assert exported.service is not None
-        datacenter = exported.node.datacenter
-        meta = PeeringServiceMeta(
-            sni=(exported_name(trust, peer, name),),
-            spiffe_id=(str(ServiceID(trust, datacenter, name)), str(GatewayID(trust, datacenter))),
-            protocol=protocol,
-        )
         proxy = ConnectProxyConfig(destination_service_name=name, destination_service_id=f"{name}-instance-{number}")
         service = NodeService(
             kind="connect-proxy",
@@ -169,9 +169,24 @@ def _gateways(store: Store, peer: str, name: str) -> tuple[CheckServiceNode, ...
             weights=exported.service.weights,
             connect=ServiceConnect(peer_meta=meta),
         )
-        instance = CheckServiceNode(node=exported.node, service=service, checks=gateway.checks)
-        proxies.append(replace(instance, checks=_combined_checks(instance) if gateway.checks else None))
+        checks = (*(gateway.checks or ()), *(() if is_healthy else (HealthCheck(status=CRITICAL),)))
+        instance = CheckServiceNode(node=exported.node, service=service, checks=checks)
+        proxies.append(replace(instance, checks=_combined_checks(instance) if checks else None))
     return tuple(proxies)
+
+
+def _has_healthy_instance(store: Store, target: DiscoveryTarget) -> bool:
+    """Whether a mesh gateway can send traffic to this target. Not if the filter of its subset is unusable."""
+    unhealthy = (CRITICAL, WARNING) if target.subset.only_passing else (CRITICAL,)
+    instances = map(store.catalog.instance, store.tables.mesh_keys(target.service.lower()))
+    healthy = (instance for instance in instances if all(c.status not in unhealthy for c in instance.checks or ()))
+    if not target.subset.filter:
+        return next(healthy, None) is not None
+    try:
+        subset = filter_for(target.subset.filter, CheckServiceNode)
+        return any(subset.select_in_groups(([instance] for instance in healthy), lambda instance: instance))
+    except TxconsulError:
+        return False
 
 
 def _combined_checks(instance: CheckServiceNode) -> tuple[HealthCheck, ...]:

@@ -23,7 +23,7 @@ from twisted.logger import Logger
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, KINDS, SERVICE, SERVICES, decode, encode
-from txconsul.errors import BadRequest, CallTimedOut, TxconsulError
+from txconsul.errors import BadRequest, CallTimedOut, InvalidRequest, TxconsulError
 from txconsul.leader.peering import exports as peer_exports
 from txconsul.leader.peering import imports as peer_imports
 from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUNDLE, ExportedResource, resources_of
@@ -87,15 +87,13 @@ class PeerStatus:
     The state of a peering across its streams.
 
     @ivar exchange: the present stream.
-    @ivar calling: on the dialing side: the task that calls again and again.
-    @ivar secret: the stream secret of these calls.
+    @ivar received: the number of messages from the peer.
     @ivar error: why the last stream failed; empty if it ended normally.
     """
 
     def __init__(self) -> None:
         self.exchange: PeerStream | None = None
-        self.calling: Deferred[None] | None = None
-        self.secret = ""
+        self.received = 0
         self.error = ""
         self.status = StreamStatus()
 
@@ -110,6 +108,7 @@ class PeerStream:
         link: PeerStatus,
         transport: StreamTransport,
         store: Store,
+        datacenter: str,
         apply: Callable[[Command, Record], Awaitable[object]],
         wall: Callable[[], bytes],
         clock: IReactorTime,
@@ -122,6 +121,7 @@ class PeerStream:
         self._link = link
         self._transport = transport
         self._store = store
+        self._datacenter = datacenter
         self._apply = apply
         self._wall = wall
         self._clock = clock
@@ -218,11 +218,15 @@ class PeerStream:
     def _message_about(self, resource: ExportedResource) -> bytes | None:
         """The message about a resource; None if the peer already has its present state."""
         store, name = self._store, self._peering.name
-        if resource not in self._waits:
-            self._waits[resource] = store.watches.wait(
-                peer_exports.keys(resource), partial(self._resource_changed, resource)
-            )
-        state = peer_exports.present_state(store, name, resource)
+        if resource in self._waits:
+            store.watches.cancel(self._waits[resource])
+        keys = peer_exports.keys(store, resource, self._datacenter)
+        self._waits[resource] = store.watches.wait(keys, partial(self._resource_changed, resource))
+        try:
+            state = peer_exports.present_state(store, name, resource, self._datacenter)
+        except InvalidRequest as error:
+            self._log.warn("Peer {name} gets no update of {id}: {error}", name=name, id=resource.id, error=str(error))
+            return None
         if self._sent.get(resource, ExportedService() if resource.way_to else None) == state:
             return None
         self._sent[resource] = state
@@ -268,6 +272,7 @@ class PeerStream:
     def received(self, data: bytes) -> Deferred[None] | None:
         """Handle a message."""
         self._received_at = self._clock.seconds()
+        self._link.received += 1
         if self._is_over:
             return None
         try:
@@ -361,6 +366,8 @@ class PeerStream:
                 return []
             return [(Command.PEERING_TRUST_BUNDLE_WRITE, PeeringTrustBundleWriteRequest(peering_trust_bundle=bundle))]
         assert isinstance(record, PeeringServerAddresses)
+        if not record.addresses or not self._peering.dials:
+            raise BadRequest("server addresses must not be empty, and are only for the side that dials")
         peering = store.peerings.get(self._peering.id)
         if peering is None or not peering.is_active or peering.peer_server_addresses == record.addresses:
             return []

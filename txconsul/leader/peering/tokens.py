@@ -7,6 +7,7 @@ Source: Consul's documentation of cluster peering and its HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import cycle
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -22,8 +23,8 @@ from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.grpc.client import Call, CallFailed, UnaryConversation
 from txconsul.grpc.server import Status
 from txconsul.language.go.quote import quote
+from txconsul.leader.peering.addresses import advertised_addresses, dial_addresses
 from txconsul.leader.peering.connections import Peers
-from txconsul.leader.peering.exports import server_addresses
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
@@ -50,7 +51,7 @@ if TYPE_CHECKING:
 
 #: The gRPC method that exchanges a token's secret.
 EXCHANGE = "/hashicorp.consul.internal.peerstream.PeerStreamService/ExchangeSecret"
-#: Seconds: for trying the peer's servers, for each of them, and between two attempts.
+#: Seconds: for trying the mesh gateways or the peer's addresses, for each of them, and between two attempts.
 ESTABLISH_SECONDS, CALL_SECONDS, PAUSE_SECONDS = 3.0, 2.0, 0.15
 
 
@@ -118,14 +119,12 @@ class PeeringTokens:
             raise InvalidRequest(
                 f"cannot create peering with name: {quote(peering.name)}; there is already an established peering"
             )
+        addresses = advertised_addresses(self._store)  # before the write, which makes the previous token invalid
         secret = self._new_id()
         secrets_request = SecretsWriteRequest(
             peer_id=peering.id, generate_token=GenerateTokenSecret(establishment_secret=secret)
         )
         await self._write(PeeringWriteRequest(peering=peering, secrets_request=secrets_request))
-        addresses = server_addresses(self._store)
-        if not addresses:
-            raise InvalidRequest("a grpc bind port must be specified in the configuration for all servers")
         return encode_token(
             PeeringToken(
                 ca=authorities,
@@ -188,22 +187,21 @@ class PeeringTokens:
         )
 
     async def _exchange_with_peer(self, peering: Peering, secret: str) -> str:
-        """Exchange the token's secret with the first of the peer's servers that responds."""
-        clock, problems, turn = self._clock, list[str](), 0
-        addresses = peering.manual_server_addresses or peering.peer_server_addresses
-        until = clock.seconds() + ESTABLISH_SECONDS
-        while clock.seconds() < until:
-            address = addresses[turn % len(addresses)]
-            turn += 1
-            try:
-                return await self._exchange_with_server(address, peering, secret)
-            except CallFailed as error:
-                if error.status == Status.PERMISSION_DENIED:
-                    raise InvalidRequest(f"a new peering token must be generated: {error}") from None
-                problems.append(f"{address}: {error}")
-            except TxconsulError as error:
-                problems.append(f"{address}: {error}")
-            await deferLater(clock, PAUSE_SECONDS)
+        """Exchange the token's secret with the first of the peer's servers that responds, by mesh gateways first."""
+        clock, problems = self._clock, list[str]()
+        ways = dial_addresses(self._store, peering)
+        for addresses in (ways.gateways, ways.direct):
+            until = clock.seconds() + ESTABLISH_SECONDS
+            for turn, address in enumerate(cycle(addresses)):
+                if turn >= len(addresses) and clock.seconds() >= until:
+                    break
+                try:
+                    return await self._exchange_with_server(address, peering, secret)
+                except TxconsulError as error:
+                    if isinstance(error, CallFailed) and error.status == Status.PERMISSION_DENIED:
+                        raise InvalidRequest(f"a new peering token must be generated: {error}") from None
+                    problems.append(f"{'' if addresses is ways.direct else 'mesh gateway '}{address}: {error}")
+                await deferLater(clock, PAUSE_SECONDS)
         reasons = "; ".join(dict.fromkeys(problems))
         raise InvalidRequest(f"failed to exchange peering secret with any of the peer's servers: {reasons}")
 

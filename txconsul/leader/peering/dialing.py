@@ -1,0 +1,155 @@
+"""
+Calls one peer again and again: through this cluster's mesh gateways if it peers through them, otherwise directly.
+
+Source: Consul's documentation of cluster peering through mesh gateways.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from enum import Enum, auto
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.errors import TxconsulError
+from txconsul.grpc.client import CallFailed
+from txconsul.grpc.server import Status
+from txconsul.leader.peering.addresses import DialAddresses
+from txconsul.leader.peering.stream import PeerStatus
+
+#: Seconds after all addresses have failed, doubled each time up to the second value.
+RETRY_SECONDS, RETRY_SECONDS_MAX = 2.0, 64.0
+#: The same after a call to a follower, which refuses at once. A gateway chooses another server for the next call.
+FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX = 0.01, 8.0
+#: The pause grows only after this many rounds that reached followers: enough for a gateway to try five servers.
+FOLLOWER_ROUNDS = 5
+
+
+class _Outcome(Enum):
+    STREAMED = auto()
+    FOLLOWER = auto()
+    #: By the leader.
+    REFUSED = auto()
+    UNREACHABLE = auto()
+
+
+class PeerDialer:
+    """
+    Keeps a stream open. It tries all addresses in a round, and pauses between rounds.
+
+    As in Consul, the peer is called directly if no gateway reaches it. That starts in the second round, since a gateway
+    needs a moment to learn of a peering.
+    """
+
+    _log = Logger("txconsul.leader")
+
+    def __init__(
+        self, name: str, link: PeerStatus, stream: Callable[[str], Awaitable[None]], clock: IReactorTime
+    ) -> None:
+        """@param stream: calls an address, and exchanges resources until the stream ends."""
+        self._name = name
+        self._link = link
+        self._stream = stream
+        self._clock = clock
+        self._addresses = DialAddresses()
+        self._secret = ""
+        #: The address of the latest call.
+        self._address = ""
+        self._is_direct = True
+        #: The errors that were logged since the last stream, by address.
+        self._errors: dict[str, str] = {}
+        self._calling: Deferred[None] | None = None
+
+    def update(self, addresses: DialAddresses, secret: str) -> None:
+        """Start, and call again at once if that may now go better."""
+        before, is_new_secret = self._addresses, secret != self._secret
+        self._addresses, self._secret = addresses, secret
+        if self._link.exchange is None:
+            calls_again = is_new_secret or addresses != before
+        elif self._is_direct:
+            # New addresses of the peer do not end a stream: if they were wrong, nothing could correct them.
+            calls_again = bool(addresses.healthy_gateways - before.healthy_gateways)
+        else:
+            calls_again = self._address not in addresses.gateways
+        if calls_again:
+            self.stop()
+            self._calling = Deferred.fromCoroutine(self._call_forever()).addErrback(self._log_failure)
+
+    def stop(self) -> None:
+        """End the present call, and make no more."""
+        calling, self._calling = self._calling, None
+        if calling is not None:
+            calling.cancel()
+
+    def stop_after_stream(self) -> None:
+        """Make no more calls. The present stream is left to end by itself."""
+        self._addresses = DialAddresses()
+
+    def _log_failure(self, reason: Failure) -> None:
+        if not reason.check(CancelledError):
+            self._log.failure("Stopped calling peer {name} after an error", reason, name=self._name)
+
+    async def _call_forever(self) -> None:
+        failures = follower_rounds = 0
+        may_bypass = False
+        while self._addresses.direct:
+            started, gateways = self._clock.seconds(), self._addresses.gateways
+            outcomes = await self._call_each(gateways, is_direct=False)
+            if not gateways or (may_bypass and outcomes == {_Outcome.UNREACHABLE}):
+                outcomes = await self._call_each(self._addresses.direct, is_direct=True)
+            if _Outcome.STREAMED in outcomes:
+                follower_rounds = 0
+                if self._clock.seconds() - started > RETRY_SECONDS_MAX:
+                    failures = 0
+            if outcomes - {_Outcome.UNREACHABLE} == {_Outcome.FOLLOWER}:
+                pause = _doubled(FOLLOWER_SECONDS, follower_rounds - FOLLOWER_ROUNDS, FOLLOWER_SECONDS_MAX)
+                follower_rounds += 1
+            else:
+                pause = _doubled(RETRY_SECONDS, failures, RETRY_SECONDS_MAX)
+                failures += 1
+                may_bypass = _Outcome.STREAMED not in outcomes
+            if self._addresses.direct:
+                await deferLater(self._clock, pause)
+
+    async def _call_each(self, addresses: tuple[str, ...], *, is_direct: bool) -> set[_Outcome]:
+        """Call the addresses in order, until one has given a stream."""
+        outcomes: set[_Outcome] = set()
+        for address in addresses:
+            if self._addresses.direct and _Outcome.STREAMED not in outcomes:
+                self._address, self._is_direct = address, is_direct
+                outcomes.add(await self._call(address))
+        return outcomes
+
+    async def _call(self, address: str) -> _Outcome:
+        link, received = self._link, self._link.received
+        if self._is_direct and self._addresses.gateways:
+            self._warn("", "no mesh gateway reaches it, so it is called directly")
+        outcome, problem = _Outcome.REFUSED, ""
+        try:
+            await self._stream(address)
+        except CallFailed as error:
+            if error.status == Status.FAILED_PRECONDITION:
+                outcome, link.error = _Outcome.FOLLOWER, ""
+            else:
+                problem = str(error)
+        except TxconsulError as error:
+            outcome, problem = _Outcome.UNREACHABLE, str(error)
+        if link.received != received:
+            outcome = _Outcome.STREAMED
+            self._errors.clear()
+        if problem:
+            self._warn(f" at {address}" if self._is_direct else f" through the mesh gateway at {address}", problem)
+        return outcome
+
+    def _warn(self, where: str, problem: str) -> None:
+        if self._errors.get(where) != problem:
+            self._errors[where] = problem
+            self._log.warn("Peer {name}{where}: {error}", name=self._name, where=where, error=problem)
+
+
+def _doubled(first: float, times: int, most: float) -> float:
+    return min(first * 2.0 ** min(max(times, 0), 16), most)

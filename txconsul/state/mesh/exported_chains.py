@@ -1,0 +1,90 @@
+"""
+The discovery chains that peers reach through this cluster's mesh gateways.
+
+Source: Consul's documentation of cluster peering and of the C{exported-services} entry.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from txconsul.connect.chain_config_entries import CHAIN_KINDS
+from txconsul.connect.chain_targets import ANYWHERE, Setting
+from txconsul.connect.discovery_chain import Chain
+from txconsul.errors import InvalidRequest
+from txconsul.records.config_entry.base import as_kind
+from txconsul.records.config_entry.exported_services import ExportedService, ExportedServicesConfigEntry
+from txconsul.records.mesh.discovery_chain import DiscoveryTarget
+from txconsul.state.db.watches import Key, config_entries
+from txconsul.state.mesh.exported_services import services_of_peer
+from txconsul.state.schema.chain_summaries import has_chain_entries
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: The servers' own service is never exported.
+SERVERS = "consul"
+_ALL = "*"
+
+#: The watch keys of the entries that say which chains are exported, and where they lead.
+CHAIN_ENTRIES: tuple[Key, ...] = tuple(map(config_entries, (ExportedServicesConfigEntry.KIND, *CHAIN_KINDS)))
+
+
+def _exports(store: Store) -> tuple[ExportedService, ...]:
+    entry = as_kind(store.config_entries.get(ExportedServicesConfigEntry.KIND, "default"), ExportedServicesConfigEntry)
+    return () if entry is None else entry.services or ()
+
+
+def _consumers(store: Store, name: str) -> set[str]:
+    """The peers to which the entry exports this name, or all names."""
+    exports = [service for service in _exports(store) if service.name in (name, _ALL)]
+    return {consumer.peer_name for service in exports for consumer in service.consumers or ()}
+
+
+def exported_to(store: Store, peer: str) -> list[str]:
+    """The names that are exported to a peer. C{*} includes those that have only a router, splitter or resolver."""
+    names = set(services_of_peer(store, peer))
+    if peer in _consumers(store, _ALL):
+        names.update([entry.entry_name for kind in CHAIN_KINDS for entry in store.config_entries.list(kind)])
+    return sorted(names - {SERVERS, _ALL})
+
+
+def is_in_mesh(store: Store, name: str) -> bool:
+    """Whether a service has a router, a splitter, a resolver, or instances in the mesh."""
+    return store.tables.can_reach(name.lower()) or has_chain_entries(name, store.config_entries.get)
+
+
+def exported_chain(store: Store, name: str, datacenter: str) -> Chain | None:
+    """The chain of an exported service; None if it is invalid or leads to the servers."""
+    try:
+        chain = Chain(name, store.config_entries.get, Setting(datacenter=datacenter))
+    except InvalidRequest:
+        return None
+    return None if any(target.service == SERVERS for target in chain.targets.values()) else chain
+
+
+def local_targets(chain: Chain, datacenter: str) -> list[DiscoveryTarget]:
+    """The targets that mesh gateways use for peers. They do not forward to other datacenters or peers."""
+    return [target for _, target in sorted(chain.targets.items()) if target.datacenter == datacenter]
+
+
+def peers_reaching(store: Store, service: str) -> set[str]:
+    """The peers that can reach a service: it is exported to them, or it is a target of a chain that is."""
+    peers, datacenter = _consumers(store, service), ANYWHERE.datacenter
+    for source in _services_routing_to(store, service):
+        consumers = _consumers(store, source)
+        chain = None if consumers <= peers else exported_chain(store, source, datacenter)
+        if chain is not None and any(target.service == service for target in local_targets(chain, datacenter)):
+            peers |= consumers
+    return peers
+
+
+def _services_routing_to(store: Store, service: str) -> list[str]:
+    """The other services whose entries name this one, directly or not."""
+    tables, names, seen = store.tables, [service], {service}
+    for name in names:
+        entries = [tables.config_entries.rows[key] for key in tables.config_entries_by_service.keys(name)]
+        new = {entry.entry_name for entry in entries if entry.KIND in CHAIN_KINDS} - seen
+        seen |= new
+        names += sorted(new)
+    return names[1:]
