@@ -13,7 +13,7 @@ from twisted.internet.task import deferLater
 from twisted.python.threadable import isInIOThread
 
 #: Nothing takes this long on a working machine, however busy it is.
-DEADLINE_SECONDS = 120.0
+DEADLINE_SECONDS = float(os.environ.get("TXCONSUL_TEST_DEADLINE", "120"))
 #: How often a program that cannot be waited for is asked.
 ASK_AGAIN_SECONDS = 0.1
 try:

@@ -12,6 +12,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from functools import cache
@@ -21,7 +22,8 @@ from typing import NoReturn
 
 class ForkedProgram:
     """
-    C{txconsul} or C{twist}, with what tests use of L{subprocess.Popen}.
+    C{txconsul} or C{twist}, with what tests use of L{subprocess.Popen}. It is killed when this object is gone, also
+    if this process is killed.
 
     @ivar stdout: what it writes, standard error included.
     """
@@ -109,8 +111,18 @@ def _watch(arguments: list[str], cwd: str, env: dict[str, str], status: int, out
     for file in (1, 2, output):  # a reader gets to the end once the agent has ended
         os.close(file)
     os.write(status, b"%d" % pid)
-    os.write(status, b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+    threading.Thread(target=_kill_orphan, args=(pid, status), daemon=True).start()
+    with contextlib.suppress(BrokenPipeError):
+        os.write(status, b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
     os._exit(0)
+
+
+def _kill_orphan(pid: int, status: int) -> None:
+    """Kill a program when the other end of the socket for its status is closed."""
+    with contextlib.suppress(OSError):
+        os.read(status, 1)
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGKILL)
 
 
 def _run(arguments: list[str], cwd: str, env: dict[str, str], output: int) -> NoReturn:

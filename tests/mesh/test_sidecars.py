@@ -1,0 +1,155 @@
+"""Envoys as sidecars: the protocols, intentions, and failures."""
+
+from __future__ import annotations
+
+from tests.mesh.harness import MeshTestCase, examples, new_address
+
+
+class TrafficTests(MeshTestCase):
+    """C{web} reaches C{db} through both sidecars."""
+
+    def test_tcp(self) -> None:
+        """The service of docs/mesh/index.md connects to its upstream while an intention allows it."""
+        db = self.cluster.service("db")
+        self.cluster.allow("web", "db")
+        web = self.cluster.start_service(examples("index.md", "Built-in proxy").services()["web"])
+        self.assertEventually(web.upstreams["db"].send, b"db: hello")
+        self.assertEqual(web.envoy.instances("db.default.dc1"), {db.address})
+        self.cluster.deny("web", "db")
+        self.assertEventually(web.upstreams["db"].send, b"")
+
+    def test_http(self) -> None:
+        """Intentions apply to each request, and an instance that fails its check gets none."""
+        db = self.cluster.service("db", "http")
+        upstream = self.cluster.service("web", upstreams=["db"]).upstreams["db"]
+        self.assertEventually(lambda: upstream.get("/public/a").status, 403)
+        permission = {"Action": "allow", "HTTP": {"PathPrefix": "/public/"}}
+        self.cluster.write(Kind="service-intentions", Name="db", Sources=[{"Name": "web", "Permissions": [permission]}])
+        db.envoy.wait_for_config("/public/")
+        self.assertEventually(lambda: upstream.request("POST", "/public/a", body=b"1").application, "db")
+        self.assertEqual(upstream.get("/private").status, 403)
+        self.assertEqual({(one.path, one.body) for one in db.application.requests}, {("/public/a", b"1")})
+        db.set_health("critical")
+        self.assertEventually(lambda: upstream.get("/public/a").status, 503)
+
+    def test_grpc(self) -> None:
+        """A call arrives by HTTP/2, and its trailers come back."""
+        db = self.cluster.service("db", "grpc")
+        self.cluster.allow("web", "db")
+        upstream = self.cluster.service("web", upstreams=["db"]).upstreams["db"]
+        self.assertEventually(lambda: upstream.grpc("/shop.Db/Get", b"key").trailers, {"grpc-status": "0"})
+        request = db.application.requests[-1]
+        self.assertEqual((request.protocol, request.path, request.body[5:]), ("http2", "/shop.Db/Get", b"key"))
+
+    def test_otherDatacenter(self) -> None:
+        """The upstream is in a secondary datacenter."""
+        self.secondary.service("db")
+        self.cluster.allow("web", "db")
+        web = self.cluster.service("web", upstreams=[{"DestinationName": "db", "Datacenter": "dc2"}])
+        self.assertEventually(web.upstreams["db"].send, b"db: hello")
+
+    def test_peer(self) -> None:
+        """The upstream is in a peered cluster, behind its mesh gateway."""
+        self.cluster.peer_with(self.peer)
+        self.peer.service("db")
+        self.peer.gateway("mesh-gateway")
+        self.peer.write(
+            Kind="exported-services", Name="default", Services=[{"Name": "db", "Consumers": [{"Peer": "dc1"}]}]
+        )
+        self.peer.write(
+            Kind="service-intentions", Name="db", Sources=[{"Name": "web", "Peer": "dc1", "Action": "allow"}]
+        )
+        web = self.cluster.service("web", upstreams=[{"DestinationName": "db", "DestinationPeer": "dc3"}])
+        self.assertEventually(web.upstreams["db"].send, b"db: hello")
+
+    def test_manySettings(self) -> None:
+        """Envoy accepts routers, splitters, resolvers and limits together, and applies the route."""
+        cluster = self.cluster
+        cluster.write(Kind="proxy-defaults", Name="global", Config={"protocol": "http"})
+        changed = {"Add": {"x-a": "1"}, "Set": {"x-b": "2"}, "Remove": ["x-c"]}
+        match = {"PathPrefix": "/a/", "Header": [{"Name": "x", "Exact": "y"}], "Methods": ["GET", "PUT"]}
+        to = {"PrefixRewrite": "/", "NumRetries": 2, "RequestHeaders": changed, "ResponseHeaders": changed}
+        cluster.write(Kind="service-router", Name="api", Routes=[{"Match": {"HTTP": match}, "Destination": to}])
+        cluster.write(Kind="service-splitter", Name="api", Splits=[{"Weight": 50}, {"Weight": 50, "Service": "db"}])
+        hashes = [{"Field": "header", "FieldValue": "x"}, {"SourceIP": True}]
+        balancer = {"Policy": "ring_hash", "RingHashConfig": {}, "HashPolicies": hashes}
+        cluster.write(Kind="service-resolver", Name="db", LoadBalancer=balancer, Failover={"*": {"Service": "api"}})
+        tls = {"Incoming": {"TLSMinVersion": "TLSv1_2"}}
+        cluster.write(Kind="mesh", TLS=tls, HTTP={"SanitizeXForwardedClientCert": True})
+        cluster.allow("web", "api")
+        api = cluster.service("api", proxy={"Config": {"max_inbound_connections": 50, "local_request_timeout_ms": 0}})
+        upstream = cluster.service("web", upstreams=["api"]).upstreams["api"]
+        self.assertEventually(lambda: upstream.get("/a/b", {"x": "y", "x-c": "3"}).application, "api")
+        request = api.application.requests[-1]
+        self.assertEqual(request.path, "/b")
+        self.assertEqual([request.headers.get(name) for name in ("x-a", "x-b", "x-c")], ["1", "2", None])
+
+
+class FailureTests(MeshTestCase):
+    """New intentions take effect, whatever else is wrong."""
+
+    def test_agentRestarts(self) -> None:
+        """Sidecars work while their agent is down, and follow the intentions after its restart."""
+        cluster = self.new_cluster(client=None)
+        cluster.allow("web", "db")
+        cluster.service("db")
+        upstream = cluster.service("web", upstreams=["db"]).upstreams["db"]
+        self.assertEventually(upstream.send, b"db: hello")
+        cluster.agent.process.kill()
+        self.assertEqual(upstream.send(), b"db: hello")
+        cluster.agent.start()
+        cluster.wait_for_agent(cluster.agent)
+        cluster.deny("web", "db")
+        self.assertEventually(upstream.send, b"")
+        cluster.allow("web", "db")
+        self.assertEventually(upstream.send, b"db: hello")
+
+    def test_invalidParts(self) -> None:
+        """
+        A sidecar has an invalid setting, an upstream in a datacenter that does not exist, a route that Envoy rejects,
+        and a port that is in use.
+        """
+        cluster = self.cluster
+        cluster.write(Kind="proxy-defaults", Name="global", Config={"local_request_timeout_ms": "30s"})
+        cluster.write(Kind="service-resolver", Name="far", Failover={"*": {"Datacenters": ["nowhere"]}})
+        cluster.write(Kind="service-defaults", Name="odd", Protocol="http")
+        headers = {"Set": {"x": "%UPSTREAM_NOTHING%"}}
+        cluster.write(Kind="service-router", Name="odd", Routes=[{"Destination": {"RequestHeaders": headers}}])
+        cluster.allow("web", "db")
+        db = cluster.service("db", upstreams=["busy", "far", "odd"], envoy=False)
+        busy = db.definition["Connect"]["SidecarService"]["Proxy"]["Upstreams"][0]
+        busy["LocalBindAddress"], busy["LocalBindPort"] = db.application.address
+        cluster.register(db.definition)
+        reasons = ["UPSTREAM_NOTHING", "Address already in use"]
+        db.start_envoy(may_reject=reasons, wait=False)
+        upstream = cluster.service("web", upstreams=["db"]).upstreams["db"]
+        self.assertEventually(upstream.send, b"db: hello")
+        cluster.deny("web", "db")
+        self.assertEventually(upstream.send, b"")
+        for reason in reasons:
+            self.assertEventuallyIn(reason, lambda: cluster.agent.log)
+
+
+class GatewayTests(MeshTestCase):
+    """Clients and services outside the mesh."""
+
+    def test_ingressToTerminating(self) -> None:
+        """A request passes an ingress gateway by its host name, and a terminating gateway at a further address."""
+        cluster = self.cluster
+        cluster.write(Kind="proxy-defaults", Name="global", Config={"protocol": "http"})
+        near = cluster.external_service("near")
+        far = {"Node": "far", "Address": "localhost", "Service": {"Service": "far", "Port": near.address.port}}
+        cluster.agent.call("PUT", "/v1/catalog/register", far)
+        cluster.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "far"}, {"Name": "near"}])
+        out = new_address()
+        bound = {"envoy_gateway_no_default_bind": True, "envoy_gateway_bind_addresses": {"x": out.fields()}}
+        terminating = cluster.gateway("terminating-gateway", "out", **out.fields(), Proxy={"Config": bound})
+        cluster.allow("in", "near")
+
+        ingress = cluster.gateway("ingress-gateway", "in")
+        services = [{"Name": "near", "Hosts": ["A.example", "a.example"]}, {"Name": "far"}]
+        listener = {"Port": ingress.address.port, "Protocol": "http", "Services": services}
+        cluster.write(Kind="ingress-gateway", Name="in", Listeners=[listener])
+        self.assertEventually(lambda: ingress.address.get("/", {"host": "a.example"}).application, "near")
+        self.assertEqual(ingress.address.get("/", {"host": "b.example"}).status, 404)
+        self.assertEqual(terminating.envoy.listeners(), {f"x:{out}": out})
