@@ -83,6 +83,9 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("connect", "ca", "set-config"): Command("Change the authority's configuration", ".commands.mesh.ca:set_config"),
     ("connect", "envoy"): Command("Run Envoy as a service's proxy or as a gateway", ".commands.mesh.envoy:run"),
     ("connect", "proxy"): Command("Run the built-in proxy for a service", ".commands.mesh.proxy:run"),
+    ("connect", "redirect-traffic"): Command(
+        "Send all connections through a transparent proxy", ".commands.mesh.redirect_traffic:run"
+    ),
     ("debug",): Command("Record an agent's state, log and metrics into an archive", ".commands.debug:run"),
     ("event",): Command("Send a user event to all agents of a datacenter", ".commands.event:run"),
     ("exec",): Command("Run a command on many nodes", ".commands.exec:run"),

@@ -72,7 +72,8 @@ class Namespace:
         holder = site.start(*_ENDS_WITH_PARENT, "unshare", "--net", "sh", "-c", "echo created; exec sleep infinity")
         holder.wait_for("^created$")  # before that, the process is still in the machine's namespace
         self._pid = holder.popen.pid
-        self._enter = ("nsenter", f"--net=/proc/{self._pid}/ns/net")
+        self.path = f"/proc/{self._pid}/ns/net"
+        self._enter = ("nsenter", f"--net={self.path}")
         self.run("ip link set lo up")
 
     def run(self, script: str) -> str:

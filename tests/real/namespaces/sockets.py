@@ -1,0 +1,43 @@
+"""Sockets of this process inside a network namespace, so that clients and servers there need no processes."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.real.namespaces.network import Namespace
+from tests.waiting import DEADLINE_SECONDS
+
+_CLONE_NEWNET = 0x40000000
+
+
+def socket_in(namespace: Namespace, kind: int = socket.SOCK_STREAM, uid: int = 0) -> socket.socket:
+    """
+    A new IPv4 socket. It stays in the namespace of the thread that made it.
+
+    @param uid: the user that firewall rules see as its owner.
+    """
+
+    def make() -> socket.socket:
+        libc = ctypes.CDLL(None, use_errno=True)
+        with open(namespace.path, "rb") as file:
+            if libc.setns(file.fileno(), _CLONE_NEWNET):
+                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        libc.setfsuid(uid)  # like setns, only for this thread
+        return socket.socket(socket.AF_INET, kind)
+
+    with ThreadPoolExecutor(1) as thread:
+        made = thread.submit(make).result()
+    made.settimeout(DEADLINE_SECONDS)
+    return made
+
+
+def bound_in(namespace: Namespace, address: str, port: int, kind: int = socket.SOCK_STREAM) -> socket.socket:
+    """A listening socket, which is closed with the namespace's site."""
+    listener = namespace.site.enter_context(socket_in(namespace, kind))
+    listener.bind((address, port))
+    if kind == socket.SOCK_STREAM:
+        listener.listen()
+    return listener

@@ -1,0 +1,246 @@
+"""C{txconsul connect redirect-traffic}: send a service's connections through its transparent proxy."""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Callable, Iterator
+from ipaddress import IPv4Address, IPv4Network
+from typing import Any, NamedTuple, TypeVar
+
+from txconsul.cli.api_client import Client
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.commands.mesh.firewall import Firewall
+from txconsul.cli.commands.mesh.redirection_rules import Redirection, Span
+from txconsul.cli.http_flags import CLIENT_FLAGS, TENANCY_FLAGS
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import BOOL, INT, LIST, STRING, Flag
+from txconsul.language.go.quote import quote
+from txconsul.language.host_port import PORT_MAX
+
+T = TypeVar("T")
+
+_OUTBOUND_PORT = 15001
+_UID_MAX = 2**32 - 2
+_SPAN = re.compile(r"([0-9]{1,10})(?:[-:]([0-9]{1,10}))?")
+#: The settings of a proxy with addresses that are reached without a certificate.
+_METRICS_ADDRESSES = ("envoy_prometheus_bind_addr", "envoy_stats_bind_addr")
+_REPEATED = " May be given several times."
+
+
+class _ProxyPorts(NamedTuple):
+    """@ivar exposed: where the proxy listens for clients outside the mesh."""
+
+    inbound: int
+    outbound: int
+    exposed: tuple[int, ...] = ()
+
+
+@command(
+    Flag("proxy-uid", STRING, "ID or name of the `user` that runs the proxy. Its connections are not redirected."),
+    Flag("proxy-id", STRING, "ID of the proxy's registration, which has its ports."),
+    Flag("node-name", STRING, "Find -proxy-id on this node of the catalog, where there are no client agents."),
+    Flag("proxy-inbound-port", INT, "Port of the proxy's public listener, instead of -proxy-id."),
+    Flag("proxy-outbound-port", INT, "Port of its outbound listener, instead of -proxy-id.", default=_OUTBOUND_PORT),
+    Flag("consul-dns-ip", STRING, "Send all DNS queries to this IPv4 `address`."),
+    Flag("consul-dns-port", INT, "Send only the queries for port 53 of -consul-dns-ip, or of 127.0.0.1, to this port."),
+    Flag("exclude-inbound-port", LIST, "Inbound `port`, or range such as 80:90, that is not redirected." + _REPEATED),
+    Flag("exclude-outbound-port", LIST, "Outbound `port`, or range, that is not redirected." + _REPEATED),
+    Flag("exclude-outbound-cidr", LIST, "IPv4 `network` to which connections are not redirected." + _REPEATED),
+    Flag("exclude-uid", LIST, "Another `user` whose connections are not redirected." + _REPEATED),
+    Flag("netns", STRING, "`path` of the network namespace that gets the rules, such as /var/run/netns/web."),
+    Flag("firewall", STRING, "iptables or nftables. By default iptables if it is installed, otherwise nftables."),
+    Flag("dry-run", BOOL, "Show the rules, and change nothing."),
+    *CLIENT_FLAGS,
+    *TENANCY_FLAGS,
+)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul connect redirect-traffic [options]
+
+      Adds firewall rules that send all inbound and outbound TCP connections of a
+      network namespace through a transparent proxy. They replace those of an
+      earlier run. This needs root, and iptables or nft. IPv6 is not redirected.
+
+          $ txconsul connect redirect-traffic -proxy-uid 99 -proxy-id web-proxy
+          $ txconsul connect redirect-traffic -proxy-uid 99 \\
+              -proxy-inbound-port 20000
+    """
+    flags = call.flags
+    with failing("==> Failed to create configuration to apply traffic redirection rules", Failed, ValueError):
+        redirection = _redirection(call)
+    with failing("==> Error setting up traffic redirection rules", Failed):
+        firewall = Firewall(flags["firewall"], flags["netns"], call.environment)
+        if flags["dry-run"]:
+            call.print(firewall.script(redirection).rstrip())
+            return
+        firewall.apply(redirection)
+    if firewall.has_ipv6():
+        call.print_error("Warning: the network namespace has an IPv6 address. Connections by IPv6 bypass the proxy")
+    call.print("    Successfully applied traffic redirection rules")
+
+
+def _redirection(call: Call) -> Redirection:
+    """@raise ValueError: a flag or the registration has an invalid value."""
+    flags = call.flags
+    call.limit_arguments(0)
+    call.required_flag("proxy-uid", "-proxy-uid is required")
+
+    def one(flag: str, parse: Callable[[str], T], text: object = None) -> T:
+        with failing(f"-{flag}", ValueError):
+            return parse(str(flags[flag] if text is None else text))
+
+    def each(flag: str, parse: Callable[[str], T]) -> list[T]:
+        return [one(flag, parse, text) for text in flags[flag]]
+
+    ports = _proxy_ports(call)
+    exposed = [Span(port, port) for port in ports.exposed]
+    networks = [network for several in each("exclude-outbound-cidr", _networks) for network in several]
+    return Redirection(
+        proxy_uid=one("proxy-uid", _uids),
+        inbound_port=ports.inbound,
+        outbound_port=ports.outbound,
+        dns_address=one("consul-dns-ip", _address) if flags["consul-dns-ip"] else None,
+        dns_port=_port("-consul-dns-port", flags["consul-dns-port"]) if flags["consul-dns-port"] else 0,
+        excluded_inbound_ports=tuple(dict.fromkeys([*exposed, *each("exclude-inbound-port", _ports)])),
+        excluded_outbound_ports=tuple(each("exclude-outbound-port", _ports)),
+        excluded_networks=tuple(networks),
+        excluded_uids=tuple(each("exclude-uid", _uids)),
+    )
+
+
+# ---- the proxy's ports ----
+
+
+def _proxy_ports(call: Call) -> _ProxyPorts:
+    """From the flags, or from the registration."""
+    flags = call.flags
+    id, node = flags["proxy-id"], flags["node-name"]
+    inbound, outbound = flags["proxy-inbound-port"], flags["proxy-outbound-port"]
+    if not id:
+        if not inbound:
+            raise Failed("either -proxy-id or -proxy-inbound-port are required")
+        if node:
+            raise Failed("-node-name needs -proxy-id")
+        return _ProxyPorts(
+            _port("-proxy-inbound-port", inbound), _port("-proxy-outbound-port", outbound or _OUTBOUND_PORT)
+        )
+    if inbound or outbound != _OUTBOUND_PORT:
+        raise Failed(
+            "-proxy-inbound-port or -proxy-outbound-port cannot be provided together with -proxy-id: "
+            "the registration has these ports"
+        )
+    client = call.client()
+    service = _in_catalog(client, node, id) if node else _at_agent(client, id)
+    if service.get("Kind") != "connect-proxy":
+        raise Failed(f"service {id} is not a proxy service")
+    proxy = service.get("Proxy") or {}
+    config = {name.lower(): value for name, value in (proxy.get("Config") or {}).items()}
+    exposed = [_port(name, str(config[name]).rpartition(":")[2]) for name in _METRICS_ADDRESSES if config.get(name)]
+    expose = proxy.get("Expose") or {}
+    exposed += [
+        _port("ListenerPort", path["ListenerPort"]) for path in expose.get("Paths") or () if path.get("ListenerPort")
+    ]
+    if expose.get("Checks") and not node:  # only agents have such checks
+        exposed += _exposed_check_ports(client, proxy.get("DestinationServiceName", ""))
+    bind_port = config.get("bind_port")
+    outbound = (proxy.get("TransparentProxy") or {}).get("OutboundListenerPort") or _OUTBOUND_PORT
+    return _ProxyPorts(
+        _port(f"the port of {id}", service.get("Port", 0))
+        if bind_port in (None, "", "0", 0)
+        else _port("bind_port", bind_port),
+        _port("OutboundListenerPort", outbound),
+        tuple(exposed),
+    )
+
+
+def _at_agent(client: Client, id: str) -> dict[str, Any]:
+    error_prefix = "failed to fetch proxy service from Consul Agent"
+    return client.call("GET", api_path("/v1/agent/service", id), error_prefix=error_prefix).fields()
+
+
+def _in_catalog(client: Client, node: str, id: str) -> dict[str, Any]:
+    response = client.call(
+        "GET",
+        api_path("/v1/catalog/node-services", node),
+        {"filter": f"ID == {quote(id)}", "merge-central-config": ""},
+        error_prefix="failed to fetch proxy service from Consul",
+    )
+    services: list[dict[str, Any]] = (response.json() or {}).get("Services") or []
+    if not services:
+        raise Failed(f"proxy service with ID {quote(id)} not found on node {quote(node)}")
+    return services[0]
+
+
+def _exposed_check_ports(client: Client, service: str) -> Iterator[int]:
+    checks = client.call("GET", "/v1/agent/checks", error_prefix="failed to fetch checks from Consul Agent").fields()
+    for check in checks.values():
+        if check.get("ServiceName") == service and check.get("ExposedPort"):
+            yield _port("ExposedPort", check["ExposedPort"])
+
+
+# ---- values, as iptables accepts them ----
+
+
+def _port(what: str, value: object) -> int:
+    """One port, from a number or a string. @param what: names the value in the error."""
+    match = re.fullmatch(r"([0-9]{1,5})(\.0)?", str(value))
+    if match is None or not 0 < int(match[1]) <= PORT_MAX:
+        raise ValueError(f"{what}: {value!r} is not a port from 1 to {PORT_MAX}")
+    return int(match[1])
+
+
+def _span(text: str, highest: int) -> Span | None:
+    """A number or a range; None for a name."""
+    match = _SPAN.fullmatch(text)
+    if match is None:
+        return None
+    span = Span(int(match[1]), int(match[2] or match[1]))
+    if not span.first <= span.last <= highest:
+        raise ValueError(f"{text} is not a number or an ascending range up to {highest}")
+    return span
+
+
+def _ports(text: str) -> Span:
+    """A port, a range, or a name in /etc/services."""
+    if span := _span(text, PORT_MAX):
+        return span
+    try:
+        port = socket.getservbyname(text, "tcp")
+    except OSError:
+        raise ValueError(f"{text!r} is not a port or a range of ports") from None
+    return Span(port, port)
+
+
+def _uids(text: str) -> Span:
+    """A user's ID or name, or a range of IDs."""
+    from pwd import getpwnam
+
+    if span := _span(text, _UID_MAX):
+        return span
+    try:
+        uid = getpwnam(text).pw_uid
+    except KeyError:
+        raise ValueError(f"there is no user {text!r}") from None
+    return Span(uid, uid)
+
+
+def _address(text: str) -> IPv4Address:
+    try:
+        return IPv4Address(text)
+    except ValueError:
+        raise ValueError(f"{text!r} is not an IPv4 address") from None
+
+
+def _networks(text: str) -> list[IPv4Network]:
+    """Networks, addresses or host names, with commas between them. A name stands for its present addresses."""
+    networks: list[IPv4Network] = []
+    for part in text.split(","):
+        try:
+            if re.fullmatch(r"[A-Za-z][\w.-]*", part):
+                networks += map(IPv4Network, socket.gethostbyname_ex(part)[2])
+            else:
+                networks.append(IPv4Network(part, strict=False))
+        except (ValueError, OSError):
+            raise ValueError(f"{part!r} is not an IPv4 network, or the name of a host with such an address") from None
+    return networks
