@@ -52,6 +52,7 @@ from txconsul.records.kv.keys import KeyListRequest, KeyPageRequest, KeyRequest
 from txconsul.records.kv.sessions import SessionSpecificRequest
 from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest
 from txconsul.records.mesh.federation import FederationStateOf
+from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.mesh.intentions import (
     IntentionListRequest,
     IntentionMatchEntry,
@@ -88,6 +89,8 @@ REQUESTS: dict[type[Record], list[Any]] = {
             match=IntentionQueryMatch(type="destination", entries=(IntentionMatchEntry(name="db"),)),
         )
     ],
+    IntentionUpstreamsRequest: [IntentionUpstreamsRequest(service_name="web", default_allow=True)],
+    PartitionSpecificRequest: [PartitionSpecificRequest()],
     KeyRequest: [KeyRequest(key=key) for key in (b"a", b"a/", b"b")],
     ServiceDumpBody: [ServiceDumpBody(), ServiceDumpBody(service_kind="connect-proxy", use_service_kind=True)],
     OperatorUsageRequest: [OperatorUsageRequest()],

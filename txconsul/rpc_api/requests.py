@@ -13,6 +13,7 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest
 from txconsul.records.mesh.federation import FederationStateOf, FederationStateQuery
+from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest
 from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
 from txconsul.rpc_api.bodies import RequestForm
@@ -102,6 +103,7 @@ def _state_from_wire(body: FederationStateQuery) -> FederationStateOf:
 FORMS = {
     AssignServiceManualVIPsRequest: _same_fields(wire.AssignServiceManualVIPsBody, AssignServiceManualVIPsRequest),
     FederationStateOf: RequestForm(FederationStateQuery, _state_to_wire, _state_from_wire),
+    IntentionUpstreamsRequest: _same_fields(wire.ServiceSpecificBody, IntentionUpstreamsRequest),
     OperatorUsageRequest: _same_fields(wire.UsageBody, OperatorUsageRequest),
     ServiceSpecificRequest: RequestForm(
         wire.ServiceSpecificBody, _service_to_wire, _service_from_wire, typed=ServiceSpecificRequest

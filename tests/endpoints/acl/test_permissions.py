@@ -76,6 +76,7 @@ from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
 from txconsul.records.mesh.certificate_requests import LeafRequest
 from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest
+from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest
 from txconsul.records.mesh.intentions import (
     ConnectAuthorizeRequest,
     Intention,
@@ -185,6 +186,8 @@ REQUESTS: dict[str, Any] = {
     "Internal.ExportedServicesForPeer": DCSpecificRequest(datacenter="dc1", peer_name="hush-peer"),
     "Internal.EventFire": EventFireRequest(datacenter="dc1", name="hush-event"),
     "Internal.GatewayServiceDump": _OF_SERVICE,
+    "Internal.IntentionUpstreams": IntentionUpstreamsRequest(datacenter="dc1", service_name="hush-client"),
+    "Internal.IntentionUpstreamsDestination": IntentionUpstreamsRequest(datacenter="dc1", service_name="hush-client"),
     "Internal.KeyringOperation": KeyringRequest(datacenter="dc1", operation="list"),
     "Internal.ServiceGateways": replace(_OF_SERVICE, service_kind="terminating-gateway"),
     "Internal.ServiceTopology": _OF_SERVICE,
@@ -423,7 +426,9 @@ _WITHOUT_WORDS = (
         "Internal.CatalogO",
         "Internal.EventFire",
         "Internal.Gateway",
+        "Internal.IntentionUpstreamsDestination",
         "Internal.Keyring",
+        "Internal.PeeredUpstreams",
         "Internal.ServiceGateways",
         "Internal.ServiceTo",
     ),

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 def _chain_index(store: Store, request: DiscoveryChainRequest) -> int:
-    return store.config_entries.index or 1
+    return store.tables.index("config-entries", "service-virtual-ips") or 1
 
 
 def _entry_keys(store: Store, request: DiscoveryChainRequest) -> list[Key]:
@@ -35,7 +35,7 @@ def _entry_keys(store: Store, request: DiscoveryChainRequest) -> list[Key]:
 
 def _unindexed_keys(request: DiscoveryChainRequest) -> tuple[Key, ...]:
     """The watch keys of what changes a discovery chain but, as in Consul, not its index."""
-    return virtual_ip(request.name), table("connect-ca-config")
+    return (table("connect-ca-config"),)
 
 
 def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryChain:
@@ -67,7 +67,7 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
 @read(
     "DiscoveryChain.Get",
     DiscoveryChainRequest,
-    lambda request: (),
+    lambda request: (virtual_ip(request.name),),
     watch_state=_entry_keys,
     view_index=_chain_index,
     order_keys=_unindexed_keys,

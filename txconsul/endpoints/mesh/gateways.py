@@ -9,6 +9,7 @@ from __future__ import annotations
 from ipaddress import IPv6Address, ip_address
 from typing import TYPE_CHECKING
 
+from txconsul.caching.entry import CachedType
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Rows, read, write
 from txconsul.endpoints.acl import filters as acl_filters
@@ -24,7 +25,16 @@ from txconsul.records.mesh.virtual_ip import (
     ServiceName,
     ServiceVirtualIP,
 )
-from txconsul.state.db.watches import instances_of_kind, mesh, service_names, table, virtual_ip
+from txconsul.state.db.watches import (
+    Key,
+    config_entries,
+    config_entry,
+    instances_of_kind,
+    mesh,
+    service_names,
+    table,
+    virtual_ip,
+)
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -61,10 +71,17 @@ def gateway_services(
     return index, authorizer.filter_readable(links, acl_filters.gateway_service)
 
 
+def _gateway_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
+    """A wildcard includes a service because of its instances, or of the destination in its defaults."""
+    kind, name = request.service_kind, request.service_name
+    return config_entries(kind), instances_of_kind(kind), mesh(name), config_entry("service-defaults", name)
+
+
 @read(
     "Internal.ServiceGateways",
     ServiceSpecificRequest,
-    lambda request: (table("config-entries"), instances_of_kind(request.service_kind), mesh(request.service_name)),
+    _gateway_watch_keys,
+    cached_as=CachedType("service-gateways"),
     reply=Rows("Nodes", CheckServiceNode, True),
 )
 def service_gateways(

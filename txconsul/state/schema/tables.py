@@ -40,6 +40,7 @@ from txconsul.state.schema.expiring_keys import ExpiringKeys
 from txconsul.state.schema.gateways import ANY, TERMINATING, Gateways, linked_services
 from txconsul.state.schema.names import PEER, mesh_name, upstream_names
 from txconsul.state.schema.service_tags import ServiceTags
+from txconsul.state.schema.upstream_names import UpstreamNames
 from txconsul.state.schema.usage import Usage
 
 #: The type of a check that shows whether a session with a certain name exists.
@@ -206,6 +207,7 @@ class Tables:
         self.chain_summaries = ChainSummaries(self.config_entries.rows)
         self.config_entries.follow(self.chain_summaries)
         self.gateways = Gateways(self)
+        self.upstream_names = UpstreamNames(self.services, self.virtual_ips, self.config_entries, self.note)
         self.ca_roots: Table[str, CARoot] = Table(
             "connect-ca-roots", journal, touches=lambda key, before, after: (("table", "connect-ca-roots"),)
         )
