@@ -73,6 +73,7 @@ from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
 from txconsul.api.request_dispatch import API
+from txconsul.dns.server import DNSServer
 from txconsul.door.agent_context import AgentContext
 from txconsul.driver import TimeSlicer
 from txconsul.interfaces import INetwork
@@ -83,6 +84,7 @@ from txconsul.storage.file_writer import FileWriter
 
 if TYPE_CHECKING:
     from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
+    from txconsul.agent.public_grpc import PublicServices
     from txconsul.agent.server.delegate import ServerDelegate
     from txconsul.agent.server.server import Server
 
@@ -484,6 +486,7 @@ class AgentParts(MultiService, ABC):
                 self._clock,
                 self.context.authorizer,
             ),
+            grpc_services=self._make_grpc_services,
             server=self.server.context if configuration.server else None,
             tls=self.tls,
             grpc_tls=self._grpc_tls,
@@ -491,6 +494,11 @@ class AgentParts(MultiService, ABC):
             log=self._introspection.log,
             auditing=self._auditing,
         )
+
+    def _make_grpc_services(self, dns: DNSServer) -> PublicServices:
+        from txconsul.agent.public_grpc import PublicServices
+
+        return PublicServices(self.door, self.context, dns, self.server if self._configuration.server else None)
 
     def _make_registrations(self) -> Registrations:
         configuration = self._configuration

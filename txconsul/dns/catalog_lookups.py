@@ -44,8 +44,6 @@ Read = tuple[str, Record]
 #: The instances of a service, healthy or not. They are shared, and nobody may change them.
 Instances = Sequence[CheckServiceNode]
 
-_CONTEXT = Context(source="dns")
-
 #: A read that is further behind the leader than this is counted as stale, as in Consul.
 STALE_SECONDS = 5.0
 
@@ -91,7 +89,7 @@ class Reader:
     """
     Reads the catalog as the settings say.
 
-    @ivar options: of all reads.
+    @ivar options: of all reads; C{context} has their token.
     """
 
     def __init__(self, door: IDoor, settings: DNSSettings, stale_reads: Counter, seconds: Callable[[], float]) -> None:
@@ -102,6 +100,7 @@ class Reader:
         self.door = door
         self.settings = settings
         self.options = _read_options(settings)
+        self.context = Context(source="dns")
         self.missing = MissingMethods(seconds)
         self._stale_reads = stale_reads
 
@@ -114,7 +113,7 @@ class Reader:
         @return: the response if it is of this agent's present state or cache; else a Deferred.
         @raise TxconsulError: see L{ICaller}.
         """
-        result = self.door.call(method.name, request, _CONTEXT)
+        result = self.door.call(method.name, request, self.context)
         if type(result) is Deferred:
             return result.addCallback(self._check_age, method, request)
         return self._check_age(result, method, request)
@@ -124,7 +123,7 @@ class Reader:
     ) -> ReadResponse[Value] | Deferred[ReadResponse[Value]]:
         if response.last_contact > self.settings.max_stale and self.settings.allow_stale:
             request = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
-            return maybeDeferred(self.door.call, method.name, request, _CONTEXT)
+            return maybeDeferred(self.door.call, method.name, request, self.context)
         if response.last_contact > STALE_SECONDS:
             self._stale_reads.add()
         return response
@@ -265,7 +264,7 @@ class Lookups:
         if name == self._settings.datacenter:
             return True
         self.is_cacheable = False
-        names = self._reader.door.call(reads.datacenters.name, DCSpecificRequest(), _CONTEXT)
+        names = self._reader.door.call(reads.datacenters.name, DCSpecificRequest(), self._reader.context)
         return name in (await names if isinstance(names, Deferred) else names)
 
     async def has_names_below(self, lookup: ParsedName, datacenter: str) -> bool:

@@ -8,6 +8,7 @@ available at once is never a Deferred.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from copy import copy
 from random import Random
 from typing import Any, TypeVar
 
@@ -49,6 +50,7 @@ from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.query import Context
 
 #: Open TCP connections: each needs a file descriptor.
 CONNECTIONS_MAX = 1024
@@ -117,6 +119,14 @@ class DNSServer:
         self._reader = Reader(self._door, settings, self.times.stale, self._now_utc)
         self._responder = Responder(self._reader, self._rng, self._now_utc, resolve)
         self._watches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
+
+    def with_token(self, token: str) -> DNSServer:
+        """A server for one query that has a token of its own. It shares no cached response with other queries."""
+        server = copy(self)
+        server.cache, server._watches = AnswerCache(self._door), False
+        server._reader = copy(self._reader)
+        server._reader.context = Context(token=token, source="dns")
+        return server
 
     def datagrams(self) -> DatagramProtocol:
         """A protocol for UDP; each address needs its own."""

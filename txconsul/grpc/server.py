@@ -85,6 +85,7 @@ class Status(IntEnum):
 
     OK = 0
     INVALID_ARGUMENT = 3
+    NOT_FOUND = 5
     PERMISSION_DENIED = 7
     RESOURCE_EXHAUSTED = 8
     FAILED_PRECONDITION = 9
@@ -92,6 +93,15 @@ class Status(IntEnum):
     UNIMPLEMENTED = 12
     INTERNAL = 13
     UNAVAILABLE = 14
+    UNAUTHENTICATED = 16
+
+
+class StatusError(TxconsulError):
+    """An error that names its gRPC status, C{code}."""
+
+    def __init__(self, code: Status, text: str) -> None:
+        super().__init__(text)
+        self.code = code
 
 
 class Aborted(Unavailable):
@@ -213,6 +223,11 @@ class Stream(HTTP2Stream):
         self.ending: tuple[Status, str] | None = None
         self._connection = connection
 
+    @property
+    def host(self) -> str:
+        """The address of the client, without its port."""
+        return self._connection.host
+
     def wake(self) -> None:
         """Send the messages that have become available, as far as flow control allows."""
         self._connection.send(self)
@@ -233,11 +248,13 @@ class Stream(HTTP2Stream):
 
     def fail(self, error: BaseException) -> None:
         """End the call with the status of an error."""
-        if isinstance(error, TxconsulError):
+        if isinstance(error, StatusError):
+            self.end(error.code, str(error))
+        elif isinstance(error, TxconsulError):
             self.end(next(status for kind, status in _STATUSES if isinstance(error, kind)), str(error))
-            return
-        _log.failure("gRPC call of {path} failed", Failure(error), path=self.path)
-        self.end(Status.INTERNAL, TxconsulError.text)
+        else:
+            _log.failure("gRPC call of {path} failed", Failure(error), path=self.path)
+            self.end(Status.INTERNAL, TxconsulError.text)
 
 
 @implementer(IPushProducer)
@@ -248,7 +265,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         super().__init__(is_client=False)
         self._server = server
         self._peer = peer
-        self._host = host_of(peer)
+        self.host = host_of(peer)
         self._last_number = 0
         #: The streams that may have more to send when the connection accepts it, in the order of their turns.
         self._blocked: dict[Stream, None] = {}
@@ -314,7 +331,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
 
     def on_violation(self, error: PeerMisbehaved) -> None:
         self._server.warnings.warn(
-            (self._host, "gRPC"), "gRPC with {peer}: {what}", peer=format_address(self._peer), what=str(error)
+            (self.host, "gRPC"), "gRPC with {peer}: {what}", peer=format_address(self._peer), what=str(error)
         )
 
     def on_going_away(self, code: int) -> None:
@@ -349,7 +366,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         self.acknowledge(stream, size)
         if stream.ending is None and data:
             stream.request += data
-            if not self._server.held.take(self._host, len(data)):
+            if not self._server.held.take(self.host, len(data)):
                 stream.end(Status.RESOURCE_EXHAUSTED, "too many incomplete requests")
             elif len(stream.request) > REQUEST_BYTES_MAX:
                 stream.end(Status.RESOURCE_EXHAUSTED, f"the request has more than {REQUEST_BYTES_MAX} bytes")
@@ -387,9 +404,14 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
             stream.end(Status.INTERNAL, "expected one message without compression")
             return
         try:
-            stream.responses = self._server.methods[stream.path](request[PREFIX_BYTES:], stream)
+            responses = self._server.methods[stream.path](request[PREFIX_BYTES:], stream)
         except Exception as error:
             stream.fail(error)
+            return
+        if stream.number not in self.streams:  # the method has ended the call
+            responses.stop()
+            return
+        stream.responses = responses
         stream.metadata = _NO_METADATA
         self.send(stream)
 
@@ -398,7 +420,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         request = bytes(stream.request)
         if request:
             stream.request.clear()
-            self._server.held.give(self._host, len(request))
+            self._server.held.give(self.host, len(request))
         return request
 
     def _remove_stream(self, stream: Stream) -> None:

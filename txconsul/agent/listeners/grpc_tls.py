@@ -43,11 +43,16 @@ class _Service(NamedTuple):
 
 @implementer(IOpenSSLServerConnectionCreator)
 class GRPCTLSPort:
-    """The gRPC port with TLS. It is open while it serves Envoys or cluster peers."""
+    """
+    The gRPC port with TLS. It is open while it serves Envoys or cluster peers.
+
+    @ivar fallback: while the port is open only for peers, this serves clients that do not ask for the peers' name.
+    """
 
     def __init__(self, configuration: Configuration, network: INetwork) -> None:
         self._addresses = configuration.grpc_tls_addresses
         self.clock = network.clock
+        self.fallback: GRPCServer | None = None
         self._envoys: _Service | None = None
         self._peers: _Service | None = None
         self._ports = Ports(network, configuration)
@@ -80,7 +85,7 @@ class GRPCTLSPort:
 
     async def end_envoys(self) -> None:
         """Accept no more Envoys. Their connections stay open."""
-        self._envoys = None
+        self._envoys = self.fallback = None
         await self._close_unused()
 
     def envoy_options(self, configuration: Configuration, issued: Identity) -> CertificateOptions:
@@ -134,10 +139,11 @@ class GRPCTLSPort:
 
     def server_for(self, connection: SSL.Connection) -> GRPCServer | None:
         """The server for a client whose handshake is done; None if it has ended meanwhile."""
-        peers, envoys = self._peers, self._envoys
-        if peers is not None and (envoys is None or connection.get_servername() == peers.name):
+        peers = self._peers
+        others = self.fallback if self._envoys is None else self._envoys.grpc
+        if peers is not None and (others is None or connection.get_servername() == peers.name):
             return peers.grpc
-        return None if envoys is None else envoys.grpc
+        return others
 
 
 class _AfterTLS(Factory):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from cryptography.x509 import Certificate
@@ -46,6 +46,7 @@ from txconsul.records.operator.doctor import RequestCounts
 if TYPE_CHECKING:
     from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
     from txconsul.agent.mesh.xds_server import XDSServer
+    from txconsul.agent.public_grpc import PublicServices
     from txconsul.door.server_context import ServerContext
 
 #: Seconds for pending responses when the agent stops.
@@ -58,7 +59,7 @@ class Listeners:
     """
     The listeners of one agent. They are opened when the agent is ready, and closed before it stops.
 
-    @ivar dns: the DNS server; None before it listens, and without a DNS port.
+    @ivar dns: the DNS server; None before it listens, and without a port for DNS or gRPC.
     """
 
     _logger = Logger("txconsul.agent")
@@ -73,6 +74,7 @@ class Listeners:
         ports_network: INetwork,
         dns_door: IDoor,
         proxies: ProxySources,
+        grpc_services: Callable[[DNSServer], PublicServices],
         server: ServerContext | None,
         tls: InternalTLS,
         grpc_tls: GRPCTLSPort,
@@ -84,6 +86,7 @@ class Listeners:
         @param ports_network: has the ports; C{network} reaches DNS recursors.
         @param dns_door: handles the queries of the DNS server.
         @param proxies: the data for the xDS server.
+        @param grpc_services: makes the other services of the gRPC ports.
         @param server: has the certificate authority; None in a client agent.
         @param tls: has the certificate that the servers issued for this client.
         @param grpc_tls: the port for Envoys with TLS.
@@ -98,6 +101,7 @@ class Listeners:
         self._proxies = proxies
         self._tls = tls
         self._server = server
+        self._grpc_services = grpc_services
         self._grpc_tls = grpc_tls
         self._metrics = metrics
         self._log = log
@@ -136,33 +140,40 @@ class Listeners:
             secure = wrap(self._https, http, self._network.clock)
             for address in wildcard_last(config.https_addresses):
                 await self._ports.listen("HTTPS", address, secure)
-        if config.grpc_addresses or serves_envoys(config):
-            self._envoys = self._make_xds_server()
+        has_grpc = bool(config.grpc_addresses) or serves_envoys(config)
+        if not has_grpc and not config.dns_addresses:
+            return
+        self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._environment)
+        if has_grpc:
+            self._envoys = self._make_xds_server(self.dns)
             for address in wildcard_last(config.grpc_addresses):
                 await self._ports.listen("Envoy (gRPC)", address, self._envoys)
             if serves_envoys(config):
                 await self._serve_envoys_with_tls(self._envoys)
+            elif config.acl.enabled and config.acl.default_policy == "deny" and not config.tls.grpc.verify_incoming:
+                self._grpc_tls.fallback = self._envoys.grpc  # as in Consul; otherwise peers could do everything
         if config.dns_addresses:
-            self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._environment)
             udp = datagram_addresses(config.dns_addresses, config.client_addresses, config.ports.dns)
             for address in wildcard_last(udp):
                 await self._ports.datagrams("DNS", address, self.dns.datagrams())
             for address in wildcard_last(config.dns_addresses):
                 await self._ports.listen("DNS", address, self.dns.streams)
 
-    def _make_xds_server(self) -> XDSServer:
+    def _make_xds_server(self, dns: DNSServer) -> XDSServer:
         """Only an agent with a gRPC port loads the code for Envoys."""
         from txconsul.agent.mesh.xds_server import XDSServer
         from txconsul.grpc.server import Keepalive
 
         config = self._configuration
-        return XDSServer(
+        server = XDSServer(
             self._proxies,
             self._network.clock,
             self._metrics,
             updates_per_second=config.xds_updates_per_second,
             keepalive=Keepalive(config.performance.grpc_keepalive_interval, config.performance.grpc_keepalive_timeout),
         )
+        self._grpc_services(dns).add_to(server.grpc)
+        return server
 
     async def _serve_envoys_with_tls(self, envoys: XDSServer) -> None:
         """

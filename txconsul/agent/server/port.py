@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.grpc_services.forwarded import forwarded_methods
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server.server import Server
 from txconsul.api.body_limits import BODY_BYTES_MAX
@@ -136,7 +137,7 @@ class OwnPort(Service):
         self.port.protocols[FirstByte.TLS_INSECURE] = calls_without_certificate.single
         self._calls = [calls, calls_without_certificate]
         SnapshotServer(self._network.clock, door, self.port.warnings).register(self.port)
-        grpc = GRPCMethods(door).methods
+        grpc = GRPCMethods(door).methods | forwarded_methods(door, server.context)
         if self._configuration.enable_streaming:
             grpc = {**grpc, **HealthSubscriptions(door, server.context).methods}
         self.port.protocols[FirstByte.GRPC] = GRPCServer(

@@ -1,0 +1,1 @@
+The gRPC ports serve what Consul Dataplane and Consul on Kubernetes need: logins, the list of servers, bootstrap parameters, DNS, and certificates.

@@ -1,0 +1,56 @@
+"""The gRPC ports of a server with cluster peers."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode
+from typing import Any
+
+from tests.agent.grpc_services.calling import ROOT, TLS_PORT, GRPCTestCase
+from tests.agent.grpc_services.messages import EXCHANGE, FEATURES
+from txconsul.grpc.server import Status
+from txconsul.net.dialing import OutgoingTLS, TLSOptions
+from txconsul.net.tls.certificates import Identity, certificates
+
+
+class PeerTests(GRPCTestCase):
+    """A server without C{tls.grpc}, whose port with TLS is open for a peer."""
+
+    def peering_token(self, **acl: Any) -> Any:
+        """Start the server, and return the content of a peering token."""
+        self.start(1, 0, acl=acl)
+        token = self.http("POST", "peering/token", {"PeerName": "two"})["PeeringToken"]
+        self.cluster.advance(1)
+        return json.loads(b64decode(token))
+
+    def use_tls(self, token: Any, name: str | None) -> None:
+        """Ask for this server name in the next calls."""
+        trusted = OutgoingTLS(Identity(trusted=certificates("".join(token["CA"]).encode())), now=1_700_002_000)
+        self.tls = TLSOptions(trusted, name, protocols=(b"h2",))
+
+    def test_withoutTLS(self) -> None:
+        """As in Consul, the service for peers is also at the port without TLS."""
+        token = self.peering_token()
+        self.assertStatus(
+            Status.PERMISSION_DENIED, self.leader, EXCHANGE, peer_id=token["PeerID"], establishment_secret="x"
+        )
+        secret = token["EstablishmentSecret"]
+        self.assertTrue(
+            self.call(self.leader, EXCHANGE, peer_id=token["PeerID"], establishment_secret=secret).stream_secret
+        )
+
+    def test_peers(self) -> None:
+        """A client that asks for the peers' name gets no other service."""
+        token = self.peering_token()
+        self.use_tls(token, token["ServerName"])
+        self.assertStatus(Status.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=TLS_PORT)
+
+    def test_others(self) -> None:
+        """Other clients get the public services."""
+        self.use_tls(self.peering_token(), None)
+        self.call(self.leader, FEATURES, ROOT, port=TLS_PORT)
+
+    def test_othersWithDefaultAllow(self) -> None:
+        """They do not if anybody could use them."""
+        self.use_tls(self.peering_token(default_policy="allow"), None)
+        self.assertStatus(Status.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=TLS_PORT)

@@ -1,0 +1,48 @@
+"""Put together the services of an agent's gRPC ports. Only an agent with such a port loads this."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from txconsul.agent.grpc_services.dataplane import DataplaneService
+from txconsul.agent.grpc_services.dns import dns_methods
+from txconsul.agent.grpc_services.forwarded import forwarded_methods
+from txconsul.agent.grpc_services.server_discovery import ServerDiscoveryService
+from txconsul.dns.server import DNSServer
+from txconsul.door.door_context import DoorContext
+from txconsul.door.rate_limits import RateLimiter
+from txconsul.grpc.server import Converse, GRPCServer
+from txconsul.rpc_api.grpc_methods import GRPCMethods
+
+if TYPE_CHECKING:
+    from txconsul.agent.server.server import Server
+
+
+class PublicServices:
+    """The methods of C{ports.grpc} and C{ports.grpc_tls}. As in Consul, only servers have those for dataplanes."""
+
+    def __init__(self, door: RateLimiter, agent: DoorContext, dns: DNSServer, server: Server | None) -> None:
+        """@param server: None in a client agent."""
+        internal = GRPCMethods(door).methods
+        self._methods = {path: serve for path, serve in internal.items() if ".ConfigEntryService/" in path}
+        self._methods |= forwarded_methods(door, agent) | dns_methods(dns)
+        self._conversations: dict[str, Converse] = {}
+        if server is not None:
+            self._add_methods_of_server(door, server)
+
+    def _add_methods_of_server(self, door: RateLimiter, server: Server) -> None:
+        from txconsul.agent.server.cluster_peering_port import serve_secret_exchange
+        from txconsul.leader.peering.connections import STREAM
+        from txconsul.leader.peering.tokens import EXCHANGE
+
+        self._methods |= DataplaneService(door, server.context).methods()
+        self._methods |= ServerDiscoveryService(server.context).methods()
+        if server.mesh.peers is not None:
+            self._methods[EXCHANGE] = partial(serve_secret_exchange, door)
+            self._conversations[STREAM] = server.mesh.peers.accept
+
+    def add_to(self, grpc: GRPCServer) -> None:
+        """Serve these methods beside those of a gRPC server."""
+        grpc.methods = {**grpc.methods, **self._methods}
+        grpc.conversations = {**grpc.conversations, **self._conversations}
