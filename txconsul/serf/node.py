@@ -109,7 +109,7 @@ class SerfNode:
             keyring,
             home=lambda: self.swim.me.address,
             tags=lambda: self._tags,
-            send=lambda to, message: self.swim.send_user(to, message),
+            send=lambda to, message, name: self.swim.send_user(to, message, name),
             emit=self._emit,
             later=self._alarms.set,
         )
@@ -218,14 +218,15 @@ class SerfNode:
             seen.clock.witness(time)
             seen.minimum = time + 1
 
-    def join(self, address: Address, now: float, *, ignore_old: bool = False) -> int:
+    def join(self, address: Address, now: float, *, ignore_old: bool = False, name: str = "") -> int:
         """
         Join the pool of the node at an address.
 
         @param ignore_old: do not report events from before the join.
+        @param name: of that node, if it is known.
         @return: a number; L{Joined} reports the result with it.
         """
-        number = self.swim.exchange(address, now, join=True)
+        number = self.swim.exchange(address, now, join=True, name=name)
         self._joining[number] = ignore_old
         self._handle_swim_outputs(now)
         return number
@@ -441,7 +442,7 @@ class SerfNode:
         try:
             if raw[:1] == bytes([Kind.RELAY]):
                 header, inner = read_relay(raw)
-                self.swim.send_user((header.dest_addr.ip, header.dest_addr.port), inner)
+                self.swim.send_user((header.dest_addr.ip, header.dest_addr.port), inner, header.dest_name)
                 return
             message = read_any(raw)
         except BadSerfMessage as error:
@@ -507,7 +508,7 @@ class SerfNode:
             return
         member = self.members.get(self._random.choice(failed))
         if member is not None:
-            self.swim.exchange(member.address, now, join=True)
+            self.swim.exchange(member.address, now, join=True, name=member.name)
 
     def _check_queues(self, now: float) -> None:
         self._alarms.set(now + self.settings.queue_check_interval, self._check_queues)

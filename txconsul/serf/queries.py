@@ -64,13 +64,13 @@ class Queries:
         *,
         home: Callable[[], Address],
         tags: Callable[[], Mapping[str, str]],
-        send: Callable[[Address, bytes], None],
+        send: Callable[[Address, bytes, str], None],
         emit: Callable[[Event | Problem], None],
         later: Callable[[float, Callable[[float], object]], None],
     ) -> None:
         """
         @param name: this node's name; C{home} returns its address, C{tags} its tags.
-        @param send: sends a Serf message to one member.
+        @param send: sends a Serf message to the member with an address and a name.
         @param emit: receives the outputs.
         @param later: calls a function at a given time.
         """
@@ -217,7 +217,7 @@ class Queries:
             self.receive_response(response, now)
             return
         raw = write(response)
-        self._send(to, raw)
+        self._send(to, raw, query.source_node)
         factor = query.relay_factor
         if not factor or len(self._members) < factor + 1:
             return
@@ -227,7 +227,7 @@ class Queries:
             return
         others = [member for member in self._members if member.status is Status.ALIVE and member.name != self._name]
         for member in self._random.sample(others, min(factor, len(others))):
-            self._send(member.address, relayed)
+            self._send(member.address, relayed, member.name)
 
     def _end_query(self, key: tuple[int, int]) -> None:
         del self._running[key]

@@ -171,14 +171,15 @@ class SwimNode:
         """How many messages about members are queued."""
         return len(self.membership.broadcasts)
 
-    def exchange(self, to: Address, now: float, *, join: bool) -> int:
+    def exchange(self, to: Address, now: float, *, join: bool, name: str = "") -> int:
         """
         Start a push/pull with the node at this address. A node joins a pool in this way.
 
+        @param name: of that node, here and in the methods that send: see L{Send}.
         @return: a number; L{Exchanged} reports the result with it.
         """
         message = PushPull(join, self._states(), self.delegate.local_state(join))
-        number = self.request(to, message, now + self.timing.stream_timeout)
+        number = self.request(to, message, now + self.timing.stream_timeout, name=name)
         self._exchanges[number] = (to, join)
         return number
 
@@ -199,9 +200,9 @@ class SwimNode:
         self.membership.leave(now, token)
         self.schedule_gossip(now)
 
-    def send_user(self, to: Address, payload: bytes) -> None:
+    def send_user(self, to: Address, payload: bytes, name: str = "") -> None:
         """Send a user message to one member, in a packet that may be lost."""
-        self.send(to, write_message(User(payload=payload)))
+        self.send(to, write_message(User(payload=payload)), name)
 
     def send_user_reliably(self, to: Address, payload: bytes, now: float) -> None:
         """Send a user message to one member, over a stream."""
@@ -308,14 +309,14 @@ class SwimNode:
         for member in self.random_members(self.timing.gossip_nodes, is_receiver):
             messages = self._take_broadcasts(self._room)
             for data in _packets(messages):
-                self.emit(Send(member.address, data, member.verifies_checksums))
+                self.emit(Send(member.address, data, member.verifies_checksums, member.name))
             if not messages:
                 break
 
     def _push_pull(self, now: float) -> None:
         self._schedule_push_pull(now)
         for member in self.random_members(1, lambda member: member.state is State.ALIVE and member.name != self.name):
-            self.exchange(member.address, now, join=False)
+            self.exchange(member.address, now, join=False, name=member.name)
 
     def _start_merge(self, remote: PushPull, exchange: Exchanged | None, now: float) -> None:
         """
@@ -359,11 +360,11 @@ class SwimNode:
     def _states(self) -> list[NodeState]:
         return [member.node_state() for member in self.members]
 
-    def send(self, to: Address, message: bytes) -> None:
+    def send(self, to: Address, message: bytes, name: str = "") -> None:
         """Send a message in a packet, filled up with broadcasts."""
         others = self._take_broadcasts(self._room - _PART_BYTES - len(message))
         for data in _packets([message, *others]):
-            self.emit(Send(to, data, False))
+            self.emit(Send(to, data, False, name))
 
     def _take_broadcasts(self, room: int) -> list[bytes]:
         """Return broadcasts that fit into C{room} bytes: membership messages first, then those of the layer above."""
@@ -377,14 +378,16 @@ class SwimNode:
             messages += self.delegate.broadcasts(_PART_BYTES, room)
         return messages
 
-    def request(self, to: Address, message: StreamMessage, deadline: float, *, wants_answer: bool = True) -> int:
+    def request(
+        self, to: Address, message: StreamMessage, deadline: float, *, wants_answer: bool = True, name: str = ""
+    ) -> int:
         """
         Send a message on a stream of its own.
 
         @return: the number of the request.
         """
         self._requests += 1
-        self.emit(Request(self._requests, to, message, deadline, wants_answer))
+        self.emit(Request(self._requests, to, message, deadline, wants_answer, name))
         return self._requests
 
     # ---- helpers ----

@@ -27,11 +27,13 @@ class Send(NamedTuple):
 
     @ivar data: a message or a compound, not yet encrypted.
     @ivar checksum: whether the receiver verifies checksums.
+    @ivar name: of the receiver; empty if it is not known. Members in different networks may have the same address.
     """
 
     to: Address
     data: bytes
     checksum: bool
+    name: str = ""
 
 
 class Request(NamedTuple):
@@ -40,6 +42,7 @@ class Request(NamedTuple):
 
     @ivar deadline: when to give up.
     @ivar wants_answer: False for a user message, which is done once it is sent.
+    @ivar name: as in L{Send}.
     """
 
     number: int
@@ -47,6 +50,7 @@ class Request(NamedTuple):
     message: StreamMessage
     deadline: float
     wants_answer: bool
+    name: str = ""
 
 
 class MemberChanged(NamedTuple):

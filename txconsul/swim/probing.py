@@ -66,10 +66,12 @@ class Relay(NamedTuple):
 
     @ivar requester: the address of that member.
     @ivar number: its own sequence number.
+    @ivar name: its name.
     """
 
     requester: Address
     number: int
+    name: str
 
 
 class Prober:
@@ -136,11 +138,12 @@ class Prober:
         node.counts["degraded.probe"] += node.health_score > 0
         ping = write_message(self._ping(number, member.name))
         if member.state is State.ALIVE:
-            node.send(member.address, ping)
+            node.send(member.address, ping, member.name)
         else:
             # Send the suspicion along, so that the member can refute it at once (Lifeguard's buddy system).
             suspicion = Suspect(from_=node.name, incarnation=member.incarnation, node=member.name)
-            node.emit(Send(member.address, compound([ping, write_message(suspicion)]), member.verifies_checksums))
+            both = compound([ping, write_message(suspicion)])
+            node.emit(Send(member.address, both, member.verifies_checksums, member.name))
         node.alarms.set(now + timing.probe_timeout, lambda later: self._probe_indirectly(probe, later))
         node.alarms.set(deadline, lambda later: self._end(probe, later))
 
@@ -167,9 +170,11 @@ class Prober:
                 source_port=me.port,
                 target=member.addr,
             )
-            node.send(helper.address, write_message(request))
+            node.send(helper.address, write_message(request), helper.name)
         if not node.timing.disable_tcp_pings and member.protocol_max >= _STREAM_PINGS and probe.deadline > now:
-            number = node.request(member.address, self._ping(probe.number, member.name), probe.deadline)
+            number = node.request(
+                member.address, self._ping(probe.number, member.name), probe.deadline, name=member.name
+            )
             self._stream_pings[number] = probe
 
     def on_stream_response(self, number: int, response: StreamMessage | None) -> None:
@@ -196,7 +201,7 @@ class Prober:
             return
         relay = self._relays.pop(ack.seq_no, None)
         if relay is not None:
-            node.send(relay.requester, write_message(Ack(seq_no=relay.number)))
+            node.send(relay.requester, write_message(Ack(seq_no=relay.number)), relay.name)
 
     def on_nack(self, nack: Nack) -> None:
         """A helper got no response, either."""
@@ -228,15 +233,17 @@ class Prober:
         if ping.node not in ("", node.name):
             node.emit(Problem(f"Ignored a ping for another node={ping.node}", False))
             return
-        node.send(_source(ping, sender), write_message(Ack(payload=node.delegate.ack_payload(), seq_no=ping.seq_no)))
+        ack = Ack(payload=node.delegate.ack_payload(), seq_no=ping.seq_no)
+        node.send(_source(ping, sender), write_message(ack), ping.source_node)
 
     def on_indirect_ping(self, request: IndirectPing, sender: Address, now: float) -> None:
         """Ping the target for another member."""
         if len(self._relays) >= RELAYS_MAX:
             return
         node, number = self._node, self._next_sequence()
-        self._relays[number] = Relay(_source(request, sender), request.seq_no)
-        node.send((request.target, request.port or node.me.port), write_message(self._ping(number, request.node)))
+        self._relays[number] = Relay(_source(request, sender), request.seq_no, request.source_node)
+        ping = write_message(self._ping(number, request.node))
+        node.send((request.target, request.port or node.me.port), ping, request.node)
         if request.nack:
             node.alarms.set(now + node.timing.probe_timeout * _NACK_SHARE, lambda _: self._send_nack(number))
         # A late response is still useful to a member with a longer timeout.
@@ -245,7 +252,7 @@ class Prober:
     def _send_nack(self, number: int) -> None:
         relay = self._relays.get(number)
         if relay is not None:
-            self._node.send(relay.requester, write_message(Nack(seq_no=relay.number)))
+            self._node.send(relay.requester, write_message(Nack(seq_no=relay.number)), relay.name)
 
     def _ping(self, number: int, name: str) -> Ping:
         me = self._node.me
