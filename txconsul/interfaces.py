@@ -19,6 +19,7 @@ __all__ = [
     "ICheck",
     "ICheckKind",
     "ILogStore",
+    "IMemberTransport",
     "IMetricExporter",
     "IMetricExporterFactory",
     "IMetricSink",
@@ -27,6 +28,7 @@ __all__ = [
     "IRaftStoreProvider",
     "IRaftTransport",
     "ISecureNetwork",
+    "IServerNetwork",
     "ISnapshotReceiver",
     "ISnapshotSink",
     "ISnapshotStore",
@@ -111,6 +113,30 @@ class IQueuedDatagramTransport(Interface):
 
         @return: the seconds that this datagram, and the last one sent to that address, have waited in the two agents.
         """
+
+
+class IMemberTransport(Interface):
+    """
+    Optional, for the C{transport} that L{INetwork.datagrams} gives to gossip: it finds members by their names, since
+    members in different networks may have the same address. Gossip then sends only with these two methods. A name is
+    C{NODE.DATACENTER} in the WAN pool, and empty if it is not known.
+    """
+
+    def write_to_member(name, data, address):
+        """Send a datagram, which may get lost. @param address: the member's C{(host, port)}."""
+
+    def connect_to_member(name, description, factory):
+        """Like L{INetwork.connect}."""
+
+
+class IServerNetwork(INetwork):
+    """
+    A network for calls to other datacenters that finds servers by their names. It does the TLS itself, and the server
+    port learns the protocol by ALPN, not from a first byte.
+    """
+
+    def connect_to_server(node, datacenter, alpn, factory):
+        """Like L{INetwork.connect}. The protocol is connected when the server's certificate is verified."""
 
 
 class ITransportProvider(Interface):

@@ -1,5 +1,6 @@
 """The transports that come with txconsul."""
 
+from txconsul.transports.mesh_gateway.provider import MeshGatewayTransport
 from txconsul.transports.providers import DirectTransport, TwistedTransport
 from txconsul.transports.proxy.provider import ProxyTransport
 from txconsul.transports.tls.provider import TLSTransport
@@ -8,3 +9,4 @@ direct = DirectTransport()
 twisted = TwistedTransport()
 tls = TLSTransport()
 proxy = ProxyTransport()
+mesh_gateway = MeshGatewayTransport()

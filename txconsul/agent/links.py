@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from zope.interface import Invalid
@@ -55,6 +55,7 @@ def make_links(
     tls: AgentTLS,
     metrics: IMetricSink,
     server_at: Callable[[str, int], ServerName | None] = lambda host, port: None,
+    gateways_to: Callable[[str], Sequence[tuple[str, int]]] = lambda datacenter: (),
 ) -> Links:
     """
     Ask the configured transports for their networks. Nothing is opened.
@@ -84,6 +85,7 @@ def make_links(
             server_at=server_at,
             advertised=None if advertise is None else (advertise.host, advertise.port),
             allowed_networks=tuple(allowed),
+            gateways_to=gateways_to,
         )
         try:
             networks.append(_make_network(configuration, providers[link], below, context))

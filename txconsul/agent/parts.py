@@ -86,6 +86,7 @@ if TYPE_CHECKING:
     from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
     from txconsul.agent.public_grpc import PublicServices
     from txconsul.agent.server.delegate import ServerDelegate
+    from txconsul.agent.server.gateway_federation import GatewayFederation
     from txconsul.agent.server.server import Server
 
 
@@ -149,7 +150,9 @@ class AgentParts(MultiService, ABC):
         self._rng = environment.fork_random()
         self.tls = InternalTLS(configuration)
         wan_servers = WANServers()
-        unlimited = make_links(configuration, network, self.tls, self._telemetry.metrics, wan_servers.server_at)
+        unlimited = make_links(
+            configuration, network, self.tls, self._telemetry.metrics, wan_servers.server_at, self._gateways_to
+        )
         self._links = links = Links(*map(network.with_same_limits, unlimited))
         self.pools = self._make_pools()
         if self.pools.wan is not None:
@@ -165,7 +168,7 @@ class AgentParts(MultiService, ABC):
             self.tls.outgoing,
             bind_address="" if is_wildcard(host) else host,
             network_to=lambda datacenter: (
-                links.rpc if datacenter in ("", configuration.datacenter) else links.wan_calls
+                links.rpc if datacenter in ("", configuration.datacenter) else unlimited.wan_calls
             ),
         )
         self.routing = self._make_routing()
@@ -205,6 +208,7 @@ class AgentParts(MultiService, ABC):
             MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, self._clock).setServiceParent(self)
         self.local = LocalState(configuration.check_update_interval, configuration.discard_check_output, self._rng)
         self._check_environment = check_environment(configuration, network)
+        self._federation = self._make_federation() if configuration.connect.enable_mesh_gateway_wan_federation else None
         self._running_checks = self._make_running_checks()
         self._service_entries = ServiceEntries(
             with_token(self.door, lambda: self.tokens.agent, acl),
@@ -256,6 +260,24 @@ class AgentParts(MultiService, ABC):
         )
         auto_encrypt.setServiceParent(self)
         return auto_encrypt
+
+    def _make_federation(self) -> GatewayFederation:
+        from txconsul.agent.server.gateway_federation import GatewayFederation
+
+        federation = GatewayFederation(
+            self._configuration,
+            self.server.store,
+            self.pools,
+            self._network,
+            self._check_environment.start,
+            self._environment.fork_random(),
+            self._failed,
+        )
+        federation.setServiceParent(self)
+        return federation
+
+    def _gateways_to(self, datacenter: str) -> list[tuple[str, int]]:
+        return [] if self._federation is None else self._federation.gateways_to(datacenter)
 
     def _make_catalog_sync(self) -> CatalogSync:
         return CatalogSync(

@@ -23,7 +23,7 @@ from txconsul.driver import Driver
 from txconsul.errors import Unavailable
 from txconsul.gossip.files import KeyringFile, SnapshotFile
 from txconsul.gossip.keys import KeyQueries
-from txconsul.gossip.protocol import GossipProtocol, addr_of, host_of, printable
+from txconsul.gossip.protocol import GossipProtocol, StreamFactory, addr_of, host_of, printable
 from txconsul.interfaces import INetwork
 from txconsul.serf import outputs as serf
 from txconsul.serf.coalesce import Coalescer, MemberCoalescer, UserEventCoalescer
@@ -55,6 +55,8 @@ class GossipPool(Service):
     @ivar counts: bytes of packets and streams, and streams, by memberlist's names: C{udp.sent}, C{udp.received},
         C{tcp.sent}, C{tcp.accept}, C{tcp.connect}.
     @ivar on_measured: called with the name of a metric and its new value: milliseconds, or the bytes of a message.
+    @ivar receive_packet: takes a packet that has arrived at another port, and its sender's host and port.
+    @ivar accept_stream: takes the peer's address of such a stream, and returns its protocol; None if it is refused.
     @ivar state_bytes: the size of the last state that was sent (C{local}) and received (C{remote}).
     """
 
@@ -122,6 +124,8 @@ class GossipPool(Service):
             allowed=allowed,
         )
         self.streams = self._protocol.streams
+        self.receive_packet = self._protocol.datagramReceived
+        self.accept_stream = StreamFactory(self._protocol).buildProtocol
         self.counts = self._protocol.counts
         self.state_bytes = self._protocol.state_bytes
         self.on_measured: Callable[[str, float], object] = lambda name, value: None
@@ -172,7 +176,7 @@ class GossipPool(Service):
             allows=self._protocol.allows,
             sent=lambda size: self.on_measured("serf.msgs.sent", size),
         )
-        node.swim.uses_udp = self._protocol.queues is None
+        node.swim.uses_udp = self._protocol.queues is None and self._protocol.by_name is None
         outputs: Mapping[type, Callable[[Any], object]] = {
             serf.MemberEvent: self._on_pool_event,
             serf.UserEventReceived: self._on_pool_event,
@@ -243,15 +247,16 @@ class GossipPool(Service):
 
     # ---- operations ----
 
-    def join(self, host: str, port: int, *, ignore_old: bool = False) -> Deferred[None]:
+    def join(self, host: str, port: int, *, ignore_old: bool = False, name: str = "") -> Deferred[None]:
         """
         Join the pool of the node at an address.
 
         @param host: an IP address.
         @param ignore_old: do not deliver events from before the join.
+        @param name: of that node, for a network that finds members by their names.
         @return: a Deferred that fires when the pool is joined, or fails with L{JoinFailed}.
         """
-        number = self.do(lambda node, now: node.join((addr_of(host), port), now, ignore_old=ignore_old))
+        number = self.do(lambda node, now: node.join((addr_of(host), port), now, ignore_old=ignore_old, name=name))
         joined = self._joins[number] = Deferred()
         return joined
 
@@ -334,7 +339,7 @@ class GossipPool(Service):
             if self.core.is_leaving:
                 return
             try:
-                yield self.join(host_of(addr), port)
+                yield self.join(host_of(addr), port, name=name)
             except JoinFailed as error:
                 _log.info("gossip: cannot rejoin through {name}: {error}", name=name, error=error)
             else:

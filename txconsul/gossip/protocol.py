@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Generator, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any
 
@@ -20,7 +20,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.driver import TimeSlicer
-from txconsul.interfaces import INetwork, IQueuedDatagramTransport
+from txconsul.interfaces import IMemberTransport, INetwork, IQueuedDatagramTransport
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import Target, factory_for
 from txconsul.net.interfaces import IStreamTransport
@@ -70,6 +70,7 @@ class GossipProtocol(DatagramProtocol):
     @ivar streams: the open streams.
     @ivar counts: see L{GossipPool<txconsul.gossip.pool.GossipPool>}, like C{state_bytes}.
     @ivar queues: the transport of packets if they travel over connections; None for UDP.
+    @ivar by_name: the transport of packets and streams if it finds members by their names; otherwise None.
     """
 
     noisy = False
@@ -95,6 +96,7 @@ class GossipProtocol(DatagramProtocol):
         self.counts: Counter[str] = Counter()
         self.state_bytes = {"local": 0, "remote": 0}
         self.queues: IQueuedDatagramTransport | None = None
+        self.by_name: IMemberTransport | None = None
         self._pool = pool
         self._network = network
         self._compress = compress
@@ -151,6 +153,7 @@ class GossipProtocol(DatagramProtocol):
 
     def startProtocol(self) -> None:
         self.queues = IQueuedDatagramTransport(self.transport, None)
+        self.by_name = IMemberTransport(self.transport, None)
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
         node, (host, port) = self._pool.node, addr[:2]
@@ -188,7 +191,10 @@ class GossipProtocol(DatagramProtocol):
             return
         self.counts["udp.sent"] += len(data)
         try:
-            self.transport.write(data, (host_of(addr), port))
+            if self.by_name is None:
+                self.transport.write(data, (host_of(addr), port))
+            else:
+                self.by_name.write_to_member(packet.name, data, (host_of(addr), port))
         except (OSError, InvalidAddressError, MessageLengthError) as error:
             # Members may announce unusable addresses: port 0, no route, another family. The packet counts as lost.
             _log.debug("gossip cannot send to {host}:{port}: {error}", host=host_of(addr), port=port, error=error)
@@ -236,7 +242,10 @@ class GossipProtocol(DatagramProtocol):
             self._push_pulls[request.number] = self.clock.seconds()
         description = Target(host_of(addr), port).description()
         outgoing = OutgoingStream(self, request, max(0.0, request.deadline - self.clock.seconds()))
-        self._network.connect(description, factory_for(lambda: outgoing)).addErrback(outgoing.connection_failed)
+        connect = (
+            self._network.connect if self.by_name is None else partial(self.by_name.connect_to_member, request.name)
+        )
+        connect(description, factory_for(lambda: outgoing)).addErrback(outgoing.connection_failed)
 
     def response_received(self, number: int, response: StreamMessage | None) -> None:
         """Pass the response to a request to the node. It is None if the request needs none."""

@@ -23,14 +23,14 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved, Unreachable
-from txconsul.interfaces import INetwork
+from txconsul.interfaces import INetwork, IServerNetwork
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import escape_argument, factory_for
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.transport import TLSTransport
-from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc.server_port_protocols import ALPN_NAMES, FirstByte
 
 #: Seconds within which a connection must be established (Consul's default dial timeout).
 DIAL_TIMEOUT = 10.0
@@ -89,6 +89,12 @@ class Dialer:
         @return: a Deferred firing when the protocol is connected, or failing with L{Unreachable}. With TLS, it fires
             when this side has verified the certificate of the other. The other side may still refuse this one later.
         """
+        network = self._network_to(peer.datacenter)
+        if IServerNetwork.providedBy(network):
+            connected: Deferred[object] = network.connect_to_server(
+                peer.name, peer.datacenter, ALPN_NAMES[kind], factory_for(lambda: protocol)
+            )
+            return connected.addCallbacks(lambda _: None, _raise_unreachable, errbackArgs=(peer.name, ""))
         host, separator, port = peer.address.rpartition(":")
         host = host.removeprefix("[").removesuffix("]")
         if not separator or not host or not port.isdigit():
@@ -106,9 +112,7 @@ class Dialer:
         description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
             description += f":bindAddress={escape_argument(self._bind_address)}"
-        connecting: Deferred[object] = self._network_to(peer.datacenter).connect(
-            description, factory_for(lambda: first)
-        )
+        connecting: Deferred[object] = network.connect(description, factory_for(lambda: first))
         if secured is not None:
             ready = secured.ready
             connecting.addErrback(secured.on_connect_failed).addCallback(lambda _: ready)

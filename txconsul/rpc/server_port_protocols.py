@@ -49,6 +49,17 @@ class FirstByte(IntEnum):
     FRAMES = 0x78
 
 
+#: The first byte of a TLS handshake. The servers of other datacenters begin with it if they come through mesh gateways.
+NATIVE_TLS = 22
+#: What they say by ALPN instead of a first byte.
+ALPN_NAMES = {
+    FirstByte.RPC: b"consul/rpc-single",
+    FirstByte.MULTIPLEX: b"consul/rpc-multi",
+    FirstByte.SNAPSHOT: b"consul/rpc-snapshot",
+    FirstByte.GRPC: b"consul/rpc-grpc",
+    FirstByte.FRAMES: b"txconsul-frames",
+}
+
 #: Makes the protocol for a connection from an address; None refuses it.
 Maker = Callable[[IAddress], IProtocol | None]
 #: Protocols that are only for servers.
@@ -93,6 +104,7 @@ class ServerPort(Factory):
     @ivar protocols: the protocol makers by first byte. Each component registers its own here; connections with other
         bytes are closed. The same makers are used inside TLS. The one for L{FirstByte.TLS_INSECURE} is only used inside
         TLS.
+    @ivar native_tls: makes the protocol of a connection that begins with L{NATIVE_TLS}; None refuses it.
     @ivar connections: the open connections.
     @ivar server_hosts: the IP addresses of the other servers. Their TLS handshakes do not wait behind those of client
         agents, so that a new leader can be elected while thousands of these reconnect.
@@ -114,6 +126,7 @@ class ServerPort(Factory):
         @param connections_per_client_max: 0 for no limit.
         """
         self.protocols: dict[int, Maker] = {}
+        self.native_tls: Callable[[Connection], IProtocol | None] = lambda connection: None
         self.connections: dict[Connection, None] = {}
         self.server_hosts: frozenset[str] = frozenset()
         self.handshakes = HandshakeQueue(clock)
@@ -157,6 +170,18 @@ class ServerPort(Factory):
     def remove_connection(self, connection: Connection) -> None:
         """Stop counting a closed connection."""
         self.connections.pop(connection, None)
+        self._stop_counting(connection)
+
+    def count_for(self, connection: Connection, client: str) -> bool:
+        """Count a connection for the client behind a gateway, not for the gateway. Return whether it is allowed."""
+        if 0 < self.connections_per_client_max <= self._by_client[client]:
+            return False
+        self._stop_counting(connection)
+        connection.client = client
+        self._by_client[client] += 1
+        return True
+
+    def _stop_counting(self, connection: Connection) -> None:
         if connection.client:
             self._by_client[connection.client] -= 1
             if not self._by_client[connection.client]:
@@ -187,6 +212,8 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         self.setTimeout(None)
         if self._inside is FirstByte.TLS_INSECURE:  # the first byte was outside the TLS connection
             inner, rest = self._build_protocol(self._inside), data
+        elif data[0] == NATIVE_TLS and not self._inside:
+            inner, rest = self._port.native_tls(self), data
         else:
             inner, rest = self._protocol(data[0]), data[1:]
         if inner is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, NamedTuple, Protocol
 
@@ -84,6 +84,8 @@ class TransportContext:
     @ivar allowed_networks: for gossip, the networks in which members must be, as C{HOST/BITS}; empty for all. Gossip
         checks the sender of each datagram against them, so a transport must not report a sender inside them for a
         datagram that came from outside.
+    @ivar gateways_to: returns the hosts and ports of the mesh gateways that lead to another datacenter's servers, in
+        the order in which to try them. It is empty without C{connect.enable_mesh_gateway_wan_federation}.
     """
 
     link: Link
@@ -96,3 +98,4 @@ class TransportContext:
     server_at: Callable[[str, int], ServerName | None] = lambda host, port: None
     advertised: tuple[str, int] | None = None
     allowed_networks: tuple[str, ...] = ()
+    gateways_to: Callable[[str], Sequence[tuple[str, int]]] = lambda datacenter: ()

@@ -110,7 +110,7 @@ class EffectTests(ConfigurationTestCase):
     def test_neutral(self) -> None:
         """A value that changes nothing is not named. Its opposite is."""
         neutral = {key: one.neutral for key, one in SETTINGS.items() if one.neutral is not None}
-        self.assertGreater(len(neutral), 8)
+        self.assertGreater(len(neutral), 4)
         self.assertEqual(keys_without_effect(dict.fromkeys(neutral, "a.hcl"), neutral), [])
         for key, value in {"disable_update_check": False, "experiments": ["a"]}.items():
             self.assertEqual(keys_without_effect({key: "a.hcl"}, {key: value}), [key])

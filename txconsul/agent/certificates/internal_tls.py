@@ -11,6 +11,7 @@ Source: Consul's "Agent configuration file reference", C{tls} and C{auto_encrypt
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from cryptography.x509 import Certificate
 from OpenSSL import SSL, crypto
@@ -81,10 +82,18 @@ class InternalTLS:
         Warn if this server's certificate has a wrong name. Other servers refuse it, but the error would only be in
         their logs.
         """
-        name = self.server_name(self._configuration.datacenter)
-        if not self._configuration.server or not self.verify_server_hostname or not self._own.chain:
+        configuration = self._configuration
+        name = self.server_name(configuration.datacenter)
+        if not configuration.server or not self._own.chain:
             return
-        if not _has_name(self._own.chain[0], name):
+        if configuration.connect.enable_mesh_gateway_wan_federation:
+            for needed in (name, f"{configuration.node_name}.{name}"):
+                if not _has_name(self._own.chain[0], needed):
+                    self._log.warn(
+                        "The certificate of this server is not valid for {name}: other datacenters cannot reach it",
+                        name=needed,
+                    )
+        if self.verify_server_hostname and not _has_name(self._own.chain[0], name):
             self._log.warn(
                 "The certificate of this server is not valid for {name}: agents with verify_server_hostname refuse it",
                 name=name,
@@ -147,15 +156,17 @@ class InternalTLS:
             # A ticket lacks the intermediate certificates, which server_problem needs for Raft's connections.
             resume=not self._configuration.server,
         )
-        self._mutual = MutualSettings(
+        self._mutual_settings = partial(
+            MutualSettings,
             caller,
             (*self._agents_mesh, *self._issued.trusted),
             datacenter=self._configuration.datacenter,
             domain=self._configuration.domain.removesuffix("."),
-            verify_names=self.verify_server_hostname,
             min_version=version,
             cipher_suites=tuple(suites),
         )
+        self._mutual = self._mutual_settings(verify_names=self.verify_server_hostname)
+        self._remote_servers: MutualSettings | None = None
         self._authorities = crypto.X509Store()
         self._authorities.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
         for authority in self._own.trusted:
@@ -207,6 +218,18 @@ class InternalTLS:
 
     # ---- the server port ----
 
+    def of_remote_servers(self, protocols: tuple[bytes, ...]) -> MutualConnections:
+        """
+        Like L{mutual} for servers, for connections that come through mesh gateways. Anybody may reach a gateway, so the
+        name of a server is always required.
+
+        @param protocols: for ALPN; the same in each call.
+        """
+        if self._remote_servers is None:
+            self._remote_servers = self._mutual_settings(verify_names=True, protocols=protocols)
+        settings = self._remote_servers
+        return MutualConnections(lambda: settings, "servers")
+
     @property
     def required(self) -> bool:
         """Whether connections without TLS are refused."""
@@ -237,6 +260,6 @@ class InternalTLS:
 def _has_name(certificate: crypto.X509, name: str) -> bool:
     try:
         verify_service_identity(extract_patterns(certificate), [DNS_ID(name)], [])
-    except (VerificationError, CertificateError):
+    except (VerificationError, CertificateError, ValueError):
         return False
     return True

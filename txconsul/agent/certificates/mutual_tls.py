@@ -59,11 +59,13 @@ class MutualSettings:
         verify_names: bool,
         min_version: str,
         cipher_suites: tuple[str, ...],
+        protocols: tuple[bytes, ...] = (),
     ) -> None:
         """
         @param own: this agent's certificate, and the CAs of certificates from files.
         @param mesh_roots: the CAs of certificates from C{auto_encrypt}; empty if the datacenter does not use it.
         @param verify_names: C{verify_server_hostname}.
+        @param protocols: those that are accepted by ALPN.
         """
         self.is_ready = bool(own.chain and own.trusted)
         self._own = own
@@ -73,6 +75,7 @@ class MutualSettings:
         self._verify_names = verify_names
         self._min_version = min_version
         self._cipher_suites = cipher_suites
+        self._protocols = protocols
         self._contexts: dict[Peers, SSL.Context] = {}
         #: The connections whose chains have one of the agents' CAs.
         self._of_agents_ca: WeakSet[SSL.Connection] = WeakSet()
@@ -84,7 +87,7 @@ class MutualSettings:
             context = server_options(
                 self._own._replace(trusted=(*self._own.trusted, *mesh_roots)),
                 verify_incoming=True,
-                protocols=(),
+                protocols=self._protocols,
                 min_version=self._min_version,
                 cipher_suites=self._cipher_suites,
             ).getContext()

@@ -194,6 +194,14 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         "RetryJoinWAN",
         flag="retry-join-wan",
     )
+    primary_gateways: tuple[str, ...] = setting(
+        "Addresses of the primary datacenter's mesh gateways, for WAN federation through them.",
+        "PrimaryGateways",
+        flag="primary-gateway",
+    )
+    primary_gateways_interval: float = setting(
+        "Interval between lookups of providers and programs in `primary_gateways`.", "PrimaryGatewaysInterval", "30s"
+    )
     retry_interval: float = setting(
         "Interval between attempts to join.", "RetryJoinIntervalLAN", "30s", flag="retry-interval"
     )

@@ -31,6 +31,7 @@ from txconsul.language.go.quote import quote
 from txconsul.records.catalog.services import Locality
 
 #: The default port for gRPC with TLS, on servers only.
+_JOIN_KEYS = ("retry_join", "retry_join_wan", "primary_gateways")
 _GRPC_TLS_PORT = 8503
 
 #: Sections that depend only on merged values.
@@ -72,7 +73,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Confi
     values.refuse_if(not 1 <= multiplier <= 10, f"{key} cannot be {multiplier}. Must be between 1 and 10", key)
     _validate_connect(values)
     values.warnings.extend(move_user_interface(sources.values))
-    retry_join = {key: tuple(expander.strings(key, values.strings(key))) for key in ("retry_join", "retry_join_wan")}
+    retry_join = {key: tuple(expander.strings(key, values.strings(key))) for key in _JOIN_KEYS}
     sections = {
         name: section(**_read_fields(name, values, section.derive_fields(values)))
         for name, section in _SECTIONS.items()
@@ -219,7 +220,7 @@ def _detect_address(values: Values, bind_address: str, host: HostInfo) -> str:
 
 def _runs_alone(values: Values) -> bool:
     """Whether this server works without others, so that a wrong address does no harm."""
-    joins_others = any(values.strings(key) for key in ("retry_join", "retry_join_wan"))
+    joins_others = any(values.strings(key) for key in _JOIN_KEYS)
     return values.flag("server") and values.number("bootstrap_expect") <= 1 and not joins_others
 
 

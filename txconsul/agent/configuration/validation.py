@@ -304,7 +304,7 @@ def _validate_federation(configuration: Configuration, values: Values) -> None:
         values.refuse_if(
             configuration.retry_join_wan, f"'retry_join_wan' is incompatible with '{key} = true'", "retry_join_wan", key
         )
-    if values.strings("primary_gateways"):
+    if configuration.primary_gateways:
         values.refuse_if(
             not configuration.server, "'primary_gateways' requires 'server = true'", "primary_gateways", "server"
         )
@@ -313,6 +313,7 @@ def _validate_federation(configuration: Configuration, values: Values) -> None:
             "'primary_gateways' should only be configured in a secondary datacenter",
             "primary_gateways",
         )
+        values.warn_if(not values.flag(key), f"'primary_gateways' has no effect without '{key} = true'")
 
 
 def _validate_raft(configuration: Configuration, values: Values) -> None:

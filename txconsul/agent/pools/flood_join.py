@@ -59,7 +59,7 @@ class FloodJoin(PeriodicService):
         ):
             return
         self._joining.add(name)
-        joining = self._wan.join(server.host, server.wan_join_port, ignore_old=True)
+        joining = self._wan.join(server.host, server.wan_join_port, ignore_old=True, name=name)
         joining.addErrback(self._log_join_failure, name).addBoth(lambda _: self._joining.discard(name))
 
     def _log_join_failure(self, reason: Failure, name: str) -> None:

@@ -304,6 +304,8 @@ class Pools(MultiService):
             return fail(InvalidRequest("Must be a server to join WAN cluster"))
         elif self.wan is None or configuration.serf_wan_bind is None:
             return fail(InvalidRequest("WAN Federation is disabled"))
+        elif configuration.connect.enable_mesh_gateway_wan_federation:
+            return fail(InvalidRequest("WAN join is disabled when wan federation via mesh gateways is enabled"))
         else:
             pool, port = self.wan, configuration.serf_wan_bind.port
         area = "WAN" if wan else "LAN"

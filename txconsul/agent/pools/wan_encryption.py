@@ -46,6 +46,8 @@ class WANEncryption:
         """The traffic to other datacenters that is not encrypted; empty if there is no other datacenter."""
         if self._wan is None or self._wan.node is None:
             return ()
+        if self._configuration.connect.enable_mesh_gateway_wan_federation:
+            return ()
         if not self._is_configured and not any(map(self._is_remote, self._wan.core.members)):
             return ()
         traffic = []

@@ -18,6 +18,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.grpc_services.forwarded import forwarded_methods
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.server.native_tls import NativeTLS
 from txconsul.agent.server.server import Server
 from txconsul.api.body_limits import BODY_BYTES_MAX
 from txconsul.door.rate_limits import RateLimiter
@@ -94,6 +95,7 @@ class OwnPort(Service):
             metrics=metrics,
         )
         self._dialer = dialer
+        self._tls = tls
         heartbeat = Timing.for_multiplier(configuration.performance.raft_multiplier).heartbeat
         self.raft = RaftTransport(
             node_id,
@@ -143,6 +145,7 @@ class OwnPort(Service):
         self.port.protocols[FirstByte.GRPC] = GRPCServer(
             self._network.clock, grpc, self.port.warnings, metrics=GRPCMetrics(self._metrics, "internal")
         ).protocol
+        self.port.native_tls = NativeTLS(self.port, self._tls, pools.wan).accept
 
     def _serve_raft(self, address: IAddress) -> Protocol | None:
         self._raft_connections.add()

@@ -245,7 +245,10 @@ class Connect(Section, frozen=True, kw_only=True):
         "Certificate authority of the mesh: `consul`, or the name of a plugin.", "ConnectCAProvider"
     )
     ca_config: Mapping[str, Any] = setting("Settings of the certificate authority.", "ConnectCAConfig")
-    enable_mesh_gateway_wan_federation: bool = setting("", "ConnectMeshGatewayWANFederationEnabled", neutral=False)
+    enable_mesh_gateway_wan_federation: bool = setting(
+        "Reach the servers of other datacenters [through mesh gateways](mesh/datacenters.md).",
+        "ConnectMeshGatewayWANFederationEnabled",
+    )
     default_deregister_critical_service_after: float = setting(
         "Time after which a sidecar whose default checks are critical is deregistered; 0: never.",
         "ConnectDefaultDeregisterCriticalServiceAfter",

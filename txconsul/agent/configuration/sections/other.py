@@ -128,8 +128,6 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
     *_settings(BlockList(Block({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"),
     *_settings(BOOL, "disable_anonymous_signature", debug="DisableAnonymousSignature", dev=True, neutral=True),
     *_settings(STRINGS, "experiments", debug="Experiments"),
-    *_settings(STRINGS, "primary_gateways", debug="PrimaryGateways", flag="primary-gateway"),
-    *_settings(DURATION, "primary_gateways_interval", debug="PrimaryGatewaysInterval", default="30s"),
     *_settings(STRING, "segment", debug="SegmentName", flag="segment"),
     *_settings(BlockList(_SEGMENT), "segments", debug="Segments"),
     # ---- not for users ----

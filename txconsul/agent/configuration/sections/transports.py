@@ -13,6 +13,8 @@ from txconsul.agent.configuration.setting_declaration import Section, setting
 #: The keys of the block.
 LINKS = ("lan", "rpc", "wan", "clients")
 DEFAULT_TRANSPORT = "direct"
+#: This setting selects that transport for the link C{wan}.
+FEDERATION_KEY, FEDERATION_TRANSPORT = "connect.enable_mesh_gateway_wan_federation", "mesh-gateway"
 
 #: The name of a transport or of an option. Errors quote no other words, because a URL may contain a password.
 NAME = re.compile(r"\w[\w.-]*", re.ASCII)
@@ -85,6 +87,18 @@ def installed_transports(plugins: Iterable[object] = ()) -> str:
     return f"installed transports: {', '.join(TRANSPORTS.including(plugins).names())}"
 
 
+def _transport_of_federation(values: Values) -> dict[str, object]:
+    key = "transports.wan"
+    name, is_enabled = parse_choice(values.string(key)).name, values.flag(FEDERATION_KEY)
+    if name == FEDERATION_TRANSPORT:
+        values.refuse_if(not is_enabled, f"{key}: {name} requires '{FEDERATION_KEY} = true'", key)
+        return {}
+    values.refuse_if(
+        is_enabled and name != DEFAULT_TRANSPORT, f"{key}: {name} is incompatible with '{FEDERATION_KEY} = true'", key
+    )
+    return {"wan": FEDERATION_TRANSPORT} if is_enabled else {}
+
+
 class Transports(Section, frozen=True, kw_only=True):
     """C{transports}: for each link, C{NAME key=value ...}."""
 
@@ -103,7 +117,7 @@ class Transports(Section, frozen=True, kw_only=True):
                 parse_choice(values.string(key))
             except ValueError as error:
                 raise values.refusal(f"{key}: {error}; {installed_transports()}", key) from None
-        return {}
+        return _transport_of_federation(values)
 
     @property
     def are_default(self) -> bool:

@@ -1,0 +1,1 @@
+"""Tests of WAN federation through mesh gateways."""

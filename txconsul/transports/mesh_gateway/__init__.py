@@ -1,0 +1,1 @@
+"""The transport C{mesh-gateway}: WAN federation through mesh gateways, as Consul does it."""
