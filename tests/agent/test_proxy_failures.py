@@ -12,8 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.test_proxies import ANONYMOUS, PATH, PORTS, SECRET, Calling
 from tests.xds.envoy import Envoy
-from txconsul.agent.mesh import xds_stream
-from txconsul.agent.mesh.proxy_state import ProxyState
+from txconsul.agent.mesh import update_rate
+from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.agent.mesh.xds_stream import RESUME_SECONDS
 from txconsul.connect import envoy_validation
 from txconsul.driver import TimeSlicer
@@ -21,7 +21,7 @@ from txconsul.errors import CallLost, Unavailable
 from txconsul.grpc.client import Call, CallFailed
 from txconsul.grpc.server import Status
 from txconsul.testing import MemoryCluster
-from txconsul.xds import endpoints
+from txconsul.xds.builders import endpoints
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
 PUBLIC = "public_listener:0.0.0.0:21000"
@@ -54,6 +54,7 @@ class MeshTestCase(SynchronousTestCase):
         self.cluster = MemoryCluster(1, 1, datacenters=datacenters, configuration={**PORTS, **configuration}).start()
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(3)
+        self.calls: list[Call] = []
         log: list[str] = []
         self.log = log
 
@@ -97,7 +98,14 @@ class MeshTestCase(SynchronousTestCase):
         self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
         self.cluster.client.connect(f"tcp:{self.cluster['client1'].address}:8502", factory)
         self.cluster.advance(4)
+        self.calls.append(call)
         return calling.envoy, call
+
+    def disconnect(self) -> None:
+        """End all streams, so that later ones do not share their queries."""
+        while self.calls:
+            self.calls.pop().ended.addErrback(lambda _: None).cancel()
+        self.cluster.advance(1)
 
     def logged(self, text: str) -> int:
         """Return how many lines of the log have a text."""
@@ -111,14 +119,14 @@ class FailedQueryTests(MeshTestCase):
         """Start a cluster in which queries can be broken."""
         self.start()
         self.broken: dict[tuple[str, str], Any] = {}
-        read = ProxyState._read
+        read = SharedWatches.send
 
-        def read_unless_broken(state: ProxyState, method: Any, request: Any, index: int) -> Any:
+        def read_unless_broken(watches: SharedWatches, token: str, method: Any, request: Any, index: int) -> Any:
             name = getattr(request, "name", "") or getattr(request, "service_name", "")
             broken = self.broken.get((method.name, name))
-            return read(state, method, request, index) if broken is None else broken()
+            return read(watches, token, method, request, index) if broken is None else broken()
 
-        self.patch(ProxyState, "_read", read_unless_broken)
+        self.patch(SharedWatches, "send", read_unless_broken)
 
     def unavailable(self) -> None:
         """Fail a query."""
@@ -184,6 +192,7 @@ class FailedQueryTests(MeshTestCase):
             envoy, _ = self.connect()
             self.cluster.advance(20)
             self.assertEqual(envoy.received, [])
+            self.disconnect()
 
     def test_defaults(self) -> None:
         """Without the central configuration, only upstreams listen. The others open when it arrives."""
@@ -201,6 +210,7 @@ class FailedQueryTests(MeshTestCase):
             self.cluster.advance(20)
             self.assertEqual((PUBLIC in sidecar.has[LISTENER], len(gateway.has[LISTENER])), (True, 1))
             self.assertEqual(self.logged("service-defaults are not known"), 2 * (count + 1))
+            self.disconnect()
 
     def test_defaultsAfterRestart(self) -> None:
         """An Envoy that has listeners keeps them if the query fails only briefly, and loses them otherwise."""
@@ -213,6 +223,7 @@ class FailedQueryTests(MeshTestCase):
             self.broken.clear()
             self.cluster.advance(6)
             self.assertEqual(envoy.has[LISTENER][PUBLIC]["name"], PUBLIC)
+            self.disconnect()
 
     def test_defaultsOfNewUpstream(self) -> None:
         """The query for a changed registration does not close its listener."""
@@ -252,7 +263,7 @@ class SliceTests(MeshTestCase):
 
     def test_changesMeanwhile(self) -> None:
         """No change is lost, and the instances of several steps arrive together."""
-        self.patch(xds_stream, "TimeSlicer", lambda clock, seconds: TimeSlicer(clock, 0.0, 0.02))
+        self.patch(update_rate, "TimeSlicer", lambda clock, seconds: TimeSlicer(clock, 0.0, 0.02))
         self.patch(endpoints, "_INSTANCES_PER_STEP", 2)
         self.start()
         for port in range(1, 6):

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.xds.reading import pieces
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encode_message
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message
 
 #: The dependent resources for each type.
 _WITHIN = {CLUSTER: ENDPOINT, LISTENER: ROUTE}
@@ -14,7 +14,7 @@ _WITHIN = {CLUSTER: ENDPOINT, LISTENER: ROUTE}
 
 class Envoy:
     """
-    An Envoy that accepts everything. A cluster is only accepted with its endpoints.
+    An Envoy that accepts everything. A cluster is only accepted with its endpoints and secrets.
 
     @ivar has: its resources by type and name; None for those that must be sent again.
     @ivar received: the types that it received, in order.
@@ -26,7 +26,7 @@ class Envoy:
         @param listeners: the versions that it has from an earlier stream.
         """
         self._say = say
-        self.has: dict[str, dict[str, Any]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE)}
+        self.has: dict[str, dict[str, Any]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)}
         self.received: list[str] = []
         self._nonce = ""
         self._awaited: set[str] = set()
@@ -45,15 +45,26 @@ class Envoy:
         if url in _WITHIN:
             self._forget(_WITHIN[url], found, [self.has[url].pop(name) for name in gone])
         self.has[url].update(found)
+        if url in _WITHIN:
+            self._subscribe_to_secrets()
         if url == CLUSTER:
-            self._nonce, self._awaited = nonce, {*_belonging(found)}
+            lacking = [name for name in _secrets(found) if self.has[SECRET][name] is None]
+            self._nonce, self._awaited = nonce, {*_belonging(found), *lacking}
         else:
             self.say(url, response_nonce=nonce)
-            if url == ENDPOINT:
+            if url in (ENDPOINT, SECRET):
                 self._awaited.difference_update(found, gone)
         if self._nonce and not self._awaited:
             self.say(CLUSTER, response_nonce=self._nonce)
             self._nonce = ""
+
+    def _subscribe_to_secrets(self) -> None:
+        """Envoy keeps a secret while any cluster or listener names it."""
+        has, named = self.has[SECRET], dict.fromkeys(_secrets([self.has[CLUSTER], self.has[LISTENER]]))
+        new, away = [name for name in named if name not in has], [name for name in has if name not in named]
+        self.has[SECRET] = {name: has.get(name) for name in named}
+        if new or away:
+            self.say(SECRET, resource_names_subscribe=new, resource_names_unsubscribe=away)
 
     def _forget(self, within: str, found: dict[str, Any], gone: list[Any]) -> None:
         """Dependent resources become invalid. They are requested if they never were."""
@@ -66,13 +77,20 @@ class Envoy:
             self.say(within, resource_names_subscribe=new, resource_names_unsubscribe=away)
 
 
+def _secrets(inside: Any) -> list[str]:
+    """Return the names of the secrets from this stream, at any depth."""
+    if isinstance(inside, dict):
+        return [inside["name"]] if "ads" in inside.get("sds_config", ()) else _secrets([*inside.values()])
+    return [name for value in inside for name in _secrets(value)] if isinstance(inside, list) else []
+
+
 def _belonging(found: dict[str, Any]) -> list[str]:
     """Return the names of endpoints that clusters need, and of routes that listeners need."""
     routes = [
         one["typed_config"]["rds"]["route_config_name"]
         for listener in found.values()
-        for chain in listener.get("filter_chains", ())
-        for one in chain["filters"]
+        for chain in (*listener.get("filter_chains", ()), listener.get("default_filter_chain", {}))
+        for one in chain.get("filters", ())
         if "rds" in one["typed_config"]
     ]
     return [*routes, *(name for name, one in found.items() if one.get("type") == "EDS")]

@@ -4,34 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import cache
 from importlib import import_module
+from pkgutil import iter_modules
 from typing import Any
 
-#: The descriptions of the messages that are sent, also inside others.
-_MODULES = (
-    "validate.validate_pb2",
-    "envoy.config.cluster.v3.cluster_pb2",
-    "envoy.config.endpoint.v3.endpoint_pb2",
-    "envoy.config.listener.v3.listener_pb2",
-    "envoy.config.route.v3.route_pb2",
-    "envoy.extensions.clusters.aggregate.v3.cluster_pb2",
-    "envoy.extensions.filters.http.grpc_http1_bridge.v3.config_pb2",
-    "envoy.extensions.filters.http.grpc_stats.v3.config_pb2",
-    "envoy.extensions.filters.http.rbac.v3.rbac_pb2",
-    "envoy.extensions.filters.http.router.v3.router_pb2",
-    "envoy.extensions.filters.listener.tls_inspector.v3.tls_inspector_pb2",
-    "envoy.extensions.filters.network.connection_limit.v3.connection_limit_pb2",
-    "envoy.extensions.filters.network.http_connection_manager.v3.http_connection_manager_pb2",
-    "envoy.extensions.filters.network.rbac.v3.rbac_pb2",
-    "envoy.extensions.filters.network.sni_cluster.v3.sni_cluster_pb2",
-    "envoy.extensions.filters.network.tcp_proxy.v3.tcp_proxy_pb2",
-    "envoy.extensions.transport_sockets.tls.v3.tls_pb2",
-    "envoy.extensions.transport_sockets.tls.v3.tls_spiffe_validator_config_pb2",
-    "envoy.extensions.upstreams.http.v3.http_protocol_options_pb2",
-)
-
 try:
-    _RULES: Any = next(iter([import_module(name) for name in _MODULES]))
+    _RULES: Any = import_module("validate.validate_pb2")
 except ImportError:
     _RULES = None
 
@@ -54,16 +33,29 @@ _COMPARED = {
 }
 
 
+@cache
+def real_descriptor(type_url: str) -> Any:
+    """Return Envoy's own definition of a message."""
+    from google.protobuf import descriptor_pool
+
+    name = type_url.partition("/")[2]
+    package = ".".join(word for word in name.split(".") if word.islower())
+    if not package.startswith("google."):
+        for module in iter_modules(import_module(package).__path__):
+            if module.name.endswith("_pb2"):
+                import_module(f"{package}.{module.name}")
+    return descriptor_pool.Default().FindMessageTypeByName(name)
+
+
 def broken_rules(type_url: str, data: bytes) -> list[str]:
     """Return the rules that a message violates, as texts; empty if Envoy accepts it."""
     if not HAS_RULES:
         return []
-    from google.protobuf import descriptor_pool, message_factory, unknown_fields
+    from google.protobuf import message_factory, unknown_fields
 
-    name = type_url.partition("/")[2]
-    described = descriptor_pool.Default().FindMessageTypeByName(name)
+    described = real_descriptor(type_url)
     message = message_factory.GetMessageClass(described).FromString(data)
-    return [*_broken(message, name, unknown_fields.UnknownFieldSet)]
+    return [*_broken(message, described.full_name, unknown_fields.UnknownFieldSet)]
 
 
 def _broken(message: Any, path: str, unknown: Any) -> Iterator[str]:

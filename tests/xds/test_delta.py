@@ -9,39 +9,46 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.xds.envoy import Envoy
-from tests.xds.reading import pieces
+from tests.xds.reading import pieces, versions
 from txconsul.errors import BadRequest
-from txconsul.xds.delta import NAMES_MAX, Deltas, Resources
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encode_message, pack_any, read
+from txconsul.xds.delta import NAMES_MAX, Deltas, read_request
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message, typed
+from txconsul.xds.resource import Resource, Resources, encode_resource
 
 
-def configuration(clusters: dict[str, int], listeners: dict[str, int]) -> Resources:
-    """Return resources with a version number: endpoints for each cluster, routes for each listener."""
+def configuration(clusters: dict[str, int], listeners: dict[str, int], authorizing: str = "") -> Resources:
+    """
+    Return resources with a version number: endpoints for each cluster, routes for each listener.
+
+    @param authorizing: the listener that applies intentions.
+    """
+    eds = {"type": "EDS", "eds_cluster_config": {}}
     return {
         CLUSTER: {
-            name: encode_message("Cluster", type="EDS", name=name, alt_stat_name=str(one))
+            name: encode_resource(CLUSTER, {"name": name, "alt_stat_name": str(one), **eds})
             for name, one in clusters.items()
         },
         ENDPOINT: {
-            name: encode_message("ClusterLoadAssignment", cluster_name=f"{name} {one}")
+            name: encode_resource(ENDPOINT, {"cluster_name": name, "endpoints": [{}] * one})
             for name, one in clusters.items()
         },
-        LISTENER: {f"{name}:1.2.3.4:5": listener(f"{name}:1.2.3.4:5", one) for name, one in listeners.items()},
-        ROUTE: {name: encode_message("RouteConfiguration", name=f"{name} {one}") for name, one in listeners.items()},
+        LISTENER: {f"{name}:1.2.3.4:5": listener(name, one, name == authorizing) for name, one in listeners.items()},
+        ROUTE: {
+            name: encode_resource(ROUTE, {"name": name, "virtual_hosts": [{}] * one}) for name, one in listeners.items()
+        },
     }
 
 
-def listener(name: str, one: int) -> bytes:
+def listener(name: str, one: int, authorizes: bool, routes: str = "") -> Resource:
     """Return a listener with routes."""
-    served = pack_any("HttpConnectionManager", stat_prefix=str(one), rds={"route_config_name": name.partition(":")[0]})
-    return encode_message(
-        "Listener", name=name, filter_chains=[{"filters": [{"name": "http", "typed_config": served}]}]
-    )
+    served = typed("HttpConnectionManager", stat_prefix=str(one), rds={"route_config_name": routes or name})
+    message = {"name": f"{name}:1.2.3.4:5", "filter_chains": [{"filters": [{"name": "http", "typed_config": served}]}]}
+    return encode_resource(LISTENER, message, authorizes=authorizes)
 
 
 def talking(deltas: Deltas) -> Envoy:
     """Return an Envoy that is connected to this."""
-    return Envoy(lambda request: deltas.handle_request(read("DeltaDiscoveryRequest", request)))
+    return Envoy(lambda request: deltas.handle_request(read_request(request)))
 
 
 def listen(envoy: Envoy, deltas: Deltas, patience: int = 1000) -> None:
@@ -80,9 +87,7 @@ class DeltasTests(SynchronousTestCase):
 
     def ask(self, url: str, **fields: Any) -> str:
         """Send another request. @return: the error that it reports."""
-        return self.deltas.handle_request(
-            read("DeltaDiscoveryRequest", encode_message("DeltaDiscoveryRequest", type_url=url, **fields))
-        )
+        return self.deltas.handle_request(read_request(encode_message("DeltaDiscoveryRequest", type_url=url, **fields)))
 
     def test_order(self) -> None:
         """Clusters are sent before the listeners that use them; then there is nothing more to send."""
@@ -95,7 +100,7 @@ class DeltasTests(SynchronousTestCase):
         self.deltas.change({**configuration({"a": 1}, {"x": 1}), ENDPOINT: configuration({"a": 2}, {})[ENDPOINT]})
         listen(self.envoy, self.deltas)
         self.assertEqual(self.envoy.received, [ENDPOINT])
-        self.assertEqual(self.envoy.has[ENDPOINT], {"a": {"cluster_name": "a 2"}})
+        self.assertEqual(self.envoy.has[ENDPOINT], {"a": {"cluster_name": "a", "endpoints": [{}, {}]}})
 
     def test_changedCluster(self) -> None:
         """A changed cluster is sent with its endpoints, even if they are unchanged, since Envoy waits for them."""
@@ -150,7 +155,7 @@ class DeltasTests(SynchronousTestCase):
     def test_refusedIntentions(self) -> None:
         """A listener whose new intentions are rejected does not stay open with the old ones. Others stay."""
         self.change({"a": 1}, {"x": 1, "y": 1})
-        self.deltas.change(configuration({"a": 1}, {"x": 2, "y": 2}), {"x:1.2.3.4:5"})
+        self.deltas.change(configuration({"a": 1}, {"x": 2, "y": 2}, "x"))
         self.listen_rejecting("x:1.2.3.4:5", "y:1.2.3.4:5")
         self.assertEqual([*self.envoy.has[LISTENER]], ["y:1.2.3.4:5"])
         self.change({"a": 1}, {"x": 3, "y": 3})
@@ -158,9 +163,9 @@ class DeltasTests(SynchronousTestCase):
 
     def test_refusedAfterChange(self) -> None:
         """The rejection of a version does not count for a later one."""
-        self.deltas.change(configuration({"a": 1}, {"x": 2}), {"x:1.2.3.4:5"})
+        self.deltas.change(configuration({"a": 1}, {"x": 2}, "x"))
         nonce = pieces(self.deltas.next())[3]
-        self.deltas.change(configuration({"a": 1}, {"x": 3}), {"x:1.2.3.4:5"})
+        self.deltas.change(configuration({"a": 1}, {"x": 3}, "x"))
         self.ask(LISTENER, response_nonce=nonce, error_detail={"code": 3})
         listen(self.envoy, self.deltas)
         self.assertEqual(self.envoy.has, in_full(configuration({"a": 1}, {"x": 3})))
@@ -168,10 +173,34 @@ class DeltasTests(SynchronousTestCase):
     def test_intentionsDoNotWait(self) -> None:
         """While Envoy has not accepted a cluster, such as one whose name it cannot resolve, it gets new intentions."""
         self.change({"a": 1}, {"x": 1, "y": 1})
-        self.deltas.change(configuration({"a": 1, "b": 1}, {"x": 2, "y": 2}), {"x:1.2.3.4:5"})
+        self.deltas.change(configuration({"a": 1, "b": 1}, {"x": 2, "y": 2}, "x"))
         self.assertEqual(pieces(self.deltas.next())[0], CLUSTER)
         self.assertEqual([*pieces(self.deltas.next())[1]], ["x:1.2.3.4:5"])
+        self.assertEqual([*pieces(self.deltas.next())[1]], ["x"])
         self.assertIsNone(self.deltas.next())
+
+    def test_routesOfIntentionsDoNotWait(self) -> None:
+        """Envoy would keep the old intentions until the new listener has its routes."""
+        resources = {**configuration({"a": 1, "b": 1}, {"x": 1, "new": 1})}
+        resources[LISTENER] = {"x:1.2.3.4:5": listener("x", 2, True, routes="new")}
+        self.deltas.change(resources)
+        self.assertEqual(pieces(self.deltas.next())[0], CLUSTER)
+        listen(self.envoy, self.deltas)
+        self.assertEqual(self.envoy.has[ROUTE]["new"]["name"], "new")
+
+    def test_secretsDoNotWait(self) -> None:
+        """Envoy accepts a cluster only when it has its secrets. A renewed one is sent alone."""
+        resources = configuration({"a": 1, "b": 1}, {"x": 1})
+        for number, key in enumerate(("old", "new")):
+            secret = {"name": "leaf", "tls_certificate": {"private_key": {"inline_string": key}}}
+            self.deltas.change({**resources, SECRET: {"leaf": encode_resource(SECRET, secret)}})
+            if not number:
+                self.assertEqual(pieces(self.deltas.next())[0], CLUSTER)
+                self.ask(SECRET, resource_names_subscribe=["leaf"])
+            url, found, _, nonce = pieces(self.deltas.next())
+            self.assertEqual((url, found), (SECRET, {"leaf": secret}))
+            self.ask(SECRET, response_nonce=nonce)
+            self.assertIsNone(self.deltas.next())
 
     def test_refusedBackAgain(self) -> None:
         """Envoy may have accepted a part of a rejected response, so the earlier resources are sent again."""
@@ -182,17 +211,14 @@ class DeltasTests(SynchronousTestCase):
 
     def test_restarted(self) -> None:
         """A restarted agent answers all names that Envoy subscribes to, even if Envoy has them."""
-        versions = {
-            url: {one.name: one.version for one in read("DeltaDiscoveryResponse", response).resources}
-            for url, response in self.responses(configuration({"a": 1}, {"x": 1})).items()
-        }
+        had = {url: versions(response) for url, response in self.responses(configuration({"a": 1}, {"x": 1})).items()}
         self.deltas = Deltas()
         self.deltas.change(configuration({"a": 1}, {"x": 1}))
-        self.ask(ENDPOINT, initial_resource_versions=versions[ENDPOINT], resource_names_subscribe=["a", "gone"])
+        self.ask(ENDPOINT, initial_resource_versions=had[ENDPOINT], resource_names_subscribe=["a", "gone"])
         _, found, gone, nonce = pieces(self.deltas.next())
         self.assertEqual(([*found], gone), (["a"], ["gone"]))
         self.ask(ENDPOINT, response_nonce=nonce)
-        self.ask(CLUSTER, initial_resource_versions=versions[CLUSTER])
+        self.ask(CLUSTER, initial_resource_versions=had[CLUSTER])
         self.assertEqual(pieces(self.deltas.next())[1:3], ({}, []))
 
     def responses(self, resources: Resources) -> dict[str, bytes]:
@@ -227,10 +253,10 @@ class DeltasTests(SynchronousTestCase):
         first = Deltas()
         talking(first)
         first.change(configuration({"a": 1, "b": 1}, {}))
-        response = read("DeltaDiscoveryResponse", first.next() or b"")
+        had = versions(first.next())
         self.deltas = Deltas()
         self.deltas.change(configuration({"a": 1, "c": 1}, {}))
-        self.ask(CLUSTER, initial_resource_versions={one.name: one.version for one in response.resources})
+        self.ask(CLUSTER, initial_resource_versions=had)
         _, found, gone, nonce = pieces(self.deltas.next())
         self.assertEqual(([*found], gone), (["c"], []))
         self.ask(CLUSTER, response_nonce=nonce)
@@ -266,14 +292,15 @@ class DeltasTests(SynchronousTestCase):
         there = configuration(clusters, listeners)
         self.assertEqual(envoy.has, in_full(there))
         self.assertEqual(
-            {url: {*some} for url, some in envoy.has.items()}, {url: {*some} for url, some in there.items()}
+            {url: {*some} for url, some in envoy.has.items() if url != SECRET},
+            {url: {*some} for url, some in there.items()},
         )
 
     @given(st.binary(max_size=60))
     def test_anyBytes(self, data: bytes) -> None:
         """Any bytes are a request or refused."""
         try:
-            request = read("DeltaDiscoveryRequest", data)
+            request = read_request(data)
         except BadRequest:
             return
         Deltas().handle_request(request)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.test_discovery_chain import HTTP, compiled
-from tests.xds.test_resources import DB, configuration, generated, instance, known, reach
+from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated, instance, known, proxy_of, reach
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,
@@ -16,7 +16,6 @@ from txconsul.records.catalog.services import (
     PeeringServiceMeta,
     ServiceAddress,
     ServiceConnect,
-    Upstream,
 )
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
@@ -29,13 +28,19 @@ from txconsul.records.config_entry.ingress_gateway import (
 )
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.peering import PeerTrust
-from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort, LinkedService, PeeredService
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
-from txconsul.xds.listeners import trusted_peers
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.inbound import trusted_peers
+from txconsul.xds.builders.upstreams import single_target_chain
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
+from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
+from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
+from txconsul.xds.kinds.mesh_gateway import MeshGateway
+from txconsul.xds.kinds.terminating_gateway import LinkedService, TerminatingGateway
 from txconsul.xds.unsupported_listeners import asks_for_tls
 
 EXT = "ext.default.dc1.internal.t.consul"
@@ -44,11 +49,10 @@ EXT = "ext.default.dc1.internal.t.consul"
 class IngressTests(SynchronousTestCase):
     """Ingress gateways."""
 
-    def gateway(self, *entrances: IngressPort) -> ConfigSnapshot:
+    def gateway(self, *ports: IngressPort) -> IngressGateway:
         """Return the data for a gateway."""
         service = NodeService(kind="ingress-gateway", service="in", address="10.0.0.9", port=8888)
-        reached = tuple([reached for one in entrances for _, reached in one.services])
-        return replace(known(*reached), service=service, entrances=entrances)
+        return IngressGateway(proxy=proxy_of(service), leaf=LEAF, ports=ports)
 
     def test_bytes(self) -> None:
         """A port for one service; no other port is open, and there is no local program."""
@@ -120,17 +124,20 @@ class TerminatingTests(SynchronousTestCase):
 
     def gateway(self, *instances: CheckServiceNode, protocol: str = "tcp", **link: Any) -> dict[str, dict[str, Any]]:
         """Return Envoy's configuration for a service C{ext} with a subset C{v1}."""
-        policies = (HashPolicy(source_ip=True),)
+        balancer = LoadBalancer(policy="maglev", hash_policies=(HashPolicy(source_ip=True),))
         linked = LinkedService(
             link=GatewayService(service=ServiceName(name="ext"), **link),
             leaf=IssuedCert(cert_pem="EXT", private_key_pem="KEY"),
             intentions=(Intention(source_name="web", action="allow"),),
             protocol=protocol,
-            resolver=ServiceResolverConfigEntry(load_balancer=LoadBalancer(policy="maglev", hash_policies=policies)),
-            instances={"": instances, "v1": ()},
+            service=ServiceSubsets(
+                name="ext",
+                resolver=ServiceResolverConfigEntry(load_balancer=balancer, request_timeout=3 * 10**9),
+                subsets=[("", Instances(nodes=instances)), ("v1", Instances())],
+            ),
         )
         service = NodeService(kind="terminating-gateway", service="out", address="10.0.0.9", port=8889)
-        return generated(replace(known(), service=service, linked=(linked,)))
+        return generated(TerminatingGateway(proxy=proxy_of(service), linked=(linked,)))
 
     def test_bytes(self) -> None:
         """
@@ -143,7 +150,8 @@ class TerminatingTests(SynchronousTestCase):
         first, second, other = there[LISTENER]["default:10.0.0.9:8889"]["filter_chains"]
         self.assertEqual(first["filter_chain_match"]["server_names"], [EXT])
         self.assertEqual(second["filter_chain_match"]["server_names"], [f"v1.{EXT}"])
-        shown = first["transport_socket"]["typed_config"]["common_tls_context"]["tls_certificates"][0]
+        ((secret,),) = found(first, "tls_certificate_sds_secret_configs")
+        shown = there[SECRET][secret["name"]]["tls_certificate"]
         self.assertEqual(shown["certificate_chain"], {"inline_string": "EXT"})
         rules, proxy = [one["typed_config"] for one in first["filters"]]
         self.assertEqual(([*rules["rules"]["policies"]], proxy["cluster"]), (["consul-intentions-layer4"], EXT))
@@ -153,9 +161,11 @@ class TerminatingTests(SynchronousTestCase):
         """For a service with HTTP, the requests are inspected."""
         there = self.gateway(instance("10.0.0.1"), protocol="http", auto_host_rewrite=True)
         (served,) = there[LISTENER]["default:10.0.0.9:8889"]["filter_chains"][0]["filters"]
-        (route,) = served["typed_config"]["route_config"]["virtual_hosts"][0]["routes"]
+        (route,) = there[ROUTE][served["typed_config"]["rds"]["route_config_name"]]["virtual_hosts"][0]["routes"]
         by_source = [{"connection_properties": {"source_ip": True}}]
-        self.assertEqual(route["route"], {"cluster": EXT, "auto_host_rewrite": True, "hash_policy": by_source})
+        self.assertEqual(
+            route["route"], {"cluster": EXT, "auto_host_rewrite": True, "timeout": "3s", "hash_policy": by_source}
+        )
 
     def test_byName(self) -> None:
         """Envoy resolves an instance whose address is a name; a healthy one is preferred."""
@@ -183,7 +193,7 @@ class TerminatingTests(SynchronousTestCase):
 class MeshTests(SynchronousTestCase):
     """Mesh gateways between datacenters."""
 
-    def gateway(self, **config: Any) -> ConfigSnapshot:
+    def gateway(self, **config: Any) -> MeshGateway:
         """Return the data for a gateway, which also has a WAN address."""
         addresses = {
             "wan": ServiceAddress(address="192.0.2.9", port=443),
@@ -199,7 +209,9 @@ class MeshTests(SynchronousTestCase):
         )
         far = {"wan": ServiceAddress(address="192.0.2.2", port=444)}
         gateways = {"dc1": (instance("10.0.0.9"),), "dc2": (instance("10.2.0.1", tagged_addresses=far),)}
-        return replace(known(), service=service, behind={DB: (instance("10.0.0.1"),)}, gateways=gateways)
+        subsets = [("", Instances(nodes=(instance("10.0.0.1"),)))]
+        db = ServiceSubsets(name="db", resolver=ServiceResolverConfigEntry(), subsets=subsets)
+        return MeshGateway(proxy=proxy_of(service), services=[db], gateways=gateways)
 
     def test_passesOn(self) -> None:
         """
@@ -256,16 +268,16 @@ class MeshTests(SynchronousTestCase):
             self.assertEqual(len(cluster["load_assignment"]["endpoints"][0]["lb_endpoints"]), count)
             self.assertNotIn("dc2.internal.t.consul", there[ENDPOINT])
 
-    def test_ways(self) -> None:
-        """A sidecar uses the gateways of its own or of the other datacenter, as configured."""
-        addresses = {"wan": ServiceAddress(address="192.0.2.1", port=443)}
-        for mode, address in (("local", "10.0.0.1"), ("remote", "192.0.2.1"), ("none", "192.0.2.1")):
-            resolver = {"Kind": "service-resolver", "Name": "db", "Redirect": {"Datacenter": "dc2"}}
-            everywhere = {"Kind": "proxy-defaults", "MeshGateway": {"Mode": mode}}
-            reached = reach(compiled("db", resolver, everywhere), instance("10.0.0.1", tagged_addresses=addresses))
-            (found,) = generated(known(reached))[ENDPOINT].values()
-            (end,) = found["endpoints"][0]["lb_endpoints"]
-            self.assertEqual(end["endpoint"]["address"]["socket_address"]["address"], address)
+    def test_settings(self) -> None:
+        """The timeout and the limits apply to all clusters; keepalives to those of other datacenters."""
+        config = {
+            "connect_timeout_ms": 2000,
+            "envoy_gateway_remote_tcp_enable_keepalive": "true",
+            "envoy_gateway_remote_tcp_keepalive_time": 30,
+        }
+        clusters = generated(replace(self.gateway(**config), limits={"max_connections": 7}))[CLUSTER]
+        self.assertEqual((found(clusters, "connect_timeout"), found(clusters, "max_connections")), (["2s"] * 2, [7, 7]))
+        self.assertEqual([found(one, "tcp_keepalive") for one in clusters.values()], [[], [{"keepalive_time": 30}]])
 
 
 class PeerTests(SynchronousTestCase):
@@ -276,20 +288,21 @@ class PeerTests(SynchronousTestCase):
         meta = PeeringServiceMeta(
             sni=("db.far",), spiffe_id=("spiffe://far/db", "spiffe://far/gateway"), protocol="http2"
         )
-        upstream = Upstream(destination_name="db", destination_peer="two", local_bind_port=9000)
-        trust = PeerTrust(name="two", trust_domain="far", root_pems=("ROOT",))
-        gateways = (instance("192.0.2.2", connect=ServiceConnect(peer_meta=meta)),)
-        there = generated(replace(known(), peered=(PeeredService(upstream=upstream, instances=gateways, trust=trust),)))
+        chain = single_target_chain(DiscoveryTarget(id="db", service="db", peer="two"), meta.protocol, 0)
+        gateway = instance("192.0.2.2", connect=ServiceConnect(peer_meta=meta))
+        there = generated(known(reach(chain, gateway, destination_peer="two")))
         cluster = there[CLUSTER]["db.default.two.external.far"]
         context = cluster["transport_socket"]["typed_config"]
         self.assertEqual(context["sni"], "db.far")
-        checked = context["common_tls_context"]["validation_context"]
-        self.assertEqual(checked["trusted_ca"], {"inline_string": "ROOT\n"})
-        self.assertEqual(len(checked["match_typed_subject_alt_names"]), 2)
+        self.assertEqual(found(context, "exact"), [*(meta.spiffe_id or ())])
+        (secret,) = found(context, "validation_context_sds_secret_config")
+        self.assertEqual(
+            there[SECRET][secret["name"]]["validation_context"], {"trusted_ca": {"inline_string": "ROOT\n"}}
+        )
         self.assertEqual([*there[ENDPOINT]], ["db.default.two.external.far"])
-        self.assertIn("db?peer=two:127.0.0.1:9000", there[LISTENER])
-        there = generated(replace(known(), peered=(PeeredService(upstream=upstream, instances=(), trust=trust),)))
-        self.assertNotIn("db?peer=two:127.0.0.1:9000", there[LISTENER])  # it is not shared yet
+        self.assertEqual(
+            found(there[LISTENER]["db?peer=two:127.0.0.1:9000"], "stat_prefix"), ["upstream_peered.db.default.two"]
+        )
 
     def test_letIn(self) -> None:
         """
@@ -300,12 +313,13 @@ class PeerTests(SynchronousTestCase):
             PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",), services=("web",)),
             PeerTrust(name="two", trust_domain="farther", root_pems=("OTHER",), services=("db",)),
         )
-        inputs = replace(known(), leaf=IssuedCert(service="web"), peers=peers)
-        (chain,) = generated(inputs)[LISTENER]["public_listener:0.0.0.0:20000"]["filter_chains"]
-        checked = chain["transport_socket"]["typed_config"]["common_tls_context"]["validation_context"]
+        there = generated(replace(known(), peers=peers))
+        (secret,) = found(there[LISTENER], "validation_context_sds_secret_config")
+        self.assertNotIn(secret["name"], generated(known())[SECRET])  # without the peer, its connections are drained
+        checked = there[SECRET][secret["name"]]["validation_context"]
         domains = checked["custom_validator_config"]["typed_config"]["trust_domains"]
-        found = {one["name"]: one["trust_bundle"]["inline_string"] for one in domains}
-        self.assertEqual(found, {"t.consul": "ONE\nTWO\n", "far": "ROOT\n"})
+        bundles = {one["name"]: one["trust_bundle"]["inline_string"] for one in domains}
+        self.assertEqual(bundles, {"t.consul": "ONE\nTWO\n", "far": "ROOT\n"})
 
     def test_pretenders(self) -> None:
         """A peer's certificate for this cluster's trust domain, or for that of another peer, is refused."""
@@ -315,14 +329,13 @@ class PeerTests(SynchronousTestCase):
             replace(one, name="three", root_pems=("OTHER",)),
         )
         for peers, wanted in (((one,), ["one"]), ((one, pretenders[0]), ["one"]), ((one, pretenders[1]), [])):
-            self.assertEqual([peer.name for peer in trusted_peers(replace(known(), peers=peers))], wanted)
+            self.assertEqual([peer.name for peer in trusted_peers(TRUST, peers)], wanted)
 
     def test_gateway(self) -> None:
         """A mesh gateway has the names by which peers connect to exported services."""
-        service = NodeService(kind="mesh-gateway", service="mesh", port=8443)
         peers = (PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",), services=("db",)),)
-        first, _ = generated(replace(known(), service=service, peers=peers))[LISTENER]["default:0.0.0.0:8443"][
-            "filter_chains"
-        ]
-        self.assertEqual(first["filter_chain_match"]["server_names"], ["db.default.default.one.external.t.consul"])
-        self.assertEqual(first["filters"][0]["typed_config"]["cluster"], DB)
+        there = generated(replace(MeshTests().gateway(), peers=peers))
+        _, chain, _ = there[LISTENER]["default:10.0.0.9:8443"]["filter_chains"]
+        self.assertEqual(chain["filter_chain_match"]["server_names"], ["db.default.default.one.external.t.consul"])
+        self.assertEqual(found(chain, "cluster"), [f"exported~{DB}"])
+        self.assertEqual(found(there[ENDPOINT][f"exported~{DB}"], "port_value"), [21000])

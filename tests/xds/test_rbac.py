@@ -17,8 +17,8 @@ from txconsul.records.config_entry.intentions import (
     IntentionPermission,
 )
 from txconsul.records.mesh.intentions import ANY, Intention
+from txconsul.xds.builders.rbac import rbac_rules
 from txconsul.xds.envoy_protobuf import encode_message
-from txconsul.xds.rbac import rbac_rules
 
 TRUST = "1.consul"
 NAMES = ("web", "we.b", "db")

@@ -6,21 +6,15 @@ from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.test_discovery_chain import ENTRIES, HERE, HTTP, compiled
-from tests.xds.reading import envoy_reads
-from tests.xds.rules import broken_rules
-from txconsul.driver import finish
+from tests.xds.snapshots import DB, configuration, found, generated, instance, known, reach
 from txconsul.errors import InvalidRequest
-from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import (
-    ConnectProxyConfig,
     EnvoyExtension,
     ExposeConfig,
     ExposePath,
-    NodeService,
     PeeringServiceMeta,
     ServiceAddress,
     ServiceConnect,
@@ -35,79 +29,14 @@ from txconsul.records.config_entry.mesh import (
     MeshTLSConfig,
     RequestNormalizationMeshConfig,
 )
-from txconsul.records.health import HealthCheck
-from txconsul.records.mesh.ca import CARoot
-from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
-from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.mesh.intentions import Intention
-from txconsul.records.peering import PeerTrust
-from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
-from txconsul.xds.resources import Configuration, configure_in_steps
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 
 GRPC = {"protocol": "grpc", "max_inbound_connections": 5}
-DB = "db.default.dc1.internal.t.consul"
-
-
-def instance(address: str, status: str = "passing", **more: Any) -> CheckServiceNode:
-    """Return a proxy on its own node."""
-    return CheckServiceNode(
-        node=Node(node=f"n{address}", address=address),
-        service=NodeService(**{"service": "db-sidecar-proxy", "port": 21000, **more}),
-        checks=(HealthCheck(status=status),),
-    )
-
-
-def known(*reached: UpstreamTarget, intentions: tuple[Intention, ...] = (), **proxy: Any) -> ConfigSnapshot:
-    """Return the data for a proxy of C{web}."""
-    config = ConnectProxyConfig(
-        **{"destination_service_name": "web", "local_service_port": 8080, **proxy},
-        upstreams=tuple([one.upstream for one in reached]),
-    )
-    return ConfigSnapshot(
-        service=NodeService(kind="connect-proxy", service="web-sidecar-proxy", port=20000, proxy=config),
-        leaf=IssuedCert(cert_pem="CERT", private_key_pem="KEY"),
-        roots=IndexedCARoots(trust_domain="t.consul", roots=(CARoot(root_cert="ONE\n"), CARoot(root_cert="TWO"))),
-        intentions=intentions,
-        default_allow=False,
-        datacenter="dc1",
-        reached=reached,
-    )
-
-
-def reach(chain: CompiledDiscoveryChain, *instances: CheckServiceNode, **upstream: Any) -> UpstreamTarget:
-    """Return a chain whose targets all have these instances."""
-    to = Upstream(**{"destination_name": chain.service_name, "local_bind_port": 9000, **upstream})
-    targets = chain.targets or {}
-    peered = {
-        id: PeeredService(
-            upstream=Upstream(destination_name=target.service, destination_peer=target.peer),
-            instances=instances,
-            trust=PeerTrust(name=target.peer, trust_domain="far", root_pems=("ROOT",)),
-        )
-        for id, target in targets.items()
-        if target.peer
-    }
-    return UpstreamTarget(upstream=to, chain=chain, instances=dict.fromkeys(targets, instances), peered=peered)
-
-
-def configuration(inputs: ConfigSnapshot) -> Configuration:
-    """Return the result of all steps."""
-    return finish(configure_in_steps(inputs))
-
-
-def generated(inputs: ConfigSnapshot) -> dict[str, dict[str, Any]]:
-    """Return all resources, as Envoy decodes them. @raise AssertionError: Envoy would refuse one."""
-    result = configuration(inputs)
-    assert "internal error" not in repr(result), result
-    found = result.resources
-    broken = [one for url, some in found.items() for data in some.values() for one in broken_rules(url, data)]
-    assert not broken, broken
-    return {url: {name: envoy_reads(url, data) for name, data in some.items()} for url, some in found.items()}
 
 
 class ResourcesTests(SynchronousTestCase):
-    """See L{resources}."""
+    """See L{txconsul.xds.kinds.sidecar.Sidecar}."""
 
     def test_bytes(self) -> None:
         """A service with TCP: connections go to an instance whose certificate has the right identity."""
@@ -115,15 +44,15 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual([*there[CLUSTER]], ["local_app", DB])
         context = there[CLUSTER][DB]["transport_socket"]["typed_config"]
         self.assertEqual(context["sni"], DB)
+        checked = context["common_tls_context"]["combined_validation_context"]
         self.assertEqual(
-            context["common_tls_context"]["validation_context"],
-            {
-                "trusted_ca": {"inline_string": "ONE\nTWO\n"},
-                "match_typed_subject_alt_names": [
-                    {"san_type": "URI", "matcher": {"exact": "spiffe://t.consul/ns/default/dc/dc1/svc/db"}}
-                ],
-            },
+            checked["default_validation_context"]["match_typed_subject_alt_names"],
+            [{"san_type": "URI", "matcher": {"exact": "spiffe://t.consul/ns/default/dc/dc1/svc/db"}}],
         )
+        roots = there[SECRET][checked["validation_context_sds_secret_config"]["name"]]
+        self.assertEqual(roots["validation_context"], {"trusted_ca": {"inline_string": "ONE\nTWO\n"}})
+        (leaf,) = context["common_tls_context"]["tls_certificate_sds_secret_configs"]
+        self.assertEqual(there[SECRET][leaf["name"]]["tls_certificate"]["private_key"], {"inline_string": "KEY"})
         ends = there[ENDPOINT][DB]["endpoints"][0]["lb_endpoints"]
         self.assertEqual(
             [(one["endpoint"]["address"]["socket_address"]["address"], one["health_status"]) for one in ends],
@@ -141,9 +70,7 @@ class ResourcesTests(SynchronousTestCase):
         (chain,) = generated(known(intentions=(allowed,)))[LISTENER]["public_listener:0.0.0.0:20000"]["filter_chains"]
         context = chain["transport_socket"]["typed_config"]
         self.assertTrue(context["require_client_certificate"])
-        self.assertEqual(
-            context["common_tls_context"]["validation_context"], {"trusted_ca": {"inline_string": "ONE\nTWO\n"}}
-        )
+        self.assertEqual(context["common_tls_context"]["validation_context_sds_secret_config"]["name"], "roots")
         rules, proxy = [one["typed_config"] for one in chain["filters"]]
         self.assertEqual([*rules["rules"]["policies"]], ["consul-intentions-layer4"])
         self.assertEqual(proxy["cluster"], "local_app")
@@ -154,7 +81,8 @@ class ResourcesTests(SynchronousTestCase):
             "filter_chains"
         ]
         (only,) = chain["filters"]
-        first, last = only["typed_config"]["http_filters"]
+        first, metadata, last = only["typed_config"]["http_filters"]
+        self.assertEqual(found(metadata, "key"), ["trust-domain", "partition", "namespace", "datacenter", "service"])
         self.assertEqual((first["name"], last["name"]), ("envoy.filters.http.rbac", "envoy.filters.http.router"))
         self.assertNotIn("policies", first["typed_config"]["rules"])
         self.assertTrue(only["typed_config"]["normalize_path"])
@@ -199,10 +127,10 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual(first["match"], {"prefix": "/a", "query_parameters": [{"name": "q", "present_match": True}]})
         self.assertEqual(
             first["route"],
-            {"cluster": two, "prefix_rewrite": "/", "timeout": {"seconds": 3}, "retry_policy": {"num_retries": 3}},
+            {"cluster": two, "prefix_rewrite": "/", "timeout": "3s", "retry_policy": {"num_retries": 3}},
         )
         added, replaced = first["request_headers_to_add"]
-        self.assertEqual(added, {"header": {"key": "a", "value": "1"}})
+        self.assertEqual(added, {"header": {"key": "a", "value": "1"}, "append_action": "APPEND_IF_EXISTS_OR_ADD"})
         self.assertEqual(
             replaced, {"header": {"key": "s", "value": "2"}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}
         )
@@ -221,7 +149,7 @@ class ResourcesTests(SynchronousTestCase):
         }
         cluster = generated(known(reach(compiled("db"), config=config)))[CLUSTER][DB]
         self.assertEqual(cluster["circuit_breakers"], {"thresholds": [{"max_connections": 5}]})
-        ejected = {"consecutive_5xx": 3, "enforcing_consecutive_5xx": 0, "interval": {"seconds": 10}}
+        ejected = {"consecutive_5xx": 3, "enforcing_consecutive_5xx": 0, "interval": "10s"}
         self.assertEqual(cluster["outlier_detection"], ejected)
         for wrong in ({"max_connections": "many"}, {"max_connections": -1}):
             inputs = known(reach(compiled("db"), config={"limits": {**wrong, "max_pending_requests": 7}}))
@@ -275,12 +203,50 @@ class ResourcesTests(SynchronousTestCase):
     def test_names(self) -> None:
         """Envoy resolves host names, of instances and of the local program."""
         chain = compiled("db", {"Kind": "service-resolver", "Name": "db", "Failover": {"*": {"Service": "two"}}})
-        there = generated(
-            known(reach(chain, instance("db.example"), instance("10.0.0.1")), local_service_address="app")
-        )
+        there = generated(known(reach(chain, instance("db.example")), local_service_address="app"))
         self.assertEqual({one["type"] for name, one in there[CLUSTER].items() if "failover" in name}, {"LOGICAL_DNS"})
         self.assertEqual(there[CLUSTER]["local_app"]["type"], "STRICT_DNS")
         self.assertEqual(there[ENDPOINT], {})
+
+    def test_mixedAddresses(self) -> None:
+        """An instance with a host name does not take the traffic of those with IP addresses."""
+        there = generated(known(reach(compiled("db"), instance("db.example", "critical"), instance("10.0.0.1"))))
+        self.assertEqual(
+            (there[CLUSTER][DB]["type"], found(there[ENDPOINT], "socket_address")[0]["address"]), ("EDS", "10.0.0.1")
+        )
+        cluster = generated(known(reach(compiled("db"), instance("db.example"), instance("10.0.0.1"))))[CLUSTER][DB]
+        hosts = [socket["address"] for socket in found(cluster, "socket_address")]
+        self.assertEqual((cluster["type"], hosts), ("STRICT_DNS", ["db.example", "10.0.0.1"]))
+
+    def test_onlyPassing(self) -> None:
+        """Instances with a warning are marked as unhealthy."""
+        resolver = {
+            "Kind": "service-resolver",
+            "Name": "db",
+            "DefaultSubset": "a",
+            "Subsets": {"a": {"OnlyPassing": True}},
+        }
+        nodes = instance("10.0.0.1"), instance("10.0.0.2", "warning")
+        for entries, second in (([resolver], "UNHEALTHY"), ([], "HEALTHY")):
+            there = generated(known(reach(compiled("db", *entries), *nodes)))
+            self.assertEqual(found(there[ENDPOINT], "health_status"), ["HEALTHY", second])
+
+    def test_smallSettings(self) -> None:
+        """Each reaches all resources that it is about."""
+        config = {
+            "protocol": "http",
+            "balance_inbound_connections": "exact_balance",
+            "xds_fetch_timeout_ms": "1500",
+            "max_request_headers_kb": 96,
+        }
+        upstream = reach(compiled("db", HTTP), config={"BalanceOutboundConnections": "exact_balance"})
+        inputs = known(upstream, config=config, mesh=MeshConfigEntry(validate_clusters=True))
+        there = generated(inputs)
+        self.assertEqual(found(there[LISTENER], "connection_balance_config"), [{"exact_balance": {}}] * 2)
+        self.assertEqual(found(there[LISTENER], "max_request_headers_kb"), [96, 96])
+        self.assertEqual(found(there, "initial_fetch_timeout"), ["1.500000000s"] * 2)
+        self.assertTrue(there[ROUTE]["db"]["validate_clusters"])
+        self.assertEqual(configuration(inputs)[1:], ([], [], []))
 
     def test_spellings(self) -> None:
         """The case of settings does not matter, and numbers may be texts."""
@@ -290,10 +256,10 @@ class ResourcesTests(SynchronousTestCase):
     def test_nowhereToListen(self) -> None:
         """An invalid address is reported, and does not affect the other listeners."""
         reached = reach(compiled("db"), local_bind_address="localhost")
-        found = configuration(known(reached, config={"bind_port": 70000}))
-        self.assertEqual(found.resources[LISTENER], {})
+        result = configuration(known(reached, config={"bind_port": 70000}))
+        self.assertEqual(result.resources[LISTENER], {})
         self.assertEqual(
-            found.closed,
+            result.closed,
             ["public_listener:0.0.0.0:70000: there is no port 70000", "db:localhost:9000: localhost is no IP address"],
         )
 
@@ -310,9 +276,9 @@ class ResourcesTests(SynchronousTestCase):
             (EnvoyExtension(name="builtin/property-override", required=True), "tcp", ["public_listener", "db"]),
         ):
             inputs = known(reach(compiled("db")), envoy_extensions=(extension,), config={"protocol": protocol})
-            found = configuration(inputs)
-            self.assertEqual([one.partition(":")[0] for one in found.closed], closed, extension)
-            self.assertEqual(len(found.resources[LISTENER]), 2 - len(closed))
+            result = configuration(inputs)
+            self.assertEqual([one.partition(":")[0] for one in result.closed], closed, extension)
+            self.assertEqual(len(result.resources[LISTENER]), 2 - len(closed))
         own = configuration(known(config={"envoy_public_listener_json": "{}"}))
         self.assertEqual((own.resources[LISTENER], len(own.closed)), ({}, 1))
 
@@ -332,27 +298,44 @@ class ResourcesTests(SynchronousTestCase):
                 sanitize_x_forwarded_client_cert=True, incoming=MeshDirectionalHTTPConfig(request_normalization=rules)
             ),
         )
-        there = generated(replace(known(reach(compiled("db")), config={"protocol": "http"}), mesh=mesh))
+        there = generated(known(reach(compiled("db")), config={"protocol": "http"}, mesh=mesh))
         (chain,) = there[LISTENER]["public_listener:0.0.0.0:20000"]["filter_chains"]
         self.assertEqual(
             chain["transport_socket"]["typed_config"]["common_tls_context"]["tls_params"],
-            {"tls_minimum_protocol_version": "TLSv1_2", "cipher_suites": ["ECDHE-RSA-AES256-GCM-SHA384"]},
+            {
+                "tls_minimum_protocol_version": "TLSv1_2",
+                "tls_maximum_protocol_version": "TLS_AUTO",
+                "cipher_suites": ["ECDHE-RSA-AES256-GCM-SHA384"],
+            },
         )
         context = there[CLUSTER][DB]["transport_socket"]["typed_config"]["common_tls_context"]
-        self.assertEqual(context["tls_params"], {"tls_maximum_protocol_version": "TLSv1_3"})
+        self.assertEqual(context["tls_params"]["tls_maximum_protocol_version"], "TLSv1_3")
         served = chain["filters"][0]["typed_config"]
         self.assertNotIn("forward_client_cert_details", served)
         self.assertEqual((served["merge_slashes"], served["normalize_path"]), (True, True))
         self.assertEqual(served["path_with_escaped_slashes_action"], "REJECT_REQUEST")
-        self.assertEqual(served["common_http_protocol_options"], {"headers_with_underscores_action": "REJECT_HEADER"})
+        self.assertEqual(served["common_http_protocol_options"], {"headers_with_underscores_action": "REJECT_REQUEST"})
 
     def test_missing(self) -> None:
-        """Missing objects are reported."""
-        inputs = known(mode="transparent", config={"envoy_public_listener_json": "{}", "protocol": "http"})
+        """Settings without an effect are reported, but not those that the bootstrap or the built-in proxy uses."""
+        config = {"protocl": "http", "envoy_stats_tags": ["a=b"], "telemetry": {}, "handshake_timeout_ms": 1}
+        upstream = reach(compiled("db"), config={"limits": [{"max_conections": 1}], "timeout": 1})
+        self.assertEqual(
+            configuration(known(upstream, config=config)).missing,
+            [
+                "Config.protocl is not supported",
+                "upstream db: Config.timeout is not supported",
+                "upstream db: Config.limits.maxconections is not supported",
+            ],
+        )
+
+    def test_notSupported(self) -> None:
+        """Features without an effect are reported."""
         query = Upstream(destination_type="prepared_query", destination_name="q")
-        proxy = replace(inputs.service.proxy, upstreams=(query, Upstream(destination_name="db")))
-        found = configuration(replace(inputs, service=replace(inputs.service, proxy=proxy))).missing
-        self.assertEqual(found, ["Mode", "Config.envoy_public_listener_json", "upstream q"])
+        self.assertEqual(
+            configuration(known(mode="transparent", upstreams=(query,))).missing,
+            ["Mode is not supported", "upstream q: prepared_query is not supported"],
+        )
 
 
 class PeerTargetTests(SynchronousTestCase):
@@ -369,7 +352,8 @@ class PeerTargetTests(SynchronousTestCase):
             there = generated(known(reach(compiled("db", *entries), gateway)))
             context = there[CLUSTER][name]["transport_socket"]["typed_config"]
             self.assertEqual(context["sni"], "db.default.default.two.external.far")
-            roots = context["common_tls_context"]["validation_context"]["trusted_ca"]
+            (secret,) = found(context, "validation_context_sds_secret_config")
+            roots = there[SECRET][secret["name"]]["validation_context"]["trusted_ca"]
             self.assertEqual(roots, {"inline_string": "ROOT\n"})
             self.assertEqual(len(there[ENDPOINT][name]["endpoints"][0]["lb_endpoints"]), 1)
         clusters = found(there[ROUTE], "weighted_clusters")[0]["clusters"]
@@ -400,11 +384,3 @@ class AnyChainTests(SynchronousTestCase):
         self.assertLessEqual(named | {*held}, {*there[CLUSTER]})
         listed = {name for name, one in there[CLUSTER].items() if one.get("type") == "EDS"}
         self.assertEqual(listed, {*there[ENDPOINT]})
-
-
-def found(inside: Any, key: str) -> list[Any]:
-    """Return the values of a key at any depth."""
-    if isinstance(inside, dict):
-        here = [value for name, value in inside.items() if name == key]
-        return here + [one for value in inside.values() for one in found(value, key)]
-    return [one for value in inside for one in found(value, key)] if isinstance(inside, list) else []

@@ -6,11 +6,10 @@ from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.test_discovery_chain import HERE, HTTP, compiled
-from tests.xds.test_resources import generated, instance, known, reach
+from tests.xds.snapshots import generated, instance, known, reach
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import ExposeConfig, ExposePath, Weights
 from txconsul.records.weak_decode import BadValue
@@ -108,7 +107,7 @@ ANYTHING = st.recursive(
 
 
 class AnyValueTests(SynchronousTestCase):
-    """See L{txconsul.xds.resources.configure_in_steps}."""
+    """See L{txconsul.xds.kinds.sidecar.Sidecar}."""
 
     @given(POLICY, HASHES, ONE_ROUTE)
     def test_entries(self, policy: dict[str, Any], hashes: dict[str, Any], route: dict[str, Any]) -> None:
@@ -138,8 +137,9 @@ class AnyValueTests(SynchronousTestCase):
             local_bind_address=host,
             local_bind_port=port,
         )
-        inputs = known(reached, config=proxy, expose=ExposeConfig(paths=paths), local_service_address=host)
-        generated(replace(inputs, service=replace(inputs.service, address=host)))
+        generated(
+            known(reached, address=host, config=proxy, expose=ExposeConfig(paths=paths), local_service_address=host)
+        )
 
     @given(
         st.dictionaries(st.sampled_from(HARMLESS), ANYTHING), st.dictionaries(st.sampled_from(OF_UPSTREAMS), ANYTHING)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from twisted.internet.ssl import CertificateOptions
 
     from txconsul.agent.local_state import LocalState
-    from txconsul.agent.mesh.xds_stream import UpdateRate
+    from txconsul.agent.mesh.update_rate import UpdateRate
     from txconsul.http.server import HTTPFactory
     from txconsul.net.tls.contexts import RenewableOptions
 

@@ -17,8 +17,7 @@ from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
 from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension
 from txconsul.watches.plan import Plan
 from txconsul.watches.result_fields import AS_IS
-from txconsul.xds.config_snapshot import HTTP_LIKE
-from txconsul.xds.proxy_config import settings
+from txconsul.xds.proxy_config import HTTP_LIKE, settings
 from txconsul.xds.tls import cipher_name
 from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, sidecar_closed_reason
 

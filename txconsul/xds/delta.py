@@ -3,35 +3,35 @@ The incremental variant of Envoy's discovery protocol (delta xDS), which sends o
 
 A pure core: it receives requests and resources, and returns the responses. A resource is sent again only when it has
 changed or when Envoy subscribes to it again. A cluster is followed by its endpoints, and a listener by its routes,
-because Envoy drops them together. Listeners wait until Envoy has accepted their clusters.
+because Envoy drops them together. Listeners wait until Envoy has accepted their clusters. Secrets wait for nothing,
+since Envoy accepts no cluster and opens no listener without them.
 
 Envoy may reject a whole response if one resource is invalid. Then its resources are sent again in two halves, until the
 invalid one is alone. That one is sent again with the next configuration, or when Envoy subscribes to it.
 
-Listeners that apply intentions must never be out of date. Their changes do not wait for clusters. If Envoy rejects one,
-it would keep the earlier version, so the listener is removed.
+Listeners that apply intentions must never be out of date. Their changes, and the routes that these need, do not wait
+for clusters. If Envoy rejects one, it would keep the earlier version, so the listener is removed.
 
 Source: Envoy's "xDS REST and gRPC protocol", incremental xDS.
 """
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Collection, Iterable, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Any
 
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.codec.protobuf import declare_messages, parse_message
 from txconsul.errors import BadRequest
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encode_message
-
-#: By type and name.
-Resources = Mapping[str, Mapping[str, bytes]]
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message
+from txconsul.xds.resource import Resource, Resources
 
 #: The most names to which one Envoy may subscribe. It subscribes to names that it has received, a few for each
 #: upstream.
 NAMES_MAX = 65_536
 
 #: The order of the types. Clusters are removed last, when nothing refers to them any more.
-_ORDER = (CLUSTER, ENDPOINT, LISTENER, ROUTE)
+_ORDER = (SECRET, CLUSTER, ENDPOINT, LISTENER, ROUTE)
 #: The types of dependent resources.
 _WITHIN = {CLUSTER: ENDPOINT, LISTENER: ROUTE}
 #: The version of a resource that does not exist.
@@ -41,10 +41,27 @@ _UNKNOWN = "?"
 #: The wildcard for all resources of a type.
 _ALL = "*"
 
+_REQUEST = declare_messages(
+    "envoy",
+    """
+DeltaDiscoveryRequest: 1 node Node, 2 type_url, 3 resource_names_subscribe *, 4 resource_names_unsubscribe *, \
+5 initial_resource_versions map, 6 response_nonce, 7 error_detail Status
+Status: 1 code int32, 2 message
+Node: 1 id, 2 cluster, 3 metadata Struct
+""",
+)["DeltaDiscoveryRequest"]
 
-class _Piece(NamedTuple):
-    version: str
-    data: bytes
+
+def read_request(data: bytes) -> Any:
+    """
+    Decode a C{DeltaDiscoveryRequest}.
+
+    @raise BadRequest: it is malformed.
+    """
+    try:
+        return parse_message(_REQUEST, data)
+    except BadMessage as error:
+        raise BadRequest(str(error)) from None
 
 
 class _Kind:
@@ -58,6 +75,7 @@ class _Kind:
     @ivar retries: the names of rejected responses, in groups to send one after the other, starting with the last.
     @ivar refused: the resources that Envoy rejected, which are not sent again until the configuration changes.
     @ivar is_answered: whether there was a response.
+    @ivar is_current: whether it is known that there is nothing to send.
     """
 
     def __init__(self, names: set[str], known: dict[str, str]) -> None:
@@ -68,6 +86,7 @@ class _Kind:
         self.retries: list[list[str]] = []
         self.refused: set[str] = set()
         self.is_answered = False
+        self.is_current = False
 
     def subscribe(self, names: Iterable[str]) -> None:
         """Subscribe to resources. Each must be sent, even if Envoy has it already."""
@@ -84,6 +103,12 @@ class _Kind:
         for name in names:
             self.known.pop(name, None)
             self.refused.discard(name)
+            self.is_current = False
+
+    def retry_refused(self) -> None:
+        """Send the rejected resources again."""
+        self.is_current &= not self.refused
+        self.refused.clear()
 
     def next_batch(self, names: list[str]) -> list[str]:
         """Of the names that must be sent, return those for the next response."""
@@ -99,23 +124,21 @@ class Deltas:
 
     def __init__(self) -> None:
         self._kinds: dict[str, _Kind] = {}
-        self._there: dict[str, dict[str, _Piece]] = {}
-        self._authorizing: Collection[str] = ()
+        self._there: dict[str, Mapping[str, Resource]] = {}
         self._nonce = 0
 
-    def change(self, resources: Resources, authorizing: Collection[str] = ()) -> None:
+    def change(self, resources: Resources) -> bool:
         """
         Set the resources that Envoy should have.
 
-        @param authorizing: the names of the listeners that apply intentions.
+        @return: whether they differ from the previous ones.
         """
-        self._authorizing = authorizing
-        self._there = {
-            url: {name: _Piece(hashlib.blake2b(data, digest_size=8).hexdigest(), data) for name, data in some.items()}
-            for url, some in resources.items()
-        }
-        for kind in self._kinds.values():
-            kind.refused.clear()
+        changed = {url for url in _ORDER if resources.get(url) != self._there.get(url)}
+        self._there = dict(resources)
+        for url, kind in self._kinds.items():
+            kind.is_current &= url not in changed
+            kind.retry_refused()
+        return bool(changed)
 
     def has_earlier_listeners(self) -> bool:
         """Whether Envoy has listeners from an earlier stream, and none were sent on this one."""
@@ -144,6 +167,8 @@ class Deltas:
             kind.pending = ""
             if is_refusal:
                 self._on_rejection(url, kind)
+            elif url == CLUSTER and ROUTE in self._kinds:
+                self._kinds[ROUTE].retry_refused()  # with validate_clusters, they may have lacked these clusters
         kind.unsubscribe(request.resource_names_unsubscribe)
         kind.subscribe(subscriptions)
         if len(kind.names) + len(kind.known) > 2 * NAMES_MAX:
@@ -154,6 +179,7 @@ class Deltas:
         """Envoy rejected the latest response."""
         versions = {name: kind.known.get(name) for name in kind.sent}
         kind.known |= dict.fromkeys(kind.sent, _UNKNOWN)
+        kind.is_current = False
         if len(kind.sent) > 1:
             half = len(kind.sent) // 2
             kind.retries += [kind.sent[half:], kind.sent[:half]]
@@ -162,8 +188,8 @@ class Deltas:
             present = self._there.get(url, {}).get(name)
             if present is not None and version not in (None, present.version):
                 continue  # it has changed meanwhile
-            if present is not None and url == LISTENER and name in self._authorizing:
-                del self._there[url][name]
+            if present is not None and present.authorizes:
+                self._there[url] = {other: kept for other, kept in self._there[url].items() if other != name}
             else:
                 kind.refused.add(name)
 
@@ -171,7 +197,7 @@ class Deltas:
         """The next C{DeltaDiscoveryResponse}; None if Envoy is up to date, or has to respond first."""
         for url in _ORDER if self._there else ():
             if url == LISTENER and (self._awaits_ack(CLUSTER) or self._awaits_ack(ENDPOINT)):
-                return self._changes(LISTENER, removing=True, urgent=True)
+                return self._changes(LISTENER, removing=True, urgent=True) or self._changes(ROUTE, urgent=True)
             message = self._changes(url, removing=url == LISTENER)
             if message is not None:
                 return message
@@ -181,62 +207,55 @@ class Deltas:
         """Whether there is an unanswered response. Envoy accepts a cluster only when it has its endpoints as well."""
         return url in self._kinds and bool(self._kinds[url].pending)
 
-    def _changes(self, url: str, *, removing: bool, urgent: bool = False) -> bytes | None:
-        """@param urgent: only removals, and changes of listeners that apply intentions."""
+    def _changes(self, url: str, *, removing: bool = False, urgent: bool = False) -> bytes | None:
+        """
+        @param removing: whether resources of a wildcard are removed too.
+        @param urgent: only what listeners with intentions need.
+        """
         kind = self._kinds.get(url)
-        if kind is None or kind.pending:
+        if kind is None or kind.pending or kind.is_current:
             return None
-        there = self._there.get(url, {})
+        there, known = self._there.get(url, {}), kind.known
         takes_all = _ALL in kind.names
-        names = there if takes_all else sorted(kind.names & there.keys())
-        changed = {
-            name: there[name]
-            for name in names
-            if kind.known.get(name) != there[name].version and name not in kind.refused
-        }
+        changed = [
+            name
+            for name, resource in there.items()
+            if known.get(name) != resource.version and (takes_all or name in kind.names) and name not in kind.refused
+        ]
         # Envoy waits for each subscribed name until it receives the resource or the information that there is none.
-        gone = [name for name in sorted(kind.names - there.keys() - {_ALL}) if kind.known.get(name) != _ABSENT]
-        if takes_all and removing:
-            gone += sorted(kind.known.keys() - there.keys() - kind.names)
-        gone = [name for name in gone if name not in kind.refused]
-        due = [*gone, *changed]
-        if urgent:
-            due = [*gone, *(name for name in changed if name in self._authorizing and name in kind.known)]
-        due = kind.next_batch(due)
+        gone = [name for name in sorted(kind.names - there.keys() - {_ALL}) if known.get(name) != _ABSENT]
+        obsolete = sorted(known.keys() - there.keys() - kind.names - kind.refused) if takes_all else []
+        due = [*(name for name in gone if name not in kind.refused), *(obsolete if removing else ()), *changed]
         # It also waits for the first response to a wildcard, even if there are no resources.
-        if not due and (urgent or kind.is_answered or not takes_all):
-            return None
-        gone = [name for name in due if name not in changed]
-        changed = {name: changed[name] for name in due if name in changed}
+        is_awaited = takes_all and not kind.is_answered
+        kind.is_current = not (due or obsolete or is_awaited)
+        due = kind.next_batch(self._urgent(url, due) if urgent else due)
+        return self._response(url, kind, due) if due or (is_awaited and not urgent) else None
+
+    def _urgent(self, url: str, names: list[str]) -> list[str]:
+        """Of the listeners or routes that must be sent, return those that do not wait for clusters."""
+        listeners, known = self._there.get(LISTENER, {}), self._kinds[url].known
+        if url == LISTENER:
+            return [name for name in names if name not in listeners or (listeners[name].authorizes and name in known)]
+        needed = {name for listener in listeners.values() if listener.authorizes for name in listener.needs}
+        return [name for name in names if name in needed and name not in known]
+
+    def _response(self, url: str, kind: _Kind, names: list[str]) -> bytes:
+        """Record that these resources are sent or removed, and encode the response."""
+        there = self._there.get(url, {})
+        changed = [there[name] for name in names if name in there]
+        gone = [name for name in names if name not in there]
         for name in gone:
             if name in kind.names:
                 kind.known[name] = _ABSENT
             else:
                 del kind.known[name]
-        kind.known |= {name: piece.version for name, piece in changed.items()}
-        kind.sent = due
+        kind.known |= {resource.name: resource.version for resource in changed}
+        kind.sent = names
         kind.is_answered = True
-        self._forget_within(url, changed)
+        if (within := self._kinds.get(_WITHIN.get(url, ""))) is not None:
+            within.forget([name for resource in changed for name in resource.needs])
         self._nonce += 1
         kind.pending = f"{self._nonce:08x}"
-        return encode_message(
-            "DeltaDiscoveryResponse",
-            type_url=url,
-            nonce=kind.pending,
-            resources=[
-                {"name": name, "version": piece.version, "resource": {"type_url": url, "value": piece.data}}
-                for name, piece in changed.items()
-            ],
-            removed_resources=gone,
-        )
-
-    def _forget_within(self, url: str, changed: Mapping[str, _Piece]) -> None:
-        """
-        Endpoints have the name of their cluster. The name of a listener starts with that of its routes; at an ingress
-        gateway, it ends with it.
-        """
-        within = self._kinds.get(_WITHIN.get(url, ""))
-        if within is not None:
-            within.forget(changed)
-            within.forget([name.partition(":")[0] for name in changed])
-            within.forget([name.rpartition(":")[2] for name in changed])
+        rest = encode_message("DeltaDiscoveryResponse", type_url=url, nonce=kind.pending, removed_resources=gone)
+        return b"".join([*(resource.data for resource in changed), rest])

@@ -1,206 +1,292 @@
 """
-The part of Envoy's configuration API that proxies of the mesh need, as protobuf messages.
+Encodes Envoy's messages as protobuf.
 
-They are built from plain values with Envoy's field names, like the JSON in its documentation:
+A message is a dict in the shape of Envoy's JSON: real field names, enums by name, durations as C{"1.5s"}, bytes in
+base64, wrapped numbers as plain ones, and C{"@type"} in a typed config. A field whose value is None is not set.
 
 >>> encode_message("Cluster", name="local_app", type="STATIC")[:11]
 b'\\n\\tlocal_app'
 
-Source: Envoy's API reference, v3.
+Source: the protobuf documentation, "Encoding" and "ProtoJSON Format"; Envoy's API reference, v3.
 """
 
 from __future__ import annotations
 
-from typing import Any
+import re
+from base64 import b64decode
+from collections.abc import Callable, Mapping
+from copy import deepcopy
+from functools import partial
+from struct import pack
+from typing import Any, NamedTuple
 
-from txconsul.codec.gomsgpack import BadMessage
-from txconsul.codec.protobuf import build_message, declare_messages, parse_message
-from txconsul.errors import BadRequest
+from txconsul.language.duration import SECOND
+from txconsul.xds.envoy_messages import TABLE
 
-_MESSAGES = declare_messages(
-    "envoy",
-    """
-enum DiscoveryType: STATIC STRICT_DNS LOGICAL_DNS EDS
-enum LbPolicy: ROUND_ROBIN LEAST_REQUEST RING_HASH RANDOM NONE MAGLEV CLUSTER_PROVIDED
-enum ApiVersion: AUTO V2 V3
-enum HealthStatus: UNKNOWN HEALTHY UNHEALTHY
-enum TrafficDirection: UNSPECIFIED INBOUND OUTBOUND
-enum Action: ALLOW DENY
-enum SanType: ANY_TYPE EMAIL DNS URI IP_ADDRESS
-enum LookupFamily: BEST V4_ONLY V6_ONLY
-enum AppendAction: APPEND_IF_EXISTS_OR_ADD ADD_IF_ABSENT OVERWRITE_IF_EXISTS_OR_ADD
-enum TlsVersion: TLS_AUTO TLSv1_0 TLSv1_1 TLSv1_2 TLSv1_3
-enum EscapedSlashes: IMPLEMENTATION_SPECIFIC_DEFAULT KEEP_UNCHANGED REJECT_REQUEST UNESCAPE_AND_REDIRECT \
-UNESCAPE_AND_FORWARD
-enum Underscores: ALLOW_HEADER REJECT_HEADER DROP_HEADER
-enum ClientCertDetails: SANITIZE FORWARD_ONLY APPEND_FORWARD
-BoolValue: 1 value bool
-UInt32Value: 1 value uint32
-UInt64Value: 1 value uint64
-Percent: 1 value double
-DeltaDiscoveryRequest: 1 node Node, 2 type_url, 3 resource_names_subscribe *, 4 resource_names_unsubscribe *, \
-5 initial_resource_versions map, 6 response_nonce, 7 error_detail Status
-DeltaDiscoveryResponse: 1 system_version_info, 2 resources Resource*, 4 type_url, 5 nonce, 6 removed_resources *
-Resource: 1 version, 2 resource Any, 3 name
-Status: 1 code int32, 2 message
-Node: 1 id, 2 cluster, 3 metadata Struct
-Address: 1 socket_address SocketAddress, 2 pipe Pipe
-SocketAddress: 2 address, 3 port_value uint32?
-Pipe: 1 path, 2 mode uint32
-ConfigSource: 3 ads Ads, 6 resource_api_version ApiVersion
-Ads
-DataSource: 1 filename ?, 3 inline_string ?
-TransportSocket: 1 name, 3 typed_config Any
-HeaderValueOption: 1 header HeaderValue, 3 append_action AppendAction
-HeaderValue: 1 key, 2 value
-Cluster: 1 name, 2 type DiscoveryType?, 3 eds_cluster_config EdsClusterConfig, 4 connect_timeout Duration, \
-6 lb_policy LbPolicy, 10 circuit_breakers CircuitBreakers, 16 dns_refresh_rate Duration, \
-17 dns_lookup_family LookupFamily, 19 outlier_detection OutlierDetection, \
-23 ring_hash_lb_config RingHashLbConfig, 24 transport_socket TransportSocket, 27 common_lb_config CommonLbConfig, \
-28 alt_stat_name, 33 load_assignment ClusterLoadAssignment, 36 typed_extension_protocol_options map Any, \
-37 least_request_lb_config LeastRequestLbConfig, 38 cluster_type CustomClusterType
-EdsClusterConfig: 1 eds_config ConfigSource, 2 service_name
-CommonLbConfig: 1 healthy_panic_threshold Percent
-CustomClusterType: 1 name, 2 typed_config Any
-AggregateCluster: 1 clusters *
-RingHashLbConfig: 1 minimum_ring_size UInt64Value, 4 maximum_ring_size UInt64Value
-LeastRequestLbConfig: 1 choice_count UInt32Value
-CircuitBreakers: 1 thresholds Thresholds*
-Thresholds: 2 max_connections UInt32Value, 3 max_pending_requests UInt32Value, 4 max_requests UInt32Value
-OutlierDetection: 1 consecutive_5xx UInt32Value, 2 interval Duration, 3 base_ejection_time Duration, \
-4 max_ejection_percent UInt32Value, 5 enforcing_consecutive_5xx UInt32Value
-HttpProtocolOptions: 3 explicit_http_config ExplicitHttpConfig
-ExplicitHttpConfig: 2 http2_protocol_options Http2ProtocolOptions
-Http2ProtocolOptions
-ClusterLoadAssignment: 1 cluster_name, 2 endpoints LocalityLbEndpoints*
-EncodedAssignment: 1 cluster_name, 2 endpoints bytes*
-LocalityLbEndpoints: 2 lb_endpoints LbEndpoint*
-LbEndpoint: 1 endpoint Endpoint, 2 health_status HealthStatus, 4 load_balancing_weight UInt32Value
-Endpoint: 1 address Address
-Listener: 1 name, 2 address Address, 3 filter_chains FilterChain*, 9 listener_filters ListenerFilter*, \
-16 traffic_direction TrafficDirection
-FilterChain: 1 filter_chain_match FilterChainMatch, 3 filters Filter*, 6 transport_socket TransportSocket
-FilterChainMatch: 11 server_names *
-Filter: 1 name, 4 typed_config Any
-ListenerFilter: 1 name, 3 typed_config Any
-TlsInspector
-SniCluster
-TcpProxy: 1 stat_prefix, 2 cluster ?
-ConnectionLimit: 1 stat_prefix, 2 max_connections UInt64Value
-HttpConnectionManager: 2 stat_prefix, 3 rds Rds, 4 route_config RouteConfiguration, 5 http_filters Filter*, \
-16 forward_client_cert_details ClientCertDetails, 17 set_current_client_cert_details CertDetails, \
-23 upgrade_configs UpgradeConfig*, 30 normalize_path BoolValue, 33 merge_slashes bool, \
-35 common_http_protocol_options HttpOptions, 45 path_with_escaped_slashes_action EscapedSlashes
-HttpOptions: 5 headers_with_underscores_action Underscores
-Rds: 1 config_source ConfigSource, 2 route_config_name
-CertDetails: 1 subject BoolValue, 3 cert bool, 4 dns bool, 5 uri bool, 6 chain bool
-UpgradeConfig: 1 upgrade_type
-Router
-GrpcStats: 3 stats_for_all_methods BoolValue
-GrpcBridge
-RouteConfiguration: 1 name, 2 virtual_hosts VirtualHost*, 7 validate_clusters BoolValue
-VirtualHost: 1 name, 2 domains *, 3 routes Route*, 7 request_headers_to_add HeaderValueOption*, \
-10 response_headers_to_add HeaderValueOption*, 11 response_headers_to_remove *, 13 request_headers_to_remove *
-Route: 1 match RouteMatch, 2 route RouteAction, 9 request_headers_to_add HeaderValueOption*, \
-10 response_headers_to_add HeaderValueOption*, 11 response_headers_to_remove *, 12 request_headers_to_remove *
-RouteMatch: 1 prefix ?, 2 path ?, 4 case_sensitive BoolValue, 6 headers HeaderMatcher*, \
-7 query_parameters QueryParameterMatcher*, 10 safe_regex RegexMatcher
-RouteAction: 1 cluster ?, 3 weighted_clusters WeightedCluster, 5 prefix_rewrite, 7 auto_host_rewrite BoolValue, \
-8 timeout Duration, 9 retry_policy RetryPolicy, 15 hash_policy HashPolicy*, 24 idle_timeout Duration
-WeightedCluster: 1 clusters ClusterWeight*
-ClusterWeight: 1 name, 2 weight UInt32Value, 4 request_headers_to_add HeaderValueOption*, \
-5 response_headers_to_add HeaderValueOption*, 6 response_headers_to_remove *, 9 request_headers_to_remove *
-RetryPolicy: 1 retry_on, 2 num_retries UInt32Value, 7 retriable_status_codes uint32*
-HashPolicy: 1 header HashHeader, 2 cookie HashCookie, 3 connection_properties HashConnection, 4 terminal bool, \
-5 query_parameter HashParameter
-HashHeader: 1 header_name
-HashCookie: 1 name, 2 ttl Duration, 3 path
-HashConnection: 1 source_ip bool
-HashParameter: 1 name
-HeaderMatcher: 1 name, 7 present_match bool?, 8 invert_match bool, 13 string_match StringMatcher
-QueryParameterMatcher: 1 name, 5 string_match StringMatcher, 6 present_match bool?
-StringMatcher: 1 exact ?, 2 prefix ?, 3 suffix ?, 5 safe_regex RegexMatcher, 6 ignore_case bool, 7 contains ?
-RegexMatcher: 2 regex
-PathMatcher: 1 path StringMatcher
-UpstreamTlsContext: 1 common_tls_context CommonTlsContext, 2 sni
-DownstreamTlsContext: 1 common_tls_context CommonTlsContext, 2 require_client_certificate BoolValue
-CommonTlsContext: 1 tls_params TlsParameters, 2 tls_certificates TlsCertificate*, \
-3 validation_context ValidationContext, 4 alpn_protocols *
-TlsParameters: 1 tls_minimum_protocol_version TlsVersion, 2 tls_maximum_protocol_version TlsVersion, \
-3 cipher_suites *
-TlsCertificate: 1 certificate_chain DataSource, 2 private_key DataSource
-ValidationContext: 1 trusted_ca DataSource, 12 custom_validator_config Validator, \
-15 match_typed_subject_alt_names SanMatcher*
-Validator: 1 name, 2 typed_config Any
-SpiffeValidator: 1 trust_domains TrustDomain*
-TrustDomain: 1 name, 2 trust_bundle DataSource
-SanMatcher: 1 san_type SanType, 2 matcher StringMatcher
-NetworkRBAC: 1 rules Rules, 3 stat_prefix
-HttpRBAC: 1 rules Rules
-Rules: 1 action Action, 2 policies map Policy
-Policy: 1 permissions Permission*, 2 principals Principal*
-Permission: 1 and_rules Permissions, 2 or_rules Permissions, 3 any bool?, 4 header HeaderMatcher, \
-8 not_rule Permission, 10 url_path PathMatcher
-Permissions: 1 rules Permission*
-Principal: 1 and_ids Principals, 2 or_ids Principals, 3 any bool?, 4 authenticated Authenticated, 8 not_id Principal
-Principals: 1 ids Principal*
-Authenticated: 2 principal_name StringMatcher
-""",
-)
+#: One of Envoy's messages. The table has the types of its values.
+Message = dict[str, Any]
+#: Encodes one value of a field.
+_Writer = Callable[[Any], bytes]
 
-_TYPES = {
-    "AggregateCluster": "extensions.clusters.aggregate.v3.ClusterConfig",
-    "Cluster": "config.cluster.v3.Cluster",
-    "ClusterLoadAssignment": "config.endpoint.v3.ClusterLoadAssignment",
-    "ConnectionLimit": "extensions.filters.network.connection_limit.v3.ConnectionLimit",
-    "DownstreamTlsContext": "extensions.transport_sockets.tls.v3.DownstreamTlsContext",
-    "GrpcBridge": "extensions.filters.http.grpc_http1_bridge.v3.Config",
-    "GrpcStats": "extensions.filters.http.grpc_stats.v3.FilterConfig",
-    "HttpConnectionManager": "extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
-    "HttpProtocolOptions": "extensions.upstreams.http.v3.HttpProtocolOptions",
-    "HttpRBAC": "extensions.filters.http.rbac.v3.RBAC",
-    "Listener": "config.listener.v3.Listener",
-    "NetworkRBAC": "extensions.filters.network.rbac.v3.RBAC",
-    "RouteConfiguration": "config.route.v3.RouteConfiguration",
-    "Router": "extensions.filters.http.router.v3.Router",
-    "SniCluster": "extensions.filters.network.sni_cluster.v3.SniCluster",
-    "SpiffeValidator": "extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig",
-    "TcpProxy": "extensions.filters.network.tcp_proxy.v3.TcpProxy",
-    "TlsInspector": "extensions.filters.listener.tls_inspector.v3.TlsInspector",
-    "UpstreamTlsContext": "extensions.transport_sockets.tls.v3.UpstreamTlsContext",
+#: The longest duration, in ns: about 146 years. Envoy rejects those that come near the limit of 64 bits.
+DURATION_MAX = 2**62
+#: Google's messages for optional values, with the types of these.
+WRAPPERS = {
+    "BoolValue": "bool",
+    "DoubleValue": "double",
+    "StringValue": "string",
+    "UInt32Value": "uint32",
+    "UInt64Value": "uint64",
 }
+INTEGERS = {
+    "bool": range(2),
+    "int32": range(-(2**31), 2**31),
+    "int64": range(-(2**63), 2**63),
+    "uint32": range(2**32),
+    "uint64": range(2**64),
+}
+_URL_PREFIX = "type.googleapis.com/"
+#: Protobuf's wire types.
+_VARINT, _FIXED64, _DELIMITED = 0, 1, 2
+_SHORT_VARINTS = [bytes([number]) for number in range(0x80)]
 
 
-def _url(name: str) -> str:
-    return f"type.googleapis.com/envoy.{_TYPES[name]}"
+class Prebuilt(Message):
+    """
+    A message that is encoded already, so that it costs nothing in the messages that contain it. It may have any field
+    of Envoy's API, if another library has encoded it. Do not change it: C{deepcopy} gives an ordinary message.
 
+    @ivar data: its fields in protobuf; for a typed config, without the type.
+    """
+
+    __slots__ = ("data",)
+
+    def __init__(self, fields: Mapping[str, object], data: bytes) -> None:
+        super().__init__(fields)
+        self.data = data
+
+    def __deepcopy__(self, memo: dict[int, object]) -> Message:
+        return {name: deepcopy(value, memo) for name, value in self.items()}
+
+
+# ---- the table ----
+
+
+class Field(NamedTuple):
+    """A field of a message. C{type} is that of the items, if it is a list or a map."""
+
+    number: int
+    type: str
+    is_list: bool
+    is_map: bool
+
+
+#: The declared messages and enums, by their names in the table.
+MESSAGES: dict[str, dict[str, Field]] = {}
+ENUMS: dict[str, dict[str, int]] = {}
+#: The type URLs of messages by their names, and the reverse.
+URLS: dict[str, str] = {}
+NAMES: dict[str, str] = {}
+
+
+def declare(table: str) -> None:
+    """
+    Declare messages, or further fields of declared ones. A test compares all tables with Envoy's own definitions.
+
+    A line is C{Name: 1 name, 2 port uint32, 3 routes Route*, 4 policies map Policy}: number, name and type of each
+    field. The default type is string; C{*} is a list, C{map} a map from strings. C{Any}, C{Duration}, C{Struct} and the
+    L{WRAPPERS} are Google's. Resources and typed configs need their full name: C{Name = envoy.config.x.v3.Name: ...}.
+    C{enum Name: A B D=3} numbers its values from 0. An indented line continues the previous one.
+
+    @raise TypeError: it contradicts an earlier table.
+    """
+    for line in filter(None, re.sub(r"\n +", " ", table).splitlines()):
+        head, _, items = line.partition(": ")
+        name, _, full_name = head.partition(" = ")
+        if name.startswith("enum "):
+            values, number = ENUMS.setdefault(name.removeprefix("enum "), {}), -1
+            for value, _, given in (item.partition("=") for item in items.split()):
+                number = int(given) if given else number + 1
+                _declare_once(values, value, number)
+            continue
+        if full_name:
+            _declare_once(URLS, name, _URL_PREFIX + full_name)
+            _declare_once(NAMES, _URL_PREFIX + full_name, name)
+        fields = MESSAGES.setdefault(name, {})
+        for digits, field, *words in (item.split() for item in items.split(", ") if item):
+            is_map = words[:1] == ["map"]
+            kind = "".join(words[is_map:])
+            _declare_once(fields, field, Field(int(digits), kind.rstrip("*") or "string", kind.endswith("*"), is_map))
+
+
+def _declare_once(declared: dict[str, Any], name: str, value: object) -> None:
+    if declared.setdefault(name, value) != value:
+        raise TypeError(f"{name} is declared as {declared[name]} and as {value}")
+
+
+declare(TABLE)
 
 #: The type URLs of the resources.
-CLUSTER, ENDPOINT, LISTENER, ROUTE = map(_url, ("Cluster", "ClusterLoadAssignment", "Listener", "RouteConfiguration"))
+CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET = (
+    URLS[name] for name in ("Cluster", "ClusterLoadAssignment", "Listener", "RouteConfiguration", "Secret")
+)
 
 
-def encode_message(message: str, **fields: object) -> bytes:
+# ---- building messages ----
+
+
+def typed(message: str, /, **fields: object) -> Message:
+    """A message for a field of the type C{Any}, such as C{typed_config}."""
+    return {"@type": URLS[message], **fields}
+
+
+def duration(time: int) -> str:
     """
-    Encode one of Envoy's protobuf messages, by its name and fields.
+    A duration in a message.
 
-    @raise ValueError: an unknown field, or a value of the wrong type.
+    @param time: in ns; negative values become 0.
     """
-    data: bytes = build_message(_MESSAGES[message], **fields).SerializeToString(deterministic=True)
-    return data
+    seconds, nanos = divmod(min(max(time, 0), DURATION_MAX), SECOND)
+    return f"{seconds}.{nanos:09}s" if nanos else f"{seconds}s"
 
 
-def pack_any(message: str, **fields: object) -> dict[str, object]:
-    """A message as C{google.protobuf.Any}."""
-    return {"type_url": _url(message), "value": encode_message(message, **fields)}
+def prebuilt(message: str, fields: Message) -> Prebuilt:
+    """Encode a message now: to use it many times, or to encode a long list in steps. Raises as L{encode} does."""
+    return Prebuilt(fields, encode(message, fields))
 
 
-def read(message: str, data: bytes) -> Any:
+def encode_message(message: str, /, **fields: object) -> bytes:
+    """Like L{encode}, with the fields as keywords."""
+    return encode(message, fields)
+
+
+def encode(message: str, fields: Message) -> bytes:
     """
-    Decode one of Envoy's protobuf messages, by its name.
+    Encode a message, given its name in the table.
 
-    @raise BadRequest: it is malformed.
+    @raise ValueError: a number is out of range, a text is not Unicode, or an enum has no such value.
+    @raise TypeError: a field or a type is not declared.
     """
-    try:
-        return parse_message(_MESSAGES[message], data)
-    except BadMessage as error:
-        raise BadRequest(str(error)) from None
+    if type(fields) is Prebuilt:
+        return fields.data
+    writers = _WRITERS.get(message) or _WRITERS.setdefault(message, _Writers(message))
+    return b"".join([writers[name](value) for name, value in fields.items() if value is not None])
+
+
+# ---- the wire format ----
+
+
+class _Writers(dict[str, _Writer]):
+    """The writers for the fields of one message. Each is made at its first use."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__({"@type": lambda url: b""})
+        self._message = message
+
+    def __missing__(self, name: str) -> _Writer:
+        field = MESSAGES.get(self._message, {}).get(name)
+        if field is None:
+            raise TypeError(f"{self._message}.{name} is not declared")
+        if field.is_map:
+            writer: _Writer = partial(_write_map, field.number, _writer(2, field.type))
+        elif field.is_list:
+            writer = partial(_write_list, _writer(field.number, field.type))
+        else:
+            writer = _writer(field.number, field.type)
+        self[name] = writer
+        return writer
+
+
+_WRITERS: dict[str, _Writers] = {}
+
+
+def _writer(number: int, kind: str) -> _Writer:
+    if kind in INTEGERS:
+        return partial(_write_integer, _varint(number << 3 | _VARINT), INTEGERS[kind])
+    if kind in ENUMS:
+        return partial(_write_enum, _varint(number << 3 | _VARINT), kind)
+    if kind == "double":
+        return lambda value: _varint(number << 3 | _FIXED64) + pack("<d", value)
+    content = _writer(1, WRAPPERS[kind]) if kind in WRAPPERS else _CONTENTS.get(kind) or partial(encode, kind)
+    tag = _varint(number << 3 | _DELIMITED)
+
+    def write(value: object) -> bytes:
+        data = content(value)
+        return tag + _varint(len(data)) + data
+
+    return write
+
+
+def delimited(number: int, data: bytes) -> bytes:
+    """A field with an encoded message. Protobuf reads concatenated fields as one message."""
+    return _varint(number << 3 | _DELIMITED) + _varint(len(data)) + data
+
+
+def _varint(number: int) -> bytes:
+    if number < 0x80:
+        return _SHORT_VARINTS[number]
+    data = bytearray()
+    while number >= 0x80:
+        data.append(number & 0x7F | 0x80)
+        number >>= 7
+    data.append(number)
+    return bytes(data)
+
+
+def _write_integer(tag: bytes, limits: range, value: int) -> bytes:
+    if not limits.start <= value < limits.stop:
+        raise ValueError(f"{value} is out of range")
+    return tag + _varint(value & 0xFFFF_FFFF_FFFF_FFFF)
+
+
+def _write_enum(tag: bytes, enum: str, value: str) -> bytes:
+    if value not in ENUMS[enum]:
+        raise ValueError(f"{value!r} is no {enum}")
+    return tag + _varint(ENUMS[enum][value])
+
+
+def _write_list(write: _Writer, values: list[object]) -> bytes:
+    return b"".join(map(write, values))
+
+
+def _write_map(number: int, write: _Writer, values: Mapping[str, object]) -> bytes:
+    return b"".join([delimited(number, delimited(1, key.encode()) + write(values[key])) for key in sorted(values)])
+
+
+def _any(fields: Message) -> bytes:
+    url: str = fields["@type"]
+    return delimited(1, url.encode()) + delimited(2, encode(NAMES.get(url, url), fields))
+
+
+def _duration(text: str) -> bytes:
+    seconds, _, fraction = text.removesuffix("s").partition(".")
+    positive = INTEGERS["uint64"]
+    return _write_integer(b"\x08", positive, int(seconds)) + _write_integer(b"\x10", positive, int(f"{fraction:0<9}"))
+
+
+def _struct(fields: Mapping[str, object]) -> bytes:
+    return _write_map(1, lambda value: delimited(2, _json_value(value)), fields)
+
+
+def _json_value(value: object) -> bytes:
+    """Google's C{Value}."""
+    if value is None:
+        return b"\x08\x00"
+    if isinstance(value, bool):
+        return b"\x20" + _varint(value)
+    if isinstance(value, str):
+        return delimited(3, value.encode())
+    if isinstance(value, Mapping):
+        return delimited(5, _struct(value))
+    if isinstance(value, list | tuple):
+        return delimited(6, b"".join([delimited(1, _json_value(item)) for item in value]))
+    return b"\x11" + pack("<d", value)
+
+
+_CONTENTS: dict[str, _Writer] = {
+    "string": str.encode,
+    "bytes": b64decode,
+    "Any": _any,
+    "Duration": _duration,
+    "Struct": _struct,
+}

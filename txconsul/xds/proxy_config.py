@@ -1,41 +1,86 @@
 """
-The free-form settings of proxies and upstreams: C{Config} in their registrations.
+The free-form settings of proxies, gateways and upstreams: C{Config} in their registrations, parsed into types.
 
 As in Consul, the names are case-insensitive, and C{"8443"} and C{"true"} count as 8443 and true. Every value can be
-registered. An invalid one is reported and has no effect; those for addresses are in L{txconsul.xds.bind_addresses}.
+registered. An invalid one is reported and has no effect; if it is about an address, that listener stays closed. A key
+that nothing reads is reported too.
+
+Source: Consul's documentation of Envoy's proxy, upstream and gateway options.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from txconsul.connect.envoy_validation import UINT32_MAX
 from txconsul.language.duration import parse_duration
+from txconsul.xds.envoy_protobuf import DURATION_MAX
 
 T = TypeVar("T")
 
-_PROTOCOLS = ("tcp", "http", "http2", "grpc")
+#: A host and a port.
+HostPort = tuple[str, int]
+
+HTTP_LIKE = frozenset({"http", "http2", "grpc"})
 _MILLISECOND = 10**6
-#: The longest duration, in ns: about 146 years. Envoy rejects those that come near the limit of 64 bits.
-DURATION_MAX = 2**62
+#: Envoy's limit for C{max_request_headers_kb}.
+_HEADERS_KB_MAX = 8192
+#: Keys that others read: the bootstrap configuration, the built-in proxy, and the merging of config entries.
+_USED_ELSEWHERE = (
+    *("envoy_bootstrap_json_tpl", "envoy_dogstatsd_url", "envoy_extra_static_clusters_json"),
+    *("envoy_extra_static_listeners_json", "envoy_extra_stats_sinks_json", "envoy_prometheus_bind_addr"),
+    *("envoy_stats_bind_addr", "envoy_stats_config_json", "envoy_stats_flush_interval", "envoy_stats_tags"),
+    *("envoy_statsd_url", "envoy_tracing_json", "envoy_ready_bind_addr", "telemetry", "mesh_gateway"),
+)
+
+
+class Invalid(NamedTuple):
+    """Stands for an invalid address or port. These restrict who can connect, so the default must not replace it."""
+
+    why: str
+
+
+class GatewaySettings(NamedTuple):
+    """
+    The settings that only gateways use.
+
+    @ivar bind_addresses: further addresses by name; also the invalid settings about addresses.
+    @ivar resolves_all_names: whether all instances with host names are used, not only one.
+    @ivar keepalive: Envoy's C{TcpKeepalive} for connections that leave the datacenter or the mesh; None for none.
+    """
+
+    binds_default: bool
+    binds_tagged_addresses: bool
+    bind_addresses: dict[str, HostPort | Invalid]
+    resolves_all_names: bool
+    connect_timeout: int
+    keepalive: dict[str, int] | None
 
 
 class ProxySettings(NamedTuple):
     """
-    The settings of a sidecar proxy. Timeouts are in ns; None and 0 stand for the default where the type allows them.
+    The settings of a proxy. Timeouts are in ns; None and 0 stand for the default where the type allows them.
 
     @ivar handshake_timeout: only for the built-in proxy.
-    @ivar problems: the settings that are ignored, for the log.
+    @ivar exact_balance: whether Envoy's threads get equal numbers of inbound connections.
+    @ivar problems: the settings that are ignored, for the log; C{unused}: the keys that nothing reads.
     """
 
     protocol: str
+    bind_address: str
+    bind_port: int | Invalid
     local_connect_timeout: int
     local_request_timeout: int | None
     local_idle_timeout: int | None
     handshake_timeout: int
     max_inbound_connections: int
+    exact_balance: bool
+    fetch_timeout: int | None
+    max_request_headers_kb: int | None
+    gateway: GatewaySettings
     problems: list[str]
+    unused: list[str]
 
 
 class UpstreamSettings(NamedTuple):
@@ -51,7 +96,9 @@ class UpstreamSettings(NamedTuple):
     limits: dict[str, int]
     ejection_counts: dict[str, int]
     ejection_times: dict[str, int]
+    exact_balance: bool
     problems: list[str]
+    unused: list[str]
 
 
 def settings(config: Mapping[str, object] | None) -> dict[str, object]:
@@ -61,16 +108,56 @@ def settings(config: Mapping[str, object] | None) -> dict[str, object]:
 
 
 def proxy_settings(config: Mapping[str, object] | None) -> ProxySettings:
-    """Read the C{Config} of a sidecar proxy."""
+    """Read the C{Config} of a proxy. C{proxy-defaults} apply to all kinds, so the keys of all kinds count as used."""
     reader = _Reader(settings(config), [])
     return ProxySettings(
-        reader.read("protocol", _read_protocol) or "tcp",
-        reader.read("local_connect_timeout_ms", _read_milliseconds) or 0,
-        reader.read("local_request_timeout_ms", _read_milliseconds),
-        reader.read("local_idle_timeout_ms", _read_milliseconds),
-        reader.read("handshake_timeout_ms", _read_milliseconds) or 0,
-        reader.read("max_inbound_connections", _read_count) or 0,
-        reader.problems,
+        protocol=reader.read("protocol", _read_protocol) or "tcp",
+        bind_address=reader.read("bind_address", str) or "",
+        bind_port=reader.read_restriction("bind_port", read_integer) or 0,
+        local_connect_timeout=reader.read("local_connect_timeout_ms", _read_milliseconds) or 0,
+        local_request_timeout=reader.read("local_request_timeout_ms", _read_milliseconds),
+        local_idle_timeout=reader.read("local_idle_timeout_ms", _read_milliseconds),
+        handshake_timeout=reader.read("handshake_timeout_ms", _read_milliseconds) or 0,
+        max_inbound_connections=reader.read("max_inbound_connections", _read_count) or 0,
+        exact_balance=bool(reader.read("balance_inbound_connections", _read_balance)),
+        fetch_timeout=reader.read("xds_fetch_timeout_ms", _read_fetch_timeout),
+        max_request_headers_kb=reader.read("max_request_headers_kb", _read_headers_kb),
+        gateway=_gateway_settings(reader),
+        problems=reader.problems,
+        unused=reader.unused(_USED_ELSEWHERE),  # after all keys were read
+    )
+
+
+def _gateway_settings(reader: _Reader) -> GatewaySettings:
+    addresses: dict[str, HostPort | Invalid] = {}
+
+    def read_binding(name: str, convert: Callable[[object], T], if_invalid: T | None) -> T | None:
+        earlier = reader.read_restriction(f"envoy_mesh_gateway_{name}", convert)
+        value = reader.read_restriction(f"envoy_gateway_{name}", convert)
+        value = earlier if value is None else value
+        if isinstance(value, Invalid):
+            addresses[f"envoy_gateway_{name}"] = value
+            return if_invalid
+        return value
+
+    for name, value in (read_binding("bind_addresses", read_map, None) or {}).items():
+        try:
+            addresses[name] = _read_host_port(value)
+        except ValueError as error:
+            addresses[name] = Invalid(f"invalid value: {error}")
+    keepalive = {
+        f"keepalive_{name}": reader.read(f"envoy_gateway_remote_tcp_keepalive_{name}", _read_count) or None
+        for name in ("time", "interval", "probes")
+    }
+    has_keepalive = reader.read("envoy_gateway_remote_tcp_enable_keepalive", read_boolean)
+    return GatewaySettings(
+        binds_default=not read_binding("no_default_bind", read_boolean, True),
+        binds_tagged_addresses=bool(read_binding("bind_tagged_addresses", read_boolean, False)),
+        bind_addresses=addresses,
+        resolves_all_names=reader.read("envoy_dns_discovery_type", _one_of("logical_dns", "strict_dns"))
+        == "strict_dns",
+        connect_timeout=reader.read("connect_timeout_ms", _read_milliseconds) or 0,
+        keepalive=_without_none(keepalive) if has_keepalive else None,
     )
 
 
@@ -90,12 +177,14 @@ def upstream_settings(config: Mapping[str, object] | None) -> UpstreamSettings:
     }
     times = {name: health.read(name, _read_duration) or None for name in ("interval", "base_ejection_time")}
     return UpstreamSettings(
-        reader.read("protocol", _read_protocol) or "",
-        reader.read("connect_timeout_ms", _read_milliseconds) or 0,
-        _without_none(thresholds),
-        _without_none(counts),
-        _without_none(times),
-        reader.problems,
+        protocol=reader.read("protocol", _read_protocol) or "",
+        connect_timeout=reader.read("connect_timeout_ms", _read_milliseconds) or 0,
+        limits=_without_none(thresholds),
+        ejection_counts=_without_none(counts),
+        ejection_times=_without_none(times),
+        exact_balance=bool(reader.read("balance_outbound_connections", _read_balance)),
+        problems=reader.problems,
+        unused=[*reader.unused(["mesh_gateway"]), *limits.unused(), *health.unused()],  # after all keys were read
     )
 
 
@@ -104,32 +193,45 @@ def _without_none(values: Mapping[str, int | None]) -> dict[str, int]:
 
 
 class _Reader:
-    """Reads the settings of one map, and collects the problems."""
+    """Reads the settings of one map, and collects the problems. Keys may be written without underscores."""
 
     def __init__(self, values: Mapping[str, object], problems: list[str], prefix: str = "") -> None:
         self.problems = problems
         self._values = values
         self._prefix = prefix
+        self._read: set[str] = set()
 
-    def read(self, name: str, convert: Callable[[object], T]) -> T | None:
+    def read_restriction(self, name: str, convert: Callable[[object], T]) -> T | Invalid | None:
         """
-        Return a setting; None if it is not set, or invalid.
+        Return a setting; None if it is not set.
 
         @param convert: raises L{ValueError}.
         """
-        value = self._values.get(name.replace("_", "") if self._prefix else name)
-        if value is None or value == "":
-            return None
+        joined = name.replace("_", "")
+        self._read |= {name, joined}
+        value = self._values.get(name, self._values.get(joined))
         try:
-            return convert(value)
+            return None if value is None or value == "" else convert(value)
         except ValueError as error:
-            self.problems.append(f"{self._prefix}{name} is ignored: {error}")
+            return Invalid(str(error))
+
+    def read(self, name: str, convert: Callable[[object], T]) -> T | None:
+        """Likewise, but an invalid setting is reported, and counts as not set."""
+        value = self.read_restriction(name, convert)
+        if isinstance(value, Invalid):
+            self.problems.append(f"{self._prefix}{name} is ignored: {value.why}")
             return None
+        return value
 
     def block(self, name: str) -> _Reader:
-        """Return the reader of a nested map. Its keys may be written with or without underscores."""
+        """Return the reader of a nested map."""
         values = {key.replace("_", ""): value for key, value in (self.read(name, read_block) or {}).items()}
         return _Reader(values, self.problems, f"{name}.")
+
+    def unused(self, known: Iterable[str] = ()) -> list[str]:
+        """Return the keys with a value that were not read."""
+        names = sorted(self._values.keys() - self._read - {*known})
+        return [self._prefix + name for name in names if self._values[name] not in (None, "")]
 
 
 # ---- values: each function raises ValueError for an invalid one ----
@@ -187,7 +289,29 @@ def _read_duration(value: object) -> int:
     return min(max(time, 0), DURATION_MAX)
 
 
-def _read_protocol(value: object) -> str:
-    if not isinstance(value, str) or value.lower() not in _PROTOCOLS:
-        raise ValueError(f"{value!r:.60} is not one of {', '.join(_PROTOCOLS)}")
-    return value.lower()
+def _read_fetch_timeout(value: object) -> int | None:
+    return None if read_integer(value) < 0 else _read_milliseconds(value)
+
+
+def _read_headers_kb(value: object) -> int:
+    if not 0 < read_integer(value) <= _HEADERS_KB_MAX:
+        raise ValueError(f"{value!r:.60} is not between 1 and {_HEADERS_KB_MAX}")
+    return read_integer(value)
+
+
+def _read_host_port(value: object) -> HostPort:
+    fields = read_block(value)
+    return str(fields.get("address", "")), read_integer(fields.get("port", 0))
+
+
+def _one_of(*choices: str) -> Callable[[object], str]:
+    def read(value: object) -> str:
+        if not isinstance(value, str) or value.lower() not in choices:
+            raise ValueError(f"{value!r:.60} is not one of {', '.join(choices)}")
+        return value.lower()
+
+    return read
+
+
+_read_protocol = _one_of("tcp", "http", "http2", "grpc")
+_read_balance = _one_of("exact_balance")

@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressListener
-from txconsul.xds.config_snapshot import HTTP_LIKE, IngressPort
-from txconsul.xds.proxy_config import settings
+from txconsul.xds.proxy_config import HTTP_LIKE, settings
 
 INBOUND, OUTBOUND = "INBOUND", "OUTBOUND"
 
@@ -52,8 +51,3 @@ def asks_for_tls(gateway: GatewayTLSConfig, listener: IngressListener) -> bool:
     return any(level.enabled for level in levels) or any(
         sds is not None for sds in [*(level.sds for level in levels), *own]
     )
-
-
-def ingress_closed_reason(entrance: IngressPort) -> str:
-    """Why an ingress gateway opens no listener on a port; empty if it does."""
-    return "TLS at ingress gateways is not supported" if entrance.is_secure else ""

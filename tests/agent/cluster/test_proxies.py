@@ -13,6 +13,7 @@ from txconsul.grpc.client import Call, CallFailed
 from txconsul.grpc.server import Status
 from txconsul.testing import MemoryCluster
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
+from txconsul.xds.envoy_protobuf import SECRET as CERTIFICATE
 
 PATH = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
 PORTS = {"ports": {"grpc": 8502, "serf_wan": -1}}
@@ -115,7 +116,7 @@ class EnvoysTests(SynchronousTestCase):
     def test_told(self) -> None:
         """First all resources are sent, then only changed ones."""
         envoy, _ = self.call("web-sidecar-proxy")
-        self.assertEqual(envoy.received, [CLUSTER, ENDPOINT, LISTENER, ROUTE])
+        self.assertEqual(envoy.received, [CLUSTER, ENDPOINT, CERTIFICATE, LISTENER, ROUTE])
         self.assertEqual([*envoy.has[LISTENER]], ["public_listener:0.0.0.0:21000", "api:127.0.0.1:9000"])
         self.assertEqual(hosts(envoy), [self.cluster["server1"].address])
         envoy.received.clear()

@@ -10,21 +10,25 @@ import re
 from collections import deque
 from collections.abc import Callable
 from math import inf
+from typing import Any
+from weakref import WeakValueDictionary
 
 from twisted.internet.interfaces import IAddress, IReactorTime
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import Logger
 
+from txconsul.agent.mesh.proxy_registration import LocalRegistration, RegistrationSource
 from txconsul.agent.mesh.proxy_sources import ProxySources
-from txconsul.agent.mesh.xds_stream import UpdateRate, XDSStream
+from txconsul.agent.mesh.queries import SharedWatches
+from txconsul.agent.mesh.update_rate import UpdateRate
+from txconsul.agent.mesh.xds_stream import StreamContext, XDSStream
 from txconsul.errors import BadRequest, TxconsulError
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, Stream
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.xds.delta import Deltas
-from txconsul.xds.envoy_protobuf import read
-from txconsul.xds.resources import Configuration
+from txconsul.xds.delta import Deltas, read_request
+from txconsul.xds.output import Configuration
 
 #: The method by which Envoy subscribes to all types of resources.
 _STREAM = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
@@ -58,6 +62,8 @@ class XDSServer(Factory):
     ) -> None:
         self.rate = UpdateRate(updates_per_second, clock)
         self._sources = sources
+        watches = SharedWatches(sources)
+        self._context = StreamContext(sources, self.rate, watches, WeakValueDictionary(), self._registration_source)
         self.grpc = GRPCServer(
             clock, {}, ThrottledLog(clock), {_STREAM: self._accept_stream}, keepalive, GRPCMetrics(metrics, "external")
         )
@@ -72,7 +78,15 @@ class XDSServer(Factory):
         self.grpc.close()
 
     def _accept_stream(self, stream: Stream) -> _Envoy:
-        return _Envoy(stream, self._sources, self.rate, self._metrics)
+        return _Envoy(stream, self._context, self._metrics)
+
+    def _registration_source(self, node: Any, changed: Callable[[], object]) -> RegistrationSource:
+        """
+        Return the source of a proxy's registration.
+
+        @param node: Envoy's C{Node}.
+        """
+        return LocalRegistration(self._sources.local, node.id, changed)
 
 
 class _XDSMetrics:
@@ -104,15 +118,14 @@ class _Envoy:
     message_bytes_max = _REQUEST_BYTES_MAX
     _log = Logger("txconsul.agent")
 
-    def __init__(self, stream: Stream, sources: ProxySources, rate: UpdateRate, metrics: _XDSMetrics) -> None:
+    def __init__(self, stream: Stream, context: StreamContext, metrics: _XDSMetrics) -> None:
         self._metrics = metrics
         self._started_at: float | None = metrics.seconds()
         self._has_token = "x-consul-token" in stream.metadata
         metrics.streams.value += 1
         metrics.without_token.value += not self._has_token
         self._stream = stream
-        self._rate = rate
-        self._sources = sources
+        self._context = context
         self._deltas = Deltas()
         self._updates: XDSStream | None = None
         self._id = ""
@@ -120,18 +133,18 @@ class _Envoy:
 
     def received(self, message: bytes) -> None:
         """Handle the next message."""
-        request = read("DeltaDiscoveryRequest", message)
+        request = read_request(message)
         problem = _redact(self._deltas.handle_request(request))
         if problem and problem not in self._rejections:
             self._rejections.append(problem)
             self._log.warn("Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)
-        if self._updates is None:
+        if not self._id:
             self._id = request.node.id
             if not self._id:
                 raise BadRequest("the first request must name the proxy: node.id")
             token = self._stream.metadata.get("x-consul-token", "")
             self._updates = XDSStream(
-                self._id, token, self._sources, self._rate, self._send, self._refuse, self._deltas.has_earlier_listeners
+                request.node, token, self._context, self._send, self._refuse, self._deltas.has_earlier_listeners
             )
             self._log.info("Envoy connected proxy={id}", id=self._id)
         self._stream.wake()
@@ -140,12 +153,13 @@ class _Envoy:
         self._log.warn("Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
         self._stream.fail(error)
 
-    def _send(self, config: Configuration) -> None:
+    def _send(self, config: Configuration) -> bool:
         if self._started_at is not None:
             self._metrics.started.add((self._metrics.seconds() - self._started_at) * 1000)
             self._started_at = None
-        self._deltas.change(config.resources, config.authorizing)
+        is_changed = self._deltas.change(config.resources)
         self._stream.wake()
+        return is_changed
 
     def next(self) -> bytes | None:
         """Return the next message to send."""
@@ -161,3 +175,4 @@ class _Envoy:
         self._metrics.without_token.value -= not self._has_token
         if self._updates is not None:
             self._updates.stop()
+            self._updates = None  # it refers to this object

@@ -3,28 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any, NamedTuple
 
-from msgspec.structs import replace
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
 from txconsul.agent.mesh.blocking_watch import PAUSE_SECONDS
+from txconsul.agent.mesh.proxy_registration import Registration, RegistrationSource
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import ProxyState, service_name_of
+from txconsul.agent.mesh.queries import Queries, SharedWatches
+from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
-from txconsul.door.door_context import SLICE_SECONDS
-from txconsul.door.long_reads import Steps
-from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
-from txconsul.records.catalog.services import NodeService
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.resources import Configuration, configure_in_steps
+from txconsul.xds.output import Configuration, Output, SharedParts, Steps
 
-#: Seconds in which changes are collected before they are sent, since several often come together.
-GATHER_SECONDS = 0.1
 #: The longest time in seconds that an update waits for the first results of queries that are not required. Without
 #: this, Envoy would lose an upstream for a moment whenever its queries are new, as after a restart of the agent.
 PENDING_SECONDS = 2.0
@@ -38,31 +35,18 @@ AUTHORIZE_SECONDS = 5.0
 _LogLine = tuple[LogLevel, str, str]
 
 
-class UpdateRate:
+class StreamContext(NamedTuple):
     """
-    Limits how often the configuration of any proxy is computed and sent, so that a change that affects all proxies
-    leaves CPU time for other work.
+    What all streams of an agent share.
 
-    @ivar per_second: 0 or infinite for no limit.
-    @ivar slices: runs the updates of all proxies, one slice in each turn.
+    @ivar registration_source: takes Envoy's C{Node}, and a callback for changes.
     """
 
-    def __init__(self, per_second: float, clock: IReactorTime) -> None:
-        self.per_second = per_second
-        self._clock = clock
-        self.slices = TimeSlicer(clock, SLICE_SECONDS)
-        self._next_at = 0.0
-
-    def reserve(self) -> float:
-        """
-        Reserve an update.
-
-        @return: the seconds until then, at least L{GATHER_SECONDS}.
-        """
-        now: float = self._clock.seconds()
-        at = max(now + GATHER_SECONDS, self._next_at)
-        self._next_at = at + (1 / self.per_second if self.per_second else 0.0)
-        return at - now
+    sources: ProxySources
+    rate: UpdateRate
+    watches: SharedWatches
+    parts: SharedParts
+    registration_source: Callable[[Any, Callable[[], object]], RegistrationSource]
 
 
 class XDSStream:
@@ -72,54 +56,57 @@ class XDSStream:
 
     def __init__(
         self,
-        id: str,
+        node: Any,
         token: str,
-        sources: ProxySources,
-        rate: UpdateRate,
-        configured: Callable[[Configuration], object],
+        context: StreamContext,
+        configured: Callable[[Configuration], bool],
         refused: Callable[[TxconsulError], object],
         has_earlier_listeners: Callable[[], bool],
     ) -> None:
         """
-        @param id: of the proxy's registration.
+        @param node: Envoy's C{Node}, which has the id of the proxy's registration.
         @param token: the token of Envoy.
-        @param rate: of all proxies of the agent.
-        @param configured: called with the whole configuration, whenever it has changed.
+        @param configured: called with the whole configuration after each update; returns whether it has changed.
         @param refused: called if the proxy cannot get a configuration.
         @param has_earlier_listeners: returns whether Envoy has listeners from an earlier stream only.
         """
-        self._id = id
+        self._id: str = node.id
         self._token = token
-        self._sources = sources
-        self._rate = rate
+        self._sources = context.sources
+        self._rate = context.rate
+        self._parts = context.parts
         self._configured = configured
         self._refused = refused
         self._has_earlier_listeners = has_earlier_listeners
-        self._state = ProxyState(token, sources, self._schedule_update)
+        self._queries = Queries(token, context.watches, self._schedule_update)
+        self._state = ProxyState(self._queries)
+        self._output: Output | None = None
         self._authorizer: Authorizer | None = None
-        self._service: NodeService | None = None
-        self._merge = False
+        self._registration: Registration | None = None
         self._is_stopped = False
+        self._is_scheduled = False
         self._updating: Deferred[Configuration | None] | None = None
         self._is_outdated = False
         #: What the log says about the present problems.
         self._logged: set[_LogLine] = set()
         self._logged_failures: set[str] = set()
-        self._gathering: IDelayedCall | None = None
         self._waiting: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
-        self._unwatch = sources.local.watch(id, self._schedule_update)
-        self._authorizing = sources.clock.callLater(0, self._resolve_token)
+        self._source = context.registration_source(node, self._schedule_update)
+        self._authorizing = context.sources.clock.callLater(0, self._resolve_token)
 
     def stop(self) -> None:
         """Envoy has disconnected."""
         self._is_stopped = True
-        self._unwatch()
-        for timer in (self._gathering, self._waiting, self._resuming, self._authorizing):
+        self._source.stop()
+        self._rate.withdraw(self._update)
+        for timer in (self._waiting, self._resuming, self._authorizing):
             cancel(timer)
         if self._updating is not None:
             self._updating.cancel()
-        self._rate.slices.run(self._state.stop_in_steps())
+        self._rate.slices.run(self._queries.stop_in_steps())
+        self._output = None
+        del self._source  # it may refer to this object
 
     # ---- permissions ----
 
@@ -147,10 +134,10 @@ class XDSStream:
             self._authorizer = None
             self._refused(error)
 
-    def _authorize(self, authorizer: Authorizer, service: NodeService | None) -> None:
+    def _authorize(self, authorizer: Authorizer) -> None:
         """Raise L{PermissionDenied} unless the token may write the proxy's service; any service, if that is unknown."""
-        if service is not None:
-            authorizer.require("write", "service", service_name_of(service))
+        if self._registration is not None:
+            authorizer.require("write", "service", service_name_of(self._registration.service))
         elif authorizer.decision is not None and not authorizer.decision.may_some("write", "service"):
             authorizer.require("write", "service", self._id)
 
@@ -159,22 +146,28 @@ class XDSStream:
     def _schedule_update(self) -> None:
         if self._updating is not None:
             self._is_outdated = True
-        elif self._gathering is None and not self._is_stopped:
-            self._gathering = self._sources.clock.callLater(self._rate.reserve(), self._update)
+        elif not self._is_scheduled and not self._is_stopped:
+            self._is_scheduled = True
+            self._rate.request(self._update)
 
     def _update(self) -> None:
         """Start an update. Changes during it cause another one, so that frequent changes cannot keep it from ending."""
         self._resolve_token()
-        self._gathering = None
-        if self._authorizer is not None and not self._is_stopped:
-            self._is_outdated = False
-            self._updating = self._rate.slices.queue(self._build_configuration(self._authorizer))
-            self._updating.addCallback(self._send).addErrback(self._update_failed).addCallback(self._on_update_done)
+        self._is_scheduled = False
+        if self._authorizer is None or self._is_stopped:
+            self._rate.refund()
+            return
+        self._is_outdated = False
+        self._updating = self._rate.slices.queue(self._build_configuration(self._authorizer))
+        self._updating.addCallback(self._send).addErrback(self._update_failed).addCallback(self._on_update_done)
 
-    def _send(self, config: Configuration | None) -> None:
-        if config is not None:
-            self._configured(config)
-            self._log_problems(config)
+    def _send(self, config: Configuration | None) -> bool:
+        """Return whether the configuration has changed."""
+        if config is None:
+            return False
+        is_changed = self._configured(config)
+        self._log_problems(config)
+        return is_changed
 
     def _update_failed(self, reason: Failure) -> None:
         if isinstance(reason.value, InvalidRequest | PermissionDenied):
@@ -182,55 +175,57 @@ class XDSStream:
         elif not reason.check(CancelledError):
             self._log.failure("Cannot compute Envoy's configuration proxy={id}", reason, id=self._id)
 
-    def _on_update_done(self, _: None) -> None:
+    def _on_update_done(self, is_changed: bool | None) -> None:
         self._updating = None
+        if not is_changed:
+            self._rate.refund()
         if self._is_outdated:
             self._schedule_update()
 
     def _build_configuration(self, authorizer: Authorizer) -> Steps[Configuration | None]:
         """Start missing queries, and return the configuration if the required data is there."""
-        local = self._sources.local
+        self._queries.begin(authorizer)
         # Envoy continues to listen after a deregistration, so it still needs the changes of its intentions.
-        if (registered := local.services().get(self._id)) is not None:
-            unmerged = local.unmerged_service(self._id)
-            self._merge = unmerged is not None
-            self._service = registered if unmerged is None else replace(registered, proxy=unmerged.proxy)
-        service = self._service
-        self._authorize(authorizer, service)
-        if service is None:
-            self._log_once([(LogLevel.warn, "Envoy waits", "its proxy is not registered at this agent")])
-            return None
-        if not self._state.serves(service.kind):
-            raise InvalidRequest(f"{service.kind or 'an ordinary service'} cannot be configured by xDS")
-        snapshot = yield from self._state.snapshot(service, authorizer, merge=self._merge)
+        self._registration = self._source.get(self._queries) or self._registration
+        self._authorize(authorizer)
+        snapshot = None if self._registration is None else (yield from self._state.snapshot(self._registration))
         self._log_failures()
-        if snapshot is not None and self._waits_for(snapshot):
-            return None
+        if self._registration is None and not self._queries.was_pending():
+            self._log_once([(LogLevel.warn, "Envoy waits", self._source.missing)])
+        if snapshot is not None:
+            yield from self._queries.stop_unused()
+            if self._waits_for(snapshot):
+                return None
         cancel(self._waiting)
         self._waiting = None
-        return None if snapshot is None else (yield from configure_in_steps(snapshot))
+        if snapshot is None:
+            return None
+        output = Output(snapshot.proxy.options, self._parts, self._output)
+        yield from snapshot.configure(output)
+        self._output = output
+        return output.finish()
 
     def _waits_for(self, snapshot: ConfigSnapshot) -> bool:
         """Whether it is better to send nothing yet than to send this incomplete data."""
         clock = self._sources.clock
-        if snapshot.lacks_defaults and self._has_earlier_listeners():
+        if snapshot.proxy.lacks_defaults and self._has_earlier_listeners():
             if self._resuming is None:
                 self._resuming = clock.callLater(RESUME_SECONDS, self._schedule_update)
             if self._resuming.active():
                 return True
-        if self._state.was_pending:
+        if self._queries.was_pending():
             if self._waiting is None:
                 self._waiting = clock.callLater(PENDING_SECONDS, self._schedule_update)
             if self._waiting.active():
                 return True
-            self._state.stop_waiting()
+            self._queries.stop_waiting()
             self._log_failures()
         return False
 
     # ---- the log ----
 
     def _log_failures(self) -> None:
-        failures = self._state.failures()
+        failures = self._queries.failures()
         for query in sorted(failures.keys() - self._logged_failures):
             self._log.warn(
                 "A query for {query} failed and is repeated proxy={id}: {error}",

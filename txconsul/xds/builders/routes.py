@@ -8,43 +8,63 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.connect.envoy_validation import changed_header_problem, hash_policy_problem, route_problem
+from txconsul.connect.envoy_validation import (
+    changed_header_problem,
+    hash_policy_problem,
+    modifiers_problem,
+    route_problem,
+)
+from txconsul.records.base import Record
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouteMatch
-from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryRoute
-from txconsul.xds.clusters import target_cluster_name
-from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, UpstreamTarget
-from txconsul.xds.endpoints import duration_fields
-from txconsul.xds.envoy_protobuf import encode_message
-from txconsul.xds.http_matchers import header_matcher, method_matchers, string_matcher
-from txconsul.xds.omitted import Resource, omit_on_error
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoveryRoute
+from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, string_matcher
+from txconsul.xds.envoy_protobuf import ROUTE, Message, duration
+from txconsul.xds.output import Output
 
 #: The total weight, in hundredths of a percent.
 _WHOLE = 10_000
-_ANYTHING: dict[str, object] = {"prefix": "/"}
+ANY_PATH: Message = {"prefix": "/"}
 
 
-def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:
-    """The routes to each HTTP upstream, by its name."""
-    for routing in inputs.reached:
-        yield from upstream_routes(routing)
+class Routing(Record, frozen=True):
+    """
+    Where the requests or connections for an upstream go. It does not change with the instances.
+
+    @ivar name: of the upstream, in Envoy's listeners and routes.
+    @ivar clusters: the names of the clusters, by the ids of the chain's targets.
+    """
+
+    name: str
+    stat_prefix: str
+    chain: CompiledDiscoveryChain
+    clusters: dict[str, str]
 
 
-def upstream_routes(routing: UpstreamTarget) -> Iterator[Resource]:
-    """The routes to one upstream, if it has an HTTP protocol."""
-    if routing.chain.protocol in HTTP_LIKE:
-        yield routing.name, _route_configuration(routing)
+def add_route_configuration(out: Output, name: str, virtual_hosts: list[Message]) -> None:
+    """Add the routes that HTTP connection managers request by this name."""
+    validates = out.options.mesh.validate_clusters or None
+    out.add(ROUTE, {"name": name, "virtual_hosts": virtual_hosts, "validate_clusters": validates})
 
 
-@omit_on_error
-def _route_configuration(routing: UpstreamTarget) -> bytes:
-    host = {"name": routing.name, "domains": ["*"], "routes": routes_to(routing)}
-    return encode_message("RouteConfiguration", name=routing.name, virtual_hosts=[host])
+def inline_routes(name: str, routes: list[Message]) -> Message:
+    """
+    Envoy's C{RouteConfiguration} within a listener. By default Envoy would reject the listener, with its intentions,
+    if it does not have a route's cluster.
+    """
+    return {"name": name, "virtual_hosts": [any_host(name, routes)], "validate_clusters": False}
 
 
-def routes_to(routing: UpstreamTarget) -> list[dict[str, object]]:
+def any_host(name: str, routes: list[Message]) -> Message:
+    """Envoy's C{VirtualHost} for all domains."""
+    return {"name": name, "domains": ["*"], "routes": routes}
+
+
+def routes_to(out: Output, routing: Routing) -> list[Message]:
     """Envoy's C{Route}s to an HTTP service, without those that Envoy would reject."""
+    for problem in _chain_problems(routing.chain):
+        out.problem(f"upstream {routing.name}: {problem}")
     nodes = routing.chain.nodes or {}
     start = nodes[routing.chain.start_node]
     if start.routes is not None:
@@ -52,14 +72,33 @@ def routes_to(routing: UpstreamTarget) -> list[dict[str, object]]:
         return [_route(routing, route, nodes[route.next_node]) for route in valid]
     action = _route_action(routing, start)
     if start.resolver is not None and start.resolver.request_timeout:
-        action["timeout"] = duration_fields(start.resolver.request_timeout)
-    return [{"match": _ANYTHING, "route": action}]
+        action["timeout"] = duration(start.resolver.request_timeout)
+    return [{"match": ANY_PATH, "route": action}]
 
 
-def _route(routing: UpstreamTarget, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> dict[str, object]:
+def _chain_problems(chain: CompiledDiscoveryChain) -> Iterator[str]:
+    for node in (chain.nodes or {}).values():
+        definitions = [route.definition for route in node.routes or () if route.definition is not None]
+        for at, definition in enumerate(definitions):
+            if problem := route_problem(definition):
+                yield f"Route[{at}] is left out: {problem}"
+        for owner in [route.destination for route in definitions] + [split.definition for split in node.splits or ()]:
+            if problem := modifiers_problem(owner):
+                yield f"a header is not changed: {problem}"
+        yield from balancer_problems(node.load_balancer)
+
+
+def balancer_problems(balancer: LoadBalancer | None) -> Iterator[str]:
+    """What L{hash_policy_fields} leaves out."""
+    for policy in (balancer and balancer.hash_policies) or ():
+        if problem := hash_policy_problem(policy):
+            yield f"a hash policy is left out: {problem}"
+
+
+def _route(routing: Routing, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> Message:
     definition = route.definition
     match, action = _route_match(definition.match if definition else None), _route_action(routing, next_node)
-    fields: dict[str, object] = {"match": match, "route": action}
+    fields: Message = {"match": match, "route": action}
     destination = definition and definition.destination
     if destination:
         action |= _destination_options(destination)
@@ -67,17 +106,17 @@ def _route(routing: UpstreamTarget, route: DiscoveryRoute, next_node: DiscoveryG
     return fields
 
 
-def _route_action(routing: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, object]:
+def _route_action(routing: Routing, node: DiscoveryGraphNode) -> Message:
     """Envoy's C{RouteAction}: the destination of requests at a splitter or resolver node."""
     by_hash = hash_policy_fields(node.load_balancer)
     if node.resolver is not None:
-        return {"cluster": target_cluster_name(routing, node.resolver.target), **by_hash}
+        return {"cluster": routing.clusters[node.resolver.target], **by_hash}
     nodes, shares = routing.chain.nodes or {}, []
     for split in node.splits or ():
         resolver = nodes[split.next_node].resolver
         weight = round(split.weight * _WHOLE / 100)
         if resolver is not None and weight:
-            share = {"name": target_cluster_name(routing, resolver.target), "weight": {"value": weight}}
+            share = {"name": routing.clusters[resolver.target], "weight": weight}
             definition = split.definition
             shares.append(
                 share | (header_fields(definition.request_headers, definition.response_headers) if definition else {})
@@ -85,32 +124,32 @@ def _route_action(routing: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str
     return {"weighted_clusters": {"clusters": shares}, **by_hash}
 
 
-def _destination_options(destination: ServiceRouteDestination) -> dict[str, object]:
+def _destination_options(destination: ServiceRouteDestination) -> Message:
     """Timeouts, retries and the rewriting of the path."""
-    fields: dict[str, object] = {}
+    fields: Message = {}
     if destination.prefix_rewrite:
         fields["prefix_rewrite"] = destination.prefix_rewrite
     if destination.request_timeout:
-        fields["timeout"] = duration_fields(destination.request_timeout)
+        fields["timeout"] = duration(destination.request_timeout)
     if destination.idle_timeout:
-        fields["idle_timeout"] = duration_fields(destination.idle_timeout)
+        fields["idle_timeout"] = duration(destination.idle_timeout)
     when = [*(destination.retry_on or ())]
     if destination.retry_on_connect_failure and "connect-failure" not in when:
         when.append("connect-failure")
     if destination.retry_on_status_codes:
         when.append("retriable-status-codes")
     if when or destination.num_retries:
-        policy: dict[str, object] = {"retry_on": ",".join(when)}
-        policy["retriable_status_codes"] = destination.retry_on_status_codes or ()
+        policy: Message = {"retry_on": ",".join(when) or None}
+        policy["retriable_status_codes"] = [*(destination.retry_on_status_codes or ())]
         if destination.num_retries:
-            policy["num_retries"] = {"value": destination.num_retries}
+            policy["num_retries"] = destination.num_retries
         fields["retry_policy"] = policy
     return fields
 
 
-def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> dict[str, object]:
+def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> Message:
     """Header modifications, for the messages of Envoy that have them, without those that Envoy would reject."""
-    fields: dict[str, object] = {}
+    fields: Message = {}
     for what, changes in (("request", request), ("response", response)):
         if changes is None:
             continue
@@ -127,11 +166,11 @@ def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModif
     return fields
 
 
-def _route_match(route_match: ServiceRouteMatch | None) -> dict[str, object]:
+def _route_match(route_match: ServiceRouteMatch | None) -> Message:
     http = route_match and route_match.http
     if not http:
-        return _ANYTHING
-    fields: dict[str, object] = (
+        return ANY_PATH
+    fields: Message = (
         {"path": http.path_exact}
         if http.path_exact
         else {"safe_regex": {"regex": http.path_regex}}
@@ -139,7 +178,7 @@ def _route_match(route_match: ServiceRouteMatch | None) -> dict[str, object]:
         else {"prefix": http.path_prefix or "/"}
     )
     if http.case_insensitive:
-        fields["case_sensitive"] = {"value": False}
+        fields["case_sensitive"] = False
     fields["headers"] = [*map(header_matcher, http.header or ()), *method_matchers(http.methods)]
     fields["query_parameters"] = [
         {"name": parameter.name, "present_match": True}
@@ -151,26 +190,26 @@ def _route_match(route_match: ServiceRouteMatch | None) -> dict[str, object]:
     return fields
 
 
-def hash_policy_fields(balancer: LoadBalancer | None) -> dict[str, object]:
+def hash_policy_fields(balancer: LoadBalancer | None) -> Message:
     """The hash policies, which send equal requests to the same instance."""
     if balancer is None or not balancer.is_by_hash:
         return {}
     candidates = [policy for policy in balancer.hash_policies or () if policy.source_ip or policy.field_value]
     policies = [policy for policy in candidates if not hash_policy_problem(policy)]
-    return {"hash_policy": [{**_hash_policy(policy), "terminal": policy.terminal} for policy in policies]}
+    return {"hash_policy": [{**_hash_policy(policy), "terminal": policy.terminal or None} for policy in policies]}
 
 
-def _hash_policy(policy: HashPolicy) -> dict[str, object]:
+def _hash_policy(policy: HashPolicy) -> Message:
     if policy.source_ip:
         return {"connection_properties": {"source_ip": True}}
     if policy.field == "header":
         return {"header": {"header_name": policy.field_value}}
     if policy.field == "query_parameter":
         return {"query_parameter": {"name": policy.field_value}}
-    cookie: dict[str, object] = {"name": policy.field_value}
+    cookie: Message = {"name": policy.field_value}
     cookie_config = policy.cookie_config
     if cookie_config is not None:
         cookie["path"] = cookie_config.path
         if cookie_config.ttl or cookie_config.session:
-            cookie["ttl"] = duration_fields(cookie_config.ttl)
+            cookie["ttl"] = duration(cookie_config.ttl)
     return {"cookie": cookie}

@@ -16,7 +16,7 @@ from txconsul.connect.envoy_validation import permissions_problem
 from txconsul.connect.spiffe import escape_name
 from txconsul.records.config_entry.intentions import IntentionPermission
 from txconsul.records.mesh.intentions import Intention
-from txconsul.xds.http_matchers import header_matcher, method_matchers, path_matcher
+from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, path_matcher
 
 _EVERYBODY = "*"
 

@@ -1,0 +1,55 @@
+"""The data of a mesh gateway: all services of its datacenter, the gateways of the others, and the peers."""
+
+from __future__ import annotations
+
+from msgspec.structs import asdict, replace
+
+from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.service_queries import cluster_peers, config_entry, mesh_gateways, service_subsets
+from txconsul.door.long_reads import Steps
+from txconsul.endpoints.catalog import reads
+from txconsul.endpoints.mesh import config_entries
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.config_entry.requests import ConfigEntryQuery
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.xds.config_snapshot import Proxy
+from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
+from txconsul.xds.kinds.mesh_gateway import MeshGateway
+from txconsul.xds.proxy_config import upstream_settings
+
+_NO_RESOLVER = ServiceResolverConfigEntry()
+
+
+def collect(queries: Queries, proxy: Proxy) -> Steps[MeshGateway]:
+    """Return the snapshot."""
+    names = queries.read("the list of services", reads.services, DCSpecificRequest(datacenter=queries.datacenter))
+    request = ConfigEntryQuery(datacenter=queries.datacenter, kind=ServiceResolverConfigEntry.KIND)
+    entries = queries.read("the list of resolvers", config_entries.list_, request)
+    resolvers = {entry.name: entry for entry in entries or () if isinstance(entry, ServiceResolverConfigEntry)}
+    services = []
+    for name in sorted(names or ()):
+        yield
+        service = queries.cached(_service, name, name, resolvers.get(name, _NO_RESOLVER))
+        if service.subsets:
+            services.append(service)
+    return MeshGateway(
+        proxy=proxy,
+        services=services,
+        gateways=mesh_gateways(queries),
+        peers=cluster_peers(queries),
+        limits=_limits(queries, proxy.service.service),
+    )
+
+
+def _service(queries: Queries, name: str, resolver: ServiceResolverConfigEntry) -> ServiceSubsets:
+    """Return a service with those of its subsets that have instances in the mesh."""
+    service = service_subsets(queries, name, resolver, connect=True)
+    return replace(service, subsets=[(subset, instances) for subset, instances in service.subsets if instances.nodes])
+
+
+def _limits(queries: Queries, gateway: str) -> dict[str, int]:
+    """Return the limits that the gateway's C{service-defaults} have for all upstreams."""
+    entry = config_entry(queries, ServiceConfigEntry, gateway)
+    defaults = entry.upstream_config.defaults if entry and entry.upstream_config else None
+    return upstream_settings({"limits": asdict(defaults.limits)}).limits if defaults and defaults.limits else {}

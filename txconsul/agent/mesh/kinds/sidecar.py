@@ -1,0 +1,26 @@
+"""The data of a sidecar proxy: its certificate, its intentions, and its upstreams."""
+
+from __future__ import annotations
+
+from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.service_queries import cluster_peers, intentions_for, leaf_certificate
+from txconsul.agent.mesh.upstreams import resolve_upstream
+from txconsul.door.long_reads import Steps
+from txconsul.xds.config_snapshot import Proxy
+from txconsul.xds.kinds.sidecar import Sidecar, is_served
+
+
+def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
+    """Return the snapshot; None without the certificate or the intentions."""
+    config = proxy.service.proxy
+    leaf = leaf_certificate(queries, config.destination_service_name, required=True)
+    intentions = intentions_for(queries, config.destination_service_name, required=True)
+    peers = cluster_peers(queries)
+    upstreams = []
+    for upstream in filter(is_served, config.upstreams or ()):
+        yield
+        if resolved := resolve_upstream(queries, upstream, proxy.roots.trust_domain, config.mesh_gateway):
+            upstreams.append(resolved)
+    if leaf is None or intentions is None:
+        return None
+    return Sidecar(proxy=proxy, leaf=leaf, intentions=intentions, upstreams=upstreams, peers=peers)

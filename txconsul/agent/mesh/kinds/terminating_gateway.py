@@ -1,0 +1,45 @@
+"""The data of a terminating gateway: the certificate, intentions and instances of each service behind it."""
+
+from __future__ import annotations
+
+from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.service_queries import (
+    config_entry,
+    gateway_services,
+    intentions_for,
+    leaf_certificate,
+    service_subsets,
+)
+from txconsul.agent.mesh.upstreams import compiled_chain
+from txconsul.door.long_reads import Steps
+from txconsul.records.catalog.services import Upstream
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.xds.config_snapshot import Proxy
+from txconsul.xds.kinds.terminating_gateway import LinkedService, TerminatingGateway
+
+
+def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:
+    """Return the snapshot."""
+    linked, refused = [], []
+    for link in gateway_services(queries, proxy.service.service):
+        yield
+        name = link.service.name
+        # The agent keeps a certificate until it expires, also if the token has lost its permission.
+        if not queries.authorizer.may("write", "service", name):
+            refused.append(name)
+        elif service := queries.cached(_linked_service, name, link):
+            linked.append(service)
+    return TerminatingGateway(proxy=proxy, linked=linked, refused=refused)
+
+
+def _linked_service(queries: Queries, link: GatewayService) -> LinkedService | None:
+    """Return one service; None without the data that protects it."""
+    name = link.service.name
+    leaf, intentions = leaf_certificate(queries, name), intentions_for(queries, name)
+    chain = compiled_chain(queries, Upstream(destination_name=name))
+    resolver = config_entry(queries, ServiceResolverConfigEntry, name)
+    if leaf is None or intentions is None or chain is None or resolver is None:
+        return None
+    service = service_subsets(queries, name, resolver, connect=False)
+    return LinkedService(link=link, leaf=leaf, intentions=intentions, protocol=chain.protocol, service=service)

@@ -1,0 +1,215 @@
+"""
+The queries of proxies. Code that collects a proxy's data simply asks for each result that it needs, at each update. A
+query starts at its first use, is repeated as a blocking query, and ends when no proxy with this token uses it any more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from functools import partial
+from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
+from txconsul.agent.mesh.proxy_sources import ProxySources
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.long_reads import Steps
+from txconsul.door.method_registry import Method, ReadResponse, call_method
+from txconsul.errors import PermissionDenied
+from txconsul.language.duration import SECOND
+from txconsul.records.query import Context, QueryOptions, ReadRequest
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Request = TypeVar("Request", bound=ReadRequest)
+
+#: Maximum duration of one blocking query, in seconds.
+WAIT_SECONDS = 600
+
+
+class SharedWatch(BlockingWatch[T]):
+    """
+    A query that several proxies may use.
+
+    @ivar name: for the log.
+    @ivar version: counts the changes of its value and error; 0 while it has neither.
+    @ivar subscribers: called at each of these changes.
+    """
+
+    def __init__(self, key: Hashable, name: str, query: Query[T], clock: IReactorTime) -> None:
+        self.key = key
+        self.name = name
+        self.version = 0
+        self.subscribers: dict[Callable[[], object], None] = {}
+        super().__init__(query, self._notify, clock)
+
+    def stop(self) -> None:
+        super().stop()
+        self._changed = lambda: None  # breaks the reference cycle
+
+    def _notify(self) -> None:
+        self.version += 1
+        for subscriber in [*self.subscribers]:
+            subscriber()
+
+
+#: Queries, with the versions of their results that were used.
+_Versions = dict[SharedWatch[Any], int]
+
+
+class SharedWatches:
+    """The running queries of all proxies. Those with the same token and request are one."""
+
+    def __init__(self, sources: ProxySources) -> None:
+        self.sources = sources
+        self._watches: dict[Hashable, SharedWatch[Any]] = {}
+
+    def subscribe(self, key: Hashable, name: str, query: Query[T], changed: Callable[[], object]) -> SharedWatch[T]:
+        """Return the query with this key, which is started if needed."""
+        watch = self._watches.get(key)
+        if watch is None:
+            watch = self._watches[key] = SharedWatch(key, name, query, self.sources.clock)
+        watch.subscribers[changed] = None
+        return watch
+
+    def unsubscribe(self, watch: SharedWatch[Any], changed: Callable[[], object]) -> None:
+        """The query ends with its last subscriber."""
+        del watch.subscribers[changed]
+        if not watch.subscribers:
+            del self._watches[watch.key]
+            watch.stop()
+
+    def send(
+        self, token: str, method: Method[Request, ReadResponse[T]], request: Request, index: int
+    ) -> Deferred[ReadResponse[T]]:
+        """Send one blocking query with a minimum index."""
+        options = QueryOptions(
+            use_cache=True, min_query_index=index, max_query_time=WAIT_SECONDS * SECOND, filter=request.options.filter
+        )
+        context = Context(token=token, source="proxy")
+        return call_method(self.sources.door.call, method, replace(request, options=options), context)
+
+
+class _Cached(NamedTuple):
+    arguments: object
+    used: _Versions
+    value: Any
+
+
+class Queries:
+    """
+    The queries of one proxy.
+
+    @ivar authorizer: the permissions of the token in this update. Functions for L{cached} must not use it.
+    """
+
+    def __init__(self, token: str, watches: SharedWatches, changed: Callable[[], object]) -> None:
+        """@param changed: called when a result has changed, or a query has failed."""
+        self.token = token
+        self.sources = watches.sources
+        self.datacenter = watches.sources.datacenter
+        self.authorizer: Authorizer
+        self._watches = watches
+        self._changed = changed
+        self._subscribed: set[SharedWatch[Any]] = set()
+        self._used: _Versions = {}
+        #: The queries for whose first result no update waits any more.
+        self._overdue: set[SharedWatch[Any]] = set()
+        #: The results of L{cached} in this update, and in the one before.
+        self._cached: dict[Hashable, _Cached] = {}
+        self._earlier: dict[Hashable, _Cached] = {}
+
+    # ---- for those who collect data ----
+
+    def read(
+        self, name: str, method: Method[Request, ReadResponse[T]], request: Request, *, required: bool = False
+    ) -> T | None:
+        """Return the result of a read; see L{result}. The request must be hashable."""
+        return self.result(name, self.blocking(method, request), (method.name, request), required=required)
+
+    def result(self, name: str, query: Query[T], key: Hashable = None, *, required: bool = False) -> T | None:
+        """
+        Return the latest result of any query; None while there is none, or the token has no permission.
+
+        @param name: for the log, such as C{the intentions of web}.
+        @param query: other proxies with this token may share it, so it must not refer to this object.
+        @param key: tells apart the queries with one name.
+        @raise PermissionDenied: if it is C{required}.
+        """
+        watch = self._watches.subscribe((self.token, name, key), name, query, self._changed)
+        self._subscribed.add(watch)
+        self._used.setdefault(watch, watch.version)
+        if required and isinstance(watch.error, PermissionDenied):
+            raise watch.error.with_traceback(None)
+        return watch.value
+
+    def blocking(
+        self, method: Method[Request, ReadResponse[T]], request: Request
+    ) -> Callable[[int], Deferred[ReadResponse[T]]]:
+        """Return a function that sends a blocking query with a minimum index."""
+        return partial(self._watches.send, self.token, method, request)
+
+    def cached(
+        self, compute: Callable[Concatenate[Queries, P], T], key: Hashable, /, *arguments: P.args, **keywords: P.kwargs
+    ) -> T:
+        """
+        Call a function with this object, unless its arguments and the results of its queries are as in the last update.
+
+        @param key: tells apart the calls of one function.
+        """
+        cached = self._cached.get((compute, key)) or self._earlier.get((compute, key))
+        if (
+            cached is None
+            or cached.arguments != (arguments, keywords)
+            or any(watch.version != version for watch, version in cached.used.items())
+            or not self._subscribed.issuperset(cached.used)
+        ):
+            outer, self._used = self._used, {}
+            try:
+                value = compute(self, *arguments, **keywords)
+                cached = _Cached((arguments, keywords), self._used, value)
+            finally:
+                self._used = outer
+        self._cached[compute, key] = cached
+        for watch, version in cached.used.items():
+            self._used.setdefault(watch, version)
+        result: T = cached.value
+        return result
+
+    # ---- for the stream ----
+
+    def begin(self, authorizer: Authorizer) -> None:
+        """Start an update."""
+        self.authorizer = authorizer
+        self._used, self._earlier, self._cached = {}, self._cached, {}
+
+    def was_pending(self) -> bool:
+        """Whether a query had neither a result nor an error when this update used it."""
+        return any(not version and watch not in self._overdue for watch, version in self._used.items())
+
+    def stop_waiting(self) -> None:
+        """Count the pending queries as failed. They continue."""
+        self._overdue = {watch for watch in self._used if not watch.version}
+
+    def failures(self) -> dict[str, str]:
+        """The errors of the queries of this update, by the names of the queries."""
+        overdue = {watch.name: "no response yet" for watch in self._overdue if not watch.version}
+        return overdue | {watch.name: str(watch.error) for watch in self._used if watch.error is not None}
+
+    def stop_unused(self) -> Steps[None]:
+        """End the queries that this update has not used."""
+        self._earlier = {}
+        for watch in self._subscribed.difference(self._used):
+            self._subscribed.remove(watch)
+            self._overdue.discard(watch)
+            self._watches.unsubscribe(watch, self._changed)
+            yield
+
+    def stop_in_steps(self) -> Steps[None]:
+        """End all queries."""
+        self._used, self._cached = {}, {}
+        yield from self.stop_unused()
+        del self._changed  # it refers to the stream, which refers to this object

@@ -1,0 +1,124 @@
+"""The queries that several kinds of proxies use. A result is None or empty while it is unknown."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeVar
+
+from msgspec.structs import replace
+from twisted.internet.task import deferLater
+
+from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
+from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.catalog import reads
+from txconsul.endpoints.mesh import config_entries, federation, gateways
+from txconsul.endpoints.mesh.intentions import match as match_intentions
+from txconsul.endpoints.peering import PeeringDisabled, trust_bundles
+from txconsul.errors import TxconsulError
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.requests import ConfigEntryQuery
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
+from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.intentions import Intention, IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
+from txconsul.records.peering import PeerTrust
+from txconsul.records.query import QueryOptions
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
+
+Entry = TypeVar("Entry", bound=ConfigEntry)
+
+#: The start of a server's error for an unknown method.
+_UNKNOWN = "rpc: can't find"
+
+
+def leaf_certificate(queries: Queries, name: str, *, required: bool = False) -> IssuedCert | None:
+    """The certificate of a service."""
+    leaves, token = queries.sources.leaves, queries.token
+    return queries.result(
+        f"the certificate of {name}",
+        lambda index: leaves.of_service(name, token, index, WAIT_SECONDS),
+        required=required,
+    )
+
+
+def intentions_for(queries: Queries, name: str, *, required: bool = False) -> Sequence[Intention] | None:
+    """The intentions with this destination, by precedence."""
+    match = IntentionQueryMatch(entries=(IntentionMatchEntry(name=name),), type="destination")
+    request = IntentionQueryRequest(datacenter=queries.datacenter, match=match)
+    matches = queries.read(f"the intentions of {name}", match_intentions, request, required=required)
+    return None if matches is None else matches[0]
+
+
+def config_entry(queries: Queries, type_: type[Entry], name: str, *, required: bool = False) -> Entry | None:
+    """A config entry; an empty one if it does not exist."""
+    send = queries.blocking(
+        config_entries.get, ConfigEntryQuery(datacenter=queries.datacenter, kind=type_.KIND, name=name)
+    )
+
+    async def query(index: int) -> ReadResponse[Entry]:
+        response: ReadResponse = await send(index)
+        return replace(response, value=response.value or type_())
+
+    return queries.result(f"the {type_.KIND} entry {name}", query, required=required)
+
+
+def cluster_peers(queries: Queries) -> Sequence[PeerTrust]:
+    """All peers. There are none if peering is disabled, or if the server is Consul's, which lacks this query."""
+    send = queries.blocking(trust_bundles, DCSpecificRequest(datacenter=queries.datacenter))
+    clock, is_unsupported = queries.sources.clock, False
+
+    async def query(index: int) -> ReadResponse[list[PeerTrust]]:
+        nonlocal is_unsupported
+        if is_unsupported:  # Consul's servers log an error for each such request
+            await deferLater(clock, WAIT_SECONDS)
+        try:
+            return await send(index)
+        except TxconsulError as error:
+            if _UNKNOWN in str(error) or PeeringDisabled.text in str(error):
+                is_unsupported = True
+                return ReadResponse(0, [])
+            raise
+
+    return queries.result("the cluster peers", query) or ()
+
+
+def mesh_gateways(queries: Queries) -> dict[str, list[CheckServiceNode]]:
+    """The mesh gateways of all datacenters, by datacenter."""
+    request = DCSpecificRequest(datacenter=queries.datacenter)
+    return queries.read("the mesh gateways", federation.mesh_gateways, request) or {}
+
+
+def gateway_services(queries: Queries, gateway: str) -> Sequence[GatewayService]:
+    """The services that the entry of an ingress or terminating gateway matches."""
+    request = ServiceSpecificRequest(datacenter=queries.datacenter, service_name=gateway)
+    return queries.read(f"the services of {gateway}", gateways.gateway_services, request) or ()
+
+
+def service_instances(
+    queries: Queries, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
+) -> Instances:
+    """
+    The instances of a subset of a service.
+
+    @param connect: whether to return those in the mesh, such as its proxies.
+    """
+    options = QueryOptions(filter=subset.filter)
+    request = ServiceSpecificRequest(datacenter=datacenter, service_name=name, connect=connect, options=options)
+    nodes = queries.read(f"the instances of {name} in {datacenter}", reads.health_service_nodes, request)
+    return Instances(nodes=nodes or (), use_wan=datacenter != queries.datacenter, only_passing=subset.only_passing)
+
+
+def service_subsets(
+    queries: Queries, name: str, resolver: ServiceResolverConfigEntry, *, connect: bool
+) -> ServiceSubsets:
+    """A service of this datacenter with all its subsets. Its name alone stands for the default subset."""
+    named = resolver.subsets or {}
+    subsets = {"": named.get(resolver.default_subset) or ServiceResolverSubset(), **named}
+    instances = [
+        (key, service_instances(queries, name, subset, queries.datacenter, connect=connect))
+        for key, subset in subsets.items()
+    ]
+    return ServiceSubsets(name=name, resolver=resolver, subsets=instances)

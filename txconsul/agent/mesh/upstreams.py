@@ -1,0 +1,100 @@
+"""The queries for an upstream: its discovery chain, and the instances of each target."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.service_queries import cluster_peers, mesh_gateways, service_instances
+from txconsul.endpoints.catalog import reads
+from txconsul.endpoints.mesh import discovery_chain
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
+from txconsul.records.peering import PeerTrust
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.upstreams import (
+    ResolvedUpstream,
+    Target,
+    peer_metadata,
+    peer_target,
+    resolved_upstream,
+    service_target,
+    single_target_chain,
+)
+from txconsul.xds.proxy_config import UpstreamSettings, upstream_settings
+
+
+def resolve_upstream(
+    queries: Queries, upstream: Upstream, trust_domain: str, gateway: MeshGatewayConfig | None = None
+) -> ResolvedUpstream | None:
+    """
+    Return an upstream; None without its discovery chain. Targets whose instances are unknown have none.
+
+    @param gateway: the proxy's mode, for an upstream without its own.
+    """
+    key = upstream.destination_name, upstream.destination_peer, upstream.datacenter, upstream.local_bind_port
+    return queries.cached(_resolve_upstream, key, upstream, trust_domain, gateway)
+
+
+def _resolve_upstream(
+    queries: Queries, upstream: Upstream, trust_domain: str, gateway: MeshGatewayConfig | None
+) -> ResolvedUpstream | None:
+    if gateway is not None and not upstream.mesh_gateway.mode:
+        upstream = replace(upstream, mesh_gateway=gateway)
+    settings = upstream_settings(upstream.config)
+    chain = (_peer_chain if upstream.destination_peer else compiled_chain)(queries, upstream, settings)
+    if chain is None:
+        return None
+    targets = {id: resolve_target(queries, target, trust_domain) for id, target in (chain.targets or {}).items()}
+    return resolved_upstream(upstream, settings, chain, targets)
+
+
+def compiled_chain(
+    queries: Queries, upstream: Upstream, settings: UpstreamSettings | None = None
+) -> CompiledDiscoveryChain | None:
+    """The discovery chain of a service of this cluster."""
+    request = DiscoveryChainRequest(
+        datacenter=queries.datacenter,
+        name=upstream.destination_name,
+        evaluate_in_datacenter=upstream.datacenter or queries.datacenter,
+        override_protocol=settings.protocol if settings else "",
+        override_connect_timeout=settings.connect_timeout if settings else 0,
+        override_mesh_gateway=upstream.mesh_gateway,
+    )
+    result = queries.read(f"the discovery chain of {upstream.destination_name}", discovery_chain.get, request)
+    return None if result is None else result[0]
+
+
+def _peer_chain(queries: Queries, upstream: Upstream, settings: UpstreamSettings) -> CompiledDiscoveryChain | None:
+    """A chain with only the peer's service. Only the peer knows the protocol, so there is none until it exports it."""
+    name, peer = upstream.destination_name, upstream.destination_peer
+    target = DiscoveryTarget(
+        id=f"{name}.default.default.external.{peer}", service=name, peer=peer, mesh_gateway=upstream.mesh_gateway
+    )
+    _, meta, _ = _imported_service(queries, target)
+    return None if meta is None else single_target_chain(target, meta.protocol, settings.connect_timeout)
+
+
+def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str) -> Target:
+    """A target, with the instances to which a proxy connects: the service's own, or the gateways on the way."""
+    if target.peer:
+        return peer_target(target, *_imported_service(queries, target))
+    here, mode = queries.datacenter, target.mesh_gateway.mode
+    if target.datacenter == here or mode not in ("local", "remote"):
+        instances = service_instances(queries, target.service, target.subset, target.datacenter)
+    else:
+        gateways = mesh_gateways(queries).get(here if mode == "local" else target.datacenter, ())
+        instances = Instances(nodes=gateways, use_wan=mode == "remote")
+    return service_target(trust_domain, target, instances)
+
+
+def _imported_service(
+    queries: Queries, target: DiscoveryTarget
+) -> tuple[PeerTrust, PeeringServiceMeta | None, Instances]:
+    """The peer of a target, what it says about the service, and its gateways."""
+    name, peer = target.service, target.peer
+    request = ServiceSpecificRequest(datacenter=queries.datacenter, service_name=name, peer_name=peer, connect=True)
+    nodes = queries.read(f"the instances of {name} of the peer {peer}", reads.health_service_nodes, request) or ()
+    trust = next((known for known in cluster_peers(queries) if known.name.lower() == peer.lower()), PeerTrust())
+    return trust, peer_metadata(trust, nodes), Instances(nodes=nodes, use_wan=True)

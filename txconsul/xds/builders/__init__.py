@@ -1,0 +1,1 @@
+"""The builders that all kinds of proxies share, each for one part of Envoy's configuration."""

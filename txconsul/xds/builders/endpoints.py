@@ -1,0 +1,127 @@
+"""
+The addresses of a cluster's instances.
+
+Instances with IP addresses are a resource of their own (EDS), which cannot have host names. So a cluster that needs
+host names contains its instances, and Envoy resolves them.
+
+Source: Consul's documentation of gateways; Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from txconsul.language.duration import SECOND
+from txconsul.language.host_port import PORT_MAX
+from txconsul.records.base import Record
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.health import CRITICAL, PASSING, WARNING
+from txconsul.xds.builders.addresses import address, is_ip
+from txconsul.xds.builders.config_source import config_source
+from txconsul.xds.envoy_protobuf import ENDPOINT, Message, duration, prebuilt
+from txconsul.xds.output import Output, Steps
+
+#: How often a host name is resolved.
+_LOOKUP_SECONDS = 10
+#: The highest weight in a valid registration. Envoy rejects a cluster whose weights add up to more than 32 bits.
+_WEIGHT_MAX = 65_535
+_INSTANCES_PER_STEP = 200
+
+
+class Instances(Record, frozen=True):
+    """
+    The instances of a cluster.
+
+    @ivar use_wan: whether they are reached at their WAN addresses.
+    @ivar only_passing: whether those with a warning count as unhealthy.
+    @ivar resolves_all_names: whether Envoy resolves all host names, not only that of one healthy instance.
+    """
+
+    nodes: Sequence[CheckServiceNode] = ()
+    use_wan: bool = False
+    only_passing: bool = False
+    resolves_all_names: bool = False
+
+
+def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Message]:
+    """
+    Add the endpoints of a cluster, unless the cluster has to contain them. Instances without a valid address are left
+    out, or Envoy would refuse all.
+
+    @return: the fields of Envoy's C{Cluster} by which it finds them.
+    """
+    by_ip: list[Message] = []
+    by_name: list[Message] = []
+    for count, instance in enumerate(instances.nodes, 1):
+        host, port = host_and_port(instance, use_wan=instances.use_wan)
+        if host and 0 <= port <= PORT_MAX:
+            endpoint = _endpoint(instance, host, port, only_passing=instances.only_passing)
+            (by_ip if is_ip(host) else by_name).append(prebuilt("LbEndpoint", endpoint))
+        if not count % _INSTANCES_PER_STEP:
+            yield
+    healthy_names = [endpoint for endpoint in by_name if endpoint["health_status"] == "HEALTHY"]
+    if not by_name or (by_ip and not healthy_names):
+        out.add(ENDPOINT, load_assignment(cluster, by_ip))
+        return {"type": "EDS", "eds_cluster_config": {"eds_config": config_source(out.options.fetch_timeout)}}
+    uses_all = bool(by_ip) or instances.resolves_all_names
+    return {
+        "type": "STRICT_DNS" if uses_all else "LOGICAL_DNS",
+        "dns_refresh_rate": duration(_LOOKUP_SECONDS * SECOND),
+        "dns_lookup_family": "V4_PREFERRED" if by_ip else "V4_ONLY",
+        "load_assignment": load_assignment(cluster, by_name + by_ip if uses_all else (healthy_names or by_name)[:1]),
+    }
+
+
+def fixed_endpoint(cluster: str, target: Message) -> Message:
+    """
+    The fields of Envoy's C{Cluster} for one address.
+
+    @raise ValueError: its port is invalid.
+    """
+    socket = target.get("socket_address")
+    if socket and not 0 <= socket["port_value"] <= PORT_MAX:
+        raise ValueError(f"there is no port {socket['port_value']}")
+    return {
+        "type": "STATIC" if socket is None or is_ip(socket["address"]) else "STRICT_DNS",
+        "load_assignment": load_assignment(cluster, [{"endpoint": {"address": target}}]),
+    }
+
+
+def load_assignment(cluster: str, endpoints: list[Message]) -> Message:
+    """Envoy's C{ClusterLoadAssignment}."""
+    return {"cluster_name": cluster, "endpoints": [{"lb_endpoints": endpoints}]}
+
+
+def host_and_port(instance: CheckServiceNode, *, use_wan: bool) -> tuple[str, int]:
+    """The address of an instance."""
+    node, service = instance.node, instance.service
+    assert node is not None
+    assert service is not None
+    host, port = service.address or node.address, service.port
+    if use_wan:
+        tagged = (service.tagged_addresses or {}).get("wan")
+        if tagged is not None:
+            host, port = tagged.address, tagged.port or port
+        elif not service.address:
+            host = (node.tagged_addresses or {}).get("wan", host)
+    return host, port
+
+
+def health_and_weight(instance: CheckServiceNode, *, only_passing: bool) -> tuple[bool, int]:
+    """Whether an instance gets traffic, and its share."""
+    assert instance.service is not None
+    statuses = {check.status for check in instance.checks or ()}
+    weights = instance.service.weights
+    weight = 1 if weights is None else weights.warning if WARNING in statuses else weights.passing
+    is_healthy = statuses <= {PASSING} if only_passing else CRITICAL not in statuses
+    return is_healthy and weight > 0, min(max(1, weight), _WEIGHT_MAX)
+
+
+def _endpoint(instance: CheckServiceNode, host: str, port: int, *, only_passing: bool) -> Message:
+    """Envoy's C{LbEndpoint}. Unhealthy instances are included, so that their open connections continue."""
+    is_healthy, weight = health_and_weight(instance, only_passing=only_passing)
+    return {
+        "endpoint": {"address": address(host, port)},
+        "health_status": "HEALTHY" if is_healthy else "UNHEALTHY",
+        "load_balancing_weight": weight,
+    }

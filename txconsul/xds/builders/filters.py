@@ -1,0 +1,93 @@
+"""
+The builders of all TCP proxies and HTTP connection managers. One of them ends each filter chain.
+
+Source: Consul's documentation of proxy configuration; Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
+from txconsul.xds.builders.config_source import config_source
+from txconsul.xds.envoy_protobuf import Message, typed
+from txconsul.xds.output import Output
+
+#: A cluster that never exists.
+_NOWHERE = "nowhere"
+
+
+def envoy_filter(name: str, message: str, /, **fields: object) -> Message:
+    """
+    One of Envoy's listener, network or HTTP filters.
+
+    @param name: without C{envoy.filters.}.
+    @param message: the name of its configuration in the table.
+    """
+    return {"name": f"envoy.filters.{name}", "typed_config": typed(message, **fields)}
+
+
+def tcp_proxy(out: Output, stat_prefix: str, cluster: str = _NOWHERE) -> Message:
+    """A TCP proxy. By default it closes connections, so that a client still sees an open port."""
+    return envoy_filter("network.tcp_proxy", "TcpProxy", stat_prefix=_stat_prefix(stat_prefix), cluster=cluster)
+
+
+def http_connection_manager(
+    out: Output,
+    stat_prefix: str,
+    protocol: str,
+    routes: str | Message,
+    *,
+    http_filters: Sequence[Message] = (),
+    client_certificate: str = "",
+    normalization: RequestNormalizationMeshConfig | None = None,
+) -> Message:
+    """
+    An HTTP proxy.
+
+    @param routes: the name of a route configuration (RDS), or one itself.
+    @param http_filters: run before the router.
+    @param client_certificate: Envoy's mode for the header C{x-forwarded-client-cert}; empty to remove the header.
+    @param normalization: None to leave requests as they are.
+    """
+    options = out.options
+    fields: Message = {
+        "stat_prefix": _stat_prefix(stat_prefix),
+        "http_filters": [*_grpc_filters(protocol), *http_filters, envoy_filter("http.router", "Router")],
+        "upgrade_configs": [{"upgrade_type": "websocket"}],
+        "http2_protocol_options": {} if protocol in ("http2", "grpc") else None,
+        "max_request_headers_kb": options.max_request_headers_kb,
+    }
+    if isinstance(routes, str):
+        fields["rds"] = {"config_source": config_source(options.fetch_timeout), "route_config_name": routes}
+    else:
+        fields["route_config"] = routes
+    if client_certificate:
+        fields["forward_client_cert_details"] = client_certificate
+        fields["set_current_client_cert_details"] = dict.fromkeys(("subject", "cert", "chain", "dns", "uri"), True)
+    if normalization is not None:
+        fields |= _normalization_fields(normalization)
+    return envoy_filter("network.http_connection_manager", "HttpConnectionManager", **fields)
+
+
+def _stat_prefix(prefix: str) -> str:
+    return prefix.replace(":", "_")  # a colon ends the name in statsd's format
+
+
+def _grpc_filters(protocol: str) -> list[Message]:
+    """Count gRPC calls by method, and support clients that only use HTTP/1.1."""
+    if protocol != "grpc":
+        return []
+    stats = envoy_filter("http.grpc_stats", "GrpcStats", stats_for_all_methods=True)
+    return [stats, envoy_filter("http.grpc_http1_bridge", "GrpcBridge")]
+
+
+def _normalization_fields(rules: RequestNormalizationMeshConfig) -> Message:
+    underscores = rules.headers_with_underscores_action
+    is_restricted = underscores not in ("", "ALLOW")
+    return {
+        "normalize_path": not rules.insecure_disable_path_normalization,
+        "merge_slashes": rules.merge_slashes or None,
+        "path_with_escaped_slashes_action": rules.path_with_escaped_slashes_action or None,
+        "common_http_protocol_options": {"headers_with_underscores_action": underscores} if is_restricted else None,
+    }

@@ -1,0 +1,116 @@
+"""
+Connections from the mesh, at sidecars and terminating gateways: mutual TLS, then the intentions, then the proxy.
+
+Source: Consul's documentation of intentions and of C{mesh} entries; Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from txconsul.records.base import Record
+from txconsul.records.config_entry.mesh import MeshHTTPConfig, RequestNormalizationMeshConfig
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.peering import PeerTrust
+from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, tcp_proxy
+from txconsul.xds.builders.rbac import denial_reason, rbac_rules
+from txconsul.xds.builders.secrets import downstream_tls
+from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.output import Output
+from txconsul.xds.proxy_config import HTTP_LIKE
+
+#: A service's SPIFFE ID in the header with the client's certificate, and the names of its groups.
+_IDENTITY = r".*URI=spiffe://([^/]+.[^/]+)(?:/ap/([^/]+))?/ns/([^/]+)/dc/([^/]+)/svc/([^/;,]+).*"
+_IDENTITY_KEYS = ("trust-domain", "partition", "namespace", "datacenter", "service")
+
+
+class Inbound(Record, frozen=True):
+    """
+    Who may connect to a service.
+
+    @ivar intentions: those for the service, by precedence.
+    @ivar leaf: the name of the secret with its certificate; C{roots}: of that which verifies clients.
+    @ivar peers: the trust domains of the peers whose services may connect, by the peers' names.
+    @ivar identity_metadata: whether later HTTP filters get the client's identity as metadata.
+    """
+
+    protocol: str
+    intentions: Sequence[Intention]
+    leaf: str
+    roots: str
+    peers: dict[str, str] = {}
+    identity_metadata: bool = False
+
+
+def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
+    """
+    The peers whose trust domain is unique. A peer with the trust domain of this cluster or of another peer could
+    impersonate their services. Peers that have not sent their roots yet are left out, too.
+    """
+    claims = Counter([trust_domain, *(peer.trust_domain for peer in peers)])
+    return [peer for peer in peers if claims[peer.trust_domain] == 1 and peer.trust_domain and peer.root_pems]
+
+
+def inbound_filter_chain(
+    out: Output, inbound: Inbound, stat_prefix: str, cluster: str, routes: str | Message, *first: Message
+) -> Message:
+    """
+    Envoy's C{FilterChain}.
+
+    @param cluster: where connections go; C{routes}: where requests go, if the protocol has them.
+    @param first: network filters that run before the intentions are checked.
+    """
+    options, is_http = out.options, inbound.protocol in HTTP_LIKE
+    for intention in inbound.intentions:
+        if problem := denial_reason(intention):
+            pair = f"{intention.source_name} => {intention.destination_name}"
+            out.problem(f"the intention {pair} denies everything: {problem}")
+    rules = rbac_rules(
+        inbound.intentions,
+        options.trust_domain,
+        default_allow=options.default_allow,
+        is_http=is_http,
+        peers=inbound.peers,
+    )
+    if is_http:
+        filters = [_http_filter(out, inbound, rules, stat_prefix, routes)]
+    else:
+        rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
+        filters = [rbac, tcp_proxy(out, stat_prefix, cluster)]
+    tls = downstream_tls(out, inbound.protocol, inbound.leaf, inbound.roots)
+    return {"filters": [*first, *filters], "transport_socket": tls}
+
+
+def _http_filter(out: Output, inbound: Inbound, rules: Message, stat_prefix: str, routes: str | Message) -> Message:
+    """The service gets the client's certificate in a header; as in Consul, not with gRPC."""
+    mesh = out.options.mesh.http or MeshHTTPConfig()
+    forwards = inbound.protocol != "grpc" and not mesh.sanitize_x_forwarded_client_cert
+    filters = [envoy_filter("http.rbac", "HttpRBAC", rules=rules)]
+    if forwards and inbound.identity_metadata:
+        filters.append(_identity_metadata_filter())
+    return http_connection_manager(
+        out,
+        stat_prefix,
+        inbound.protocol,
+        routes,
+        http_filters=filters,
+        client_certificate="APPEND_FORWARD" if forwards else "",
+        normalization=(mesh.incoming and mesh.incoming.request_normalization) or RequestNormalizationMeshConfig(),
+    )
+
+
+def _identity_metadata_filter() -> Message:
+    """Copies the parts of the client's SPIFFE ID to the metadata C{consul}, for extensions and access logs."""
+    rules = [
+        {
+            "header": "x-forwarded-client-cert",
+            "on_header_present": {
+                "metadata_namespace": "consul",
+                "key": key,
+                "regex_value_rewrite": {"pattern": {"regex": _IDENTITY}, "substitution": f"\\{group}"},
+            },
+        }
+        for group, key in enumerate(_IDENTITY_KEYS, 1)
+    ]
+    return envoy_filter("http.header_to_metadata", "HeaderToMetadata", request_rules=rules)

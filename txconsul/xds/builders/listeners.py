@@ -1,0 +1,70 @@
+"""
+The builder of all listeners.
+
+Source: Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from txconsul.language.host_port import PORT_MAX
+from txconsul.xds.builders.addresses import is_ip
+from txconsul.xds.builders.filters import envoy_filter
+from txconsul.xds.envoy_protobuf import LISTENER, Message
+from txconsul.xds.output import Output
+
+#: Lets the server name (SNI) select the filter chain.
+TLS_INSPECTOR = envoy_filter("listener.tls_inspector", "TlsInspector")
+
+
+def add_listener(
+    out: Output,
+    prefix: str,
+    address: Message,
+    chains: Sequence[Message],
+    direction: str | None = None,
+    *,
+    listener_filters: Sequence[Message] = (),
+    default_chain: Message | None = None,
+    exact_balance: bool = False,
+    authorizes: bool = False,
+) -> None:
+    """
+    Add a listener. One with an invalid address stays closed, because Envoy would refuse the others with it.
+
+    @param prefix: of its name, which ends with the address.
+    @param chains: Envoy's C{FilterChain}s; C{default_chain}: for connections that none of them matches.
+    @param exact_balance: whether Envoy's threads get equal numbers of connections.
+    @param authorizes: whether it applies intentions.
+    """
+    name, socket = listener_name(prefix, address), address.get("socket_address")
+    if socket and not is_ip(socket["address"]):
+        out.closed(name, f"{socket['address']} is no IP address")
+    elif socket and not 0 < socket["port_value"] <= PORT_MAX:
+        out.closed(name, f"there is no port {socket['port_value']}")
+    else:
+        message: Message = {
+            "name": name,
+            "address": address,
+            "filter_chains": [*chains],
+            "default_filter_chain": default_chain,
+            "listener_filters": [*listener_filters],
+            "traffic_direction": direction,
+            "connection_balance_config": {"exact_balance": {}} if exact_balance else None,
+        }
+        out.add(LISTENER, message, authorizes=authorizes)
+
+
+def listener_name(prefix: str, address: Message) -> str:
+    """The name of a listener."""
+    socket = address.get("socket_address")
+    return f"{prefix}:{socket['address']}:{socket['port_value']}" if socket else f"{prefix}:{address['pipe']['path']}"
+
+
+def usable_server_names(names: Iterable[str]) -> list[str]:
+    """
+    The server names that can select a filter chain, sorted. Envoy rejects wildcards, and names that differ only in
+    case; of these, one in lower case is preferred.
+    """
+    return sorted({name.lower(): name for name in sorted(names) if "*" not in name}.values())

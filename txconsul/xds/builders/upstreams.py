@@ -1,0 +1,183 @@
+"""
+An upstream is a discovery chain with its targets. A service of a peer is a target like any other.
+
+Source: Consul's documentation of the discovery chain and of cluster peering; Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from txconsul.connect.spiffe import ServiceID
+from txconsul.records.base import Record
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import PeeringServiceMeta, Upstream
+from txconsul.records.mesh.discovery_chain import (
+    CompiledDiscoveryChain,
+    DiscoveryGraphNode,
+    DiscoveryResolver,
+    DiscoveryTarget,
+)
+from txconsul.records.peering import PeerTrust
+from txconsul.xds.builders.clusters import (
+    Cluster,
+    add_cluster,
+    add_cluster_with_instances,
+    aggregate,
+    outlier_detection,
+)
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.filters import http_connection_manager, tcp_proxy
+from txconsul.xds.builders.routes import Routing, add_route_configuration, any_host, routes_to
+from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
+from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.output import Output, Steps
+from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings
+
+
+class Target(Record, frozen=True):
+    """
+    A target of a discovery chain.
+
+    @ivar cluster: the name of its cluster, unless the chain is customized.
+    @ivar tls: None to forward the bytes as they are.
+    @ivar peer: the peer whose roots C{tls} names.
+    """
+
+    cluster: str
+    tls: UpstreamTLS | None
+    instances: Instances
+    peer: PeerTrust | None = None
+
+
+class ResolvedUpstream(Record, frozen=True):
+    """An upstream with all that is known about it. C{targets} are by their ids in the chain."""
+
+    upstream: Upstream
+    settings: UpstreamSettings
+    routing: Routing
+    targets: dict[str, Target]
+
+
+# ---- from the results of queries ----
+
+
+def upstream_name(upstream: Upstream) -> str:
+    """The name of an upstream in Envoy's listeners, routes and metrics."""
+    if upstream.destination_peer:
+        return f"{upstream.destination_name}?peer={upstream.destination_peer}"
+    return f"{upstream.destination_name}?dc={upstream.datacenter}" if upstream.datacenter else upstream.destination_name
+
+
+def service_target(trust_domain: str, target: DiscoveryTarget, instances: Instances) -> Target:
+    """A service of this cluster, in any datacenter."""
+    identity = str(ServiceID(trust_domain, target.datacenter, target.service))
+    return Target(cluster=target.name, tls=UpstreamTLS(sni=target.sni, identities=(identity,)), instances=instances)
+
+
+def peer_metadata(trust: PeerTrust, imported: Sequence[CheckServiceNode]) -> PeeringServiceMeta | None:
+    """What a peer says about its service; None while that is not exported, or the peer has no gateways or roots."""
+    metadata = (instance.service.connect.peer_meta for instance in imported if instance.service is not None)
+    return next((meta for meta in metadata if meta is not None), None) if trust.root_pems else None
+
+
+def peer_target(
+    target: DiscoveryTarget, trust: PeerTrust, meta: PeeringServiceMeta | None, instances: Instances
+) -> Target:
+    """A service of a peer. Without metadata it cannot be verified, so it has no instances and accepts no identity."""
+    name = f"{target.service}.default.{target.peer}.external.{trust.trust_domain}"
+    if meta is None:
+        return Target(cluster=name, tls=UpstreamTLS(sni="", identities=(name,)), instances=Instances())
+    tls = UpstreamTLS(sni=next(iter(meta.sni or ()), ""), identities=meta.spiffe_id or (), roots=peer_roots_name(trust))
+    return Target(cluster=name, tls=tls, instances=instances, peer=trust)
+
+
+def single_target_chain(target: DiscoveryTarget, protocol: str, connect_timeout: int) -> CompiledDiscoveryChain:
+    """The chain of an upstream to which no config entry applies, such as one of a peer."""
+    resolver = DiscoveryResolver(default=True, target=target.id, connect_timeout=connect_timeout)
+    node = DiscoveryGraphNode(type="resolver", name=target.id, resolver=resolver)
+    return CompiledDiscoveryChain(
+        service_name=target.service,
+        datacenter=target.datacenter,
+        protocol=protocol or "tcp",
+        default=True,
+        start_node=node.key,
+        nodes={node.key: node},
+        targets={target.id: target},
+    )
+
+
+def resolved_upstream(
+    upstream: Upstream, settings: UpstreamSettings, chain: CompiledDiscoveryChain, targets: dict[str, Target]
+) -> ResolvedUpstream:
+    """Give an upstream and its clusters the names that they have in Consul. A customized chain has its own clusters."""
+    if upstream.destination_peer:
+        stat_prefix = f"upstream_peered.{upstream.destination_name}.default.{upstream.destination_peer}"
+        # The instances are the peer's gateways, all of which may be ejected.
+        settings = settings._replace(ejection_counts={"max_ejection_percent": 100, **settings.ejection_counts})
+    else:
+        stat_prefix = f"upstream.{chain.service_name}.{chain.namespace}.{chain.partition}.{chain.datacenter}"
+    prefix = f"{chain.customization_hash}~" if chain.customization_hash else ""
+    clusters = {id: prefix + target.cluster for id, target in targets.items()}
+    routing = Routing(name=upstream_name(upstream), stat_prefix=stat_prefix, chain=chain, clusters=clusters)
+    return ResolvedUpstream(upstream=upstream, settings=settings, routing=routing, targets=targets)
+
+
+# ---- to resources ----
+
+
+def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None]:
+    """Add a cluster for each resolver; with failover targets, an aggregate cluster and its members."""
+    routing, settings = upstream.routing, upstream.settings
+    for problem in settings.problems:
+        out.problem(f"upstream {routing.name}: {problem}")
+    for key in settings.unused:
+        out.missing(f"upstream {routing.name}: Config.{key} is not supported")
+    for node in (routing.chain.nodes or {}).values():
+        resolver = node.resolver
+        if resolver is None:
+            continue
+        name = routing.clusters[resolver.target]
+        members = {name: resolver.target}
+        if resolver.failover and resolver.failover.targets:
+            ids = (resolver.target, *resolver.failover.targets)
+            members = {f"failover-target~{number}~{name}": id for number, id in enumerate(ids)}
+            cluster = Cluster(name=name, connect_timeout=resolver.connect_timeout)
+            out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, [*members]))
+        for member, id in members.items():
+            target = upstream.targets[id]
+            cluster = Cluster(
+                name=member,
+                protocol=routing.chain.protocol,
+                connect_timeout=resolver.connect_timeout,
+                tls=target.tls,
+                limits=settings.limits,
+                outlier_detection=outlier_detection(settings),
+                load_balancer=node.load_balancer,
+                is_target=True,
+            )
+            if target.peer is not None:
+                add_peer_roots(out, target.peer)
+            yield from add_cluster_with_instances(out, cluster, target.instances)
+            yield
+
+
+def upstream_filter(out: Output, routing: Routing) -> Message:
+    """
+    The last filter of a filter chain to an upstream. For HTTP, this adds its routes.
+
+    @raise ValueError: the chain has a router or splitter, but its protocol has no requests.
+    """
+    chain = routing.chain
+    if chain.protocol in HTTP_LIKE:
+        out.part(add_upstream_routes, f"routes {routing.name}", routing)
+        return http_connection_manager(out, routing.stat_prefix, chain.protocol, routing.name)
+    resolver = (chain.nodes or {})[chain.start_node].resolver
+    if resolver is None:
+        raise ValueError(f"the protocol {chain.protocol} cannot be routed or split")
+    return tcp_proxy(out, routing.stat_prefix, routing.clusters[resolver.target])
+
+
+def add_upstream_routes(out: Output, routing: Routing) -> None:
+    """Add the routes to an HTTP upstream, by its name."""
+    add_route_configuration(out, routing.name, [any_host(routing.name, routes_to(out, routing))])

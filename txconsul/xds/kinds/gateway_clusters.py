@@ -1,0 +1,49 @@
+"""
+The clusters of mesh gateways and terminating gateways. Their names are the server names (SNI) that clients send.
+
+Source: Consul's documentation of gateway options and of C{service-resolver} entries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from txconsul.records.base import Record
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.xds.builders.clusters import Cluster, add_cluster_with_instances
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.output import Output, Steps
+from txconsul.xds.proxy_config import GatewaySettings
+
+
+class ServiceSubsets(Record, frozen=True):
+    """
+    A service of this datacenter behind a gateway.
+
+    @ivar subsets: the instances by the names of the subsets; those of the whole service under the empty name.
+    """
+
+    name: str
+    resolver: ServiceResolverConfigEntry
+    subsets: Sequence[tuple[str, Instances]]
+
+
+def add_gateway_cluster(
+    out: Output, settings: GatewaySettings, cluster: Cluster, instances: Instances, *, is_remote: bool
+) -> Steps[None]:
+    """
+    Add a cluster with the settings of its gateway.
+
+    @param is_remote: whether its connections leave the datacenter or the mesh.
+    """
+    cluster = replace(
+        cluster,
+        connect_timeout=max(cluster.connect_timeout, 0) or settings.connect_timeout,
+        outlier_detection={},
+        keepalive=settings.keepalive if is_remote else None,
+    )
+    yield from add_cluster_with_instances(
+        out, cluster, replace(instances, resolves_all_names=settings.resolves_all_names)
+    )

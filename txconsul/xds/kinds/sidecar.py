@@ -1,0 +1,122 @@
+"""
+The configuration of a sidecar proxy: a listener for connections from the mesh, and one for each upstream.
+
+Source: Consul's documentation of proxy registrations and configuration; Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from txconsul.records.catalog.services import Upstream
+from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.peering import PeerTrust
+from txconsul.xds.builders.addresses import address, default_host, upstream_address
+from txconsul.xds.builders.filters import envoy_filter
+from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
+from txconsul.xds.builders.listeners import add_listener, listener_name
+from txconsul.xds.builders.routes import ANY_PATH, Routing, inline_routes
+from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
+from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
+from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy
+from txconsul.xds.envoy_protobuf import duration
+from txconsul.xds.kinds.local_service import LOCAL, add_exposed_paths, add_local_cluster
+from txconsul.xds.output import Output, Steps
+from txconsul.xds.proxy_config import HTTP_LIKE, Invalid
+from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND, sidecar_closed_reason
+
+#: The prefix of the name of the listener for the mesh.
+PUBLIC = "public_listener"
+
+
+class Sidecar(ConfigSnapshot, frozen=True):
+    """
+    The state of a sidecar proxy.
+
+    @ivar leaf: the certificate of its service; C{intentions}: those for it, by precedence.
+    @ivar upstreams: those whose discovery chains are known.
+    @ivar peers: all peers, and the services that are exported to them.
+    """
+
+    leaf: IssuedCert
+    intentions: Sequence[Intention]
+    upstreams: Sequence[ResolvedUpstream] = ()
+    peers: Sequence[PeerTrust] = ()
+
+    def build(self, out: Output) -> Steps[None]:
+        proxy, config = self.proxy, self.proxy.service.proxy
+        add_leaf(out, self.leaf)
+        add_roots(out, proxy.roots)
+        out.part(add_local_cluster, f"cluster {LOCAL}", proxy)
+        if proxy.service.port:
+            out.part(_add_public_listener, PUBLIC, proxy, self._inbound(out))
+        add_exposed_paths(out, proxy, config.expose.paths or ())
+        closed = {
+            is_http: sidecar_closed_reason(config, OUTBOUND, "http" if is_http else "tcp") for is_http in (False, True)
+        }
+        for upstream in self.upstreams:
+            yield
+            why = closed[upstream.routing.chain.protocol in HTTP_LIKE]
+            name = f"upstream {upstream.routing.name} at port {upstream.upstream.local_bind_port}"
+            yield from out.part_in_steps(_add_upstream, name, upstream, why)
+        for unserved in config.upstreams or ():
+            if not is_served(unserved):
+                out.missing(f"upstream {unserved.destination_name}: {unserved.destination_type} is not supported")
+
+    def _inbound(self, out: Output) -> Inbound:
+        proxy = self.proxy
+        peers = [
+            peer for peer in trusted_peers(proxy.roots.trust_domain, self.peers) if self.leaf.service in peer.services
+        ]
+        return Inbound(
+            protocol=proxy.settings.protocol,
+            intentions=self.intentions,
+            leaf=LEAF,
+            roots=add_roots(out, proxy.roots, peers),
+            peers={peer.name: peer.trust_domain for peer in peers},
+            identity_metadata=True,
+        )
+
+
+def is_served(upstream: Upstream) -> bool:
+    """Whether an upstream is supported: services of the mesh in any datacenter, and imported ones."""
+    return upstream.destination_type in ("", "service")
+
+
+def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
+    settings = proxy.settings
+    if proxy.lacks_defaults:
+        out.closed(PUBLIC, DEFAULTS_UNKNOWN)
+        return
+    if isinstance(settings.bind_port, Invalid):
+        out.closed(PUBLIC, f"bind_port: {settings.bind_port.why}")
+        return
+    bind_address = address(default_host(proxy), settings.bind_port or proxy.service.port)
+    if why := sidecar_closed_reason(proxy.service.proxy, INBOUND, settings.protocol):
+        out.closed(listener_name(PUBLIC, bind_address), why)
+        return
+    timeouts = {"timeout": settings.local_request_timeout, "idle_timeout": settings.local_idle_timeout}
+    action = {"cluster": LOCAL, **{key: duration(time) for key, time in timeouts.items() if time is not None}}
+    routes = inline_routes(PUBLIC, [{"match": ANY_PATH, "route": action}])
+    first = []
+    if settings.max_inbound_connections:
+        limit = {"stat_prefix": "inbound_connection_limit", "max_connections": settings.max_inbound_connections}
+        first.append(envoy_filter("network.connection_limit", "ConnectionLimit", **limit))
+    chain = inbound_filter_chain(out, inbound, PUBLIC, LOCAL, routes, *first)
+    add_listener(out, PUBLIC, bind_address, [chain], INBOUND, exact_balance=settings.exact_balance, authorizes=True)
+
+
+def _add_upstream(out: Output, upstream: ResolvedUpstream, closed_reason: str) -> Steps[None]:
+    yield from add_upstream_clusters(out, upstream)
+    routing = upstream.routing
+    if closed_reason:
+        out.closed(routing.name, closed_reason)
+    else:
+        exact_balance = upstream.settings.exact_balance
+        out.part(_add_upstream_listener, f"listener {routing.name}", upstream.upstream, routing, exact_balance)
+
+
+def _add_upstream_listener(out: Output, upstream: Upstream, routing: Routing, exact_balance: bool) -> None:
+    chain = {"filters": [upstream_filter(out, routing)]}
+    add_listener(out, routing.name, upstream_address(upstream), [chain], OUTBOUND, exact_balance=exact_balance)

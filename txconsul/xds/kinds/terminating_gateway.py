@@ -1,0 +1,141 @@
+"""
+The configuration of a terminating gateway: services of the mesh connect through it to services outside. It presents the
+certificates of those services, and enforces their intentions.
+
+Source: Consul's documentation of C{terminating-gateway} entries; Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from txconsul.connect.sni import internal_server_name
+from txconsul.records.base import Record
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.intentions import Intention
+from txconsul.xds.builders.addresses import address, gateway_addresses
+from txconsul.xds.builders.clusters import Cluster
+from txconsul.xds.builders.filters import tcp_proxy
+from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain
+from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener, usable_server_names
+from txconsul.xds.builders.routes import (
+    ANY_PATH,
+    add_route_configuration,
+    any_host,
+    balancer_problems,
+    hash_policy_fields,
+)
+from txconsul.xds.builders.secrets import LEAF, ROOTS, add_leaf, add_roots
+from txconsul.xds.config_snapshot import ConfigSnapshot
+from txconsul.xds.envoy_protobuf import Message, duration, prebuilt, typed
+from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
+from txconsul.xds.output import Output, Steps
+from txconsul.xds.proxy_config import HTTP_LIKE, GatewaySettings, HostPort
+from txconsul.xds.unsupported_listeners import INBOUND
+
+
+class LinkedService(Record, frozen=True):
+    """
+    A service outside the mesh that a terminating gateway represents.
+
+    @ivar link: its settings in the gateway's entry.
+    @ivar leaf: the service's certificate, which the gateway presents.
+    """
+
+    link: GatewayService
+    leaf: IssuedCert
+    intentions: Sequence[Intention]
+    protocol: str
+    service: ServiceSubsets
+
+
+class TerminatingGateway(ConfigSnapshot, frozen=True):
+    """
+    The state of a terminating gateway.
+
+    @ivar refused: the services that it does not serve, since its token has no permission.
+    """
+
+    linked: Sequence[LinkedService]
+    refused: Sequence[str] = ()
+
+    def build(self, out: Output) -> Steps[None]:
+        add_roots(out, self.proxy.roots)
+        settings = self.proxy.settings.gateway
+        by_name: dict[str, Message] = {}
+        for linked in self.linked:
+            yield
+            by_name |= (
+                yield from out.part_in_steps(_add_service, f"service {linked.service.name}", linked, settings)
+            ) or {}
+        usable = usable_server_names(by_name)
+        for name in sorted(by_name.keys() - usable):
+            out.closed(name, "Envoy would reject this server name")
+        for name, host_port in gateway_addresses(out, self.proxy).items():
+            out.part(_add_listener, f"listener {name}", name, host_port, [by_name[name] for name in usable])
+        for name in self.refused:
+            out.missing(f"service {name}, for which the token needs service:write")
+
+
+def _add_listener(out: Output, name: str, host_port: HostPort, chains: list[Message]) -> None:
+    """The server name (SNI) selects the service; connections without a known one are closed."""
+    chains = [*chains, {"filters": [tcp_proxy(out, f"terminating_gateway.{name}")]}]
+    add_listener(out, name, address(*host_port), chains, INBOUND, listener_filters=[TLS_INSPECTOR], authorizes=True)
+
+
+def _add_service(out: Output, linked: LinkedService, settings: GatewaySettings) -> Steps[dict[str, Message]]:
+    """Add the resources for a service and its subsets, and return their filter chains by server name."""
+    service, resolver = linked.service, linked.service.resolver
+    inbound = Inbound(
+        protocol=linked.protocol, intentions=linked.intentions, leaf=f"{LEAF}:{service.name}", roots=ROOTS
+    )
+    add_leaf(out, linked.leaf, inbound.leaf)
+    chains = {}
+    for subset, instances in service.subsets:
+        name = internal_server_name(out.options.trust_domain, out.options.datacenter, service.name, subset)
+        cluster = Cluster(
+            name=name,
+            protocol=linked.protocol,
+            connect_timeout=resolver.connect_timeout,
+            tls=_tls_to_service(linked.link),
+            load_balancer=resolver.load_balancer,
+        )
+        yield from add_gateway_cluster(out, settings, cluster, instances, is_remote=True)
+        if chain := out.part(_filter_chain, f"filter chain {name}", name, inbound, linked.link, resolver):
+            chains[name] = chain
+        yield
+    return chains
+
+
+def _filter_chain(
+    out: Output, name: str, inbound: Inbound, link: GatewayService, resolver: ServiceResolverConfigEntry
+) -> Message:
+    """The filter chain for a server name, which is also the name of its cluster and of its routes."""
+    if inbound.protocol in HTTP_LIKE:
+        for problem in balancer_problems(resolver.load_balancer):
+            out.problem(f"service {link.service.name}: {problem}")
+        action = {
+            "cluster": name,
+            "auto_host_rewrite": link.auto_host_rewrite or None,
+            "timeout": duration(resolver.request_timeout) if resolver.request_timeout else None,
+            **hash_policy_fields(resolver.load_balancer),
+        }
+        add_route_configuration(out, name, [any_host(name, [{"match": ANY_PATH, "route": action}])])
+    stat_prefix = f"upstream.{link.service.name}.default.default.{out.options.datacenter}"
+    chain = inbound_filter_chain(out, inbound, stat_prefix, name, name)
+    return prebuilt("FilterChain", {**chain, "filter_chain_match": {"server_names": [name]}})
+
+
+def _tls_to_service(link: GatewayService) -> Message | None:
+    """TLS to the service itself, if the gateway's entry has a CA file."""
+    if not link.ca_file:
+        return None
+    trust: Message = {"trusted_ca": {"filename": link.ca_file}}
+    if link.sni:
+        kinds = ("URI", "DNS", "EMAIL", "IP_ADDRESS")
+        trust["match_typed_subject_alt_names"] = [{"san_type": kind, "matcher": {"exact": link.sni}} for kind in kinds]
+    certificates = [{"certificate_chain": {"filename": link.cert_file}, "private_key": {"filename": link.key_file}}]
+    context = {"tls_certificates": certificates if link.cert_file else [], "validation_context": trust}
+    return {"name": "tls", "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=link.sni)}

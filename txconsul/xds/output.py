@@ -1,0 +1,195 @@
+"""
+Collects a proxy's resources in parts, so that a change rebuilds only the parts that it touches.
+
+A part is one call of a function, C{out.part(build, name, *arguments)}. The function adds resources and further parts to
+the L{Output} that it gets, and may return a value. It is called again only if its arguments or the proxy's options are
+no longer equal, so it must use nothing else, and nobody may change an argument later. Proxies with equal parts share
+them. An exception costs only its part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
+from weakref import WeakValueDictionary
+
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, NAMES, ROUTE, SECRET, Message
+from txconsul.xds.proxy_options import ProxyOptions
+from txconsul.xds.resource import Resource, Resources, encode_resource
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+#: Work that yields between its steps, each of which is short.
+Steps = Generator[None, None, T]
+#: The function and the name of a part.
+_Key = tuple[Callable[..., object], str]
+#: The parts that any proxy of the agent uses, by key and number of the variant.
+SharedParts = WeakValueDictionary[tuple[_Key, int], "Output"]
+
+#: How many parts with one key and different arguments are shared.
+_VARIANTS_MAX = 4
+_CLOSED, _MISSING, _PROBLEM = "closed", "missing", "problem"
+
+
+class Configuration(NamedTuple):
+    """
+    The resources of a proxy, and what the log says about them.
+
+    @ivar closed: the listeners that stay closed, with the reasons.
+    @ivar missing: the settings that are not supported.
+    @ivar problems: invalid values, with what is left out because of them.
+    """
+
+    resources: Resources
+    closed: list[str]
+    missing: list[str]
+    problems: list[str]
+
+
+class Output:
+    """The resources of one part, including those of the parts in it."""
+
+    __slots__ = (
+        *("__weakref__", "_arguments", "_earlier", "_notes", "_parts", "_resources"),
+        *("_runners", "_shared", "_steps", "_value", "options"),
+    )
+
+    def __init__(self, options: ProxyOptions, shared: SharedParts, earlier: Output | None = None) -> None:
+        """@param earlier: its previous version, whose parts are used again."""
+        self.options = options
+        self._shared = shared
+        self._earlier = {} if earlier is None else earlier._parts
+        self._parts: dict[_Key, Output] = {}
+        self._resources: list[Resource] = []
+        self._notes: list[tuple[str, str]] = []
+        self._arguments: object = None
+        self._value: Any = None
+        #: The remaining work, and the number of proxies that wait for it. Each of them takes the next step.
+        self._steps: Steps[object] | None = None
+        self._runners = 0
+
+    # ---- for builders ----
+
+    def add(self, type_url: str, message: Message, *, authorizes: bool = False) -> None:
+        """
+        Add a resource. Every resource passes here, and is a message until then.
+
+        @param authorizes: whether it is a listener that applies intentions.
+        """
+        try:
+            self._resources.append(encode_resource(type_url, message, authorizes=authorizes))
+        except ValueError as error:
+            name = message.get("name") or message.get("cluster_name", "")
+            if type_url == LISTENER:
+                self.closed(name, _reason(error))
+            else:
+                self.problem(f"{NAMES[type_url]} {name} is left out: {_reason(error)}")
+
+    def closed(self, listener: str, why: str) -> None:
+        """Log that a listener stays closed."""
+        self._notes.append((_CLOSED, f"{listener}: {why}"))
+
+    def missing(self, setting: str) -> None:
+        """Log that a setting has no effect."""
+        self._notes.append((_MISSING, setting))
+
+    def problem(self, text: str) -> None:
+        """Log an invalid value, and what is left out because of it."""
+        self._notes.append((_PROBLEM, text))
+
+    def part(
+        self, build: Callable[Concatenate[Output, P], T], name: str, /, *arguments: P.args, **keywords: P.kwargs
+    ) -> T | None:
+        """
+        Add a part that is built in one step.
+
+        @param name: tells apart the parts of one function; also for the log.
+        @return: the result of C{build}; None if it failed.
+        """
+        part, is_new = self._find((build, name), (self.options, arguments, keywords))
+        if is_new:
+            try:
+                part._value = build(part, *arguments, **keywords)
+            except Exception as error:
+                part._fail(name, error)
+            part._earlier = {}
+        value: T | None = self._include((build, name), part)
+        return value
+
+    def part_in_steps(
+        self, build: Callable[Concatenate[Output, P], Steps[T]], name: str, /, *arguments: P.args, **keywords: P.kwargs
+    ) -> Steps[T | None]:
+        """Like L{part}, for a generator."""
+        part, is_new = self._find((build, name), (self.options, arguments, keywords))
+        if is_new:
+            part._steps = build(part, *arguments, **keywords)
+        if part._steps is not None:
+            yield from part._run(name)
+        value: T | None = self._include((build, name), part)
+        return value
+
+    # ---- for the stream ----
+
+    def finish(self) -> Configuration:
+        """Return all that was added. Of resources with one name, the last counts."""
+        self._earlier = {}
+        resources: dict[str, dict[str, Resource]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)}
+        for resource in self._resources:
+            resources[resource.type_url][resource.name] = resource
+        notes: dict[str, list[str]] = {_CLOSED: [], _MISSING: [], _PROBLEM: []}
+        for kind, text in dict.fromkeys(self._notes):
+            notes[kind].append(text)
+        return Configuration(resources, notes[_CLOSED], notes[_MISSING], notes[_PROBLEM])
+
+    # ---- reuse ----
+
+    def _find(self, key: _Key, arguments: object) -> tuple[Output, bool]:
+        """Return the part with these arguments, and whether it has yet to be built."""
+        earlier = self._earlier.get(key)
+        if earlier is not None and earlier._arguments == arguments:
+            return earlier, False
+        free = _VARIANTS_MAX - 1
+        for variant in range(_VARIANTS_MAX):
+            shared = self._shared.get((key, variant))
+            if shared is None:
+                free = min(free, variant)
+            elif shared._arguments == arguments:
+                return shared, False
+        part = self._shared[key, free] = Output(self.options, self._shared, earlier)
+        part._arguments = arguments
+        return part, True
+
+    def _include(self, key: _Key, part: Output) -> Any:
+        self._parts[key] = part
+        self._resources += part._resources
+        self._notes += part._notes
+        return part._value
+
+    def _run(self, name: str) -> Steps[None]:
+        self._runners += 1
+        try:
+            while self._steps is not None:
+                try:
+                    next(self._steps)
+                except StopIteration as end:
+                    self._value, self._steps, self._earlier = end.value, None, {}
+                except Exception as error:
+                    self._steps, self._earlier = None, {}
+                    self._fail(name, error)
+                else:
+                    yield
+        finally:
+            self._runners -= 1
+            if self._steps is not None and not self._runners:  # nobody needs it any more, and it is a reference cycle
+                self._steps = self._arguments = None
+
+    def _fail(self, name: str, error: Exception) -> None:
+        """A fault of ours also costs only its part, since it must not hold back new intentions."""
+        self._resources.clear()
+        self.problem(f"{name} is left out: {_reason(error)}")
+
+
+def _reason(error: Exception) -> str:
+    is_value = isinstance(error, ArithmeticError | LookupError | ValueError)
+    return f"invalid value: {error}" if is_value else f"internal error: {error!r}"

@@ -1,0 +1,24 @@
+"""The settings that apply to all resources of a proxy."""
+
+from __future__ import annotations
+
+from txconsul.records.base import Record
+from txconsul.records.config_entry.mesh import MeshConfigEntry
+
+
+class ProxyOptions(Record, frozen=True):
+    """
+    What every builder can read, as C{out.options}. A change rebuilds the whole proxy, and only proxies with equal
+    options share resources. So it has nothing that changes often, and nothing that names one proxy.
+
+    @ivar default_allow: the decision if no intention matches.
+    @ivar fetch_timeout: how long Envoy waits for endpoints and routes, in ns; 0 for no limit, None for its default.
+    @ivar max_request_headers_kb: None for Envoy's default.
+    """
+
+    trust_domain: str
+    datacenter: str
+    default_allow: bool
+    mesh: MeshConfigEntry
+    fetch_timeout: int | None
+    max_request_headers_kb: int | None

@@ -1,0 +1,55 @@
+"""A resource of Envoy, encoded once for all streams that send it."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, NAMES, Message, Prebuilt, delimited, encode, encode_message
+
+#: The number of the field C{resources} of C{DeltaDiscoveryResponse}.
+_RESOURCES_FIELD = 2
+
+
+class Resource(NamedTuple):
+    """
+    An encoded resource.
+
+    @ivar version: a hash of its content.
+    @ivar data: its part of a C{DeltaDiscoveryResponse}.
+    @ivar needs: the names of a cluster's endpoints, or of a listener's routes.
+    @ivar authorizes: whether it is a listener that applies intentions.
+    """
+
+    type_url: str
+    name: str
+    version: str
+    data: bytes
+    needs: tuple[str, ...]
+    authorizes: bool
+
+
+#: By type and name.
+Resources = Mapping[str, Mapping[str, Resource]]
+
+
+def encode_resource(type_url: str, message: Message, *, authorizes: bool = False) -> Resource:
+    """Encode a resource. Raises as L{encode} does."""
+    name = message["name"] if "name" in message else message["cluster_name"]
+    content = encode(NAMES[type_url], message)
+    version = hashlib.blake2b(content, digest_size=8).hexdigest()
+    data = encode_message("Resource", version=version, resource=Prebuilt({"@type": type_url}, content), name=name)
+    return Resource(
+        type_url, name, version, delimited(_RESOURCES_FIELD, data), (*_needs(type_url, message),), authorizes
+    )
+
+
+def _needs(type_url: str, message: Message) -> Iterator[str]:
+    if type_url == CLUSTER and message.get("eds_cluster_config") is not None:
+        yield message["eds_cluster_config"].get("service_name") or message["name"]
+    elif type_url == LISTENER:
+        for chain in (*(message.get("filter_chains") or ()), message.get("default_filter_chain") or {}):
+            for network_filter in chain.get("filters") or ():
+                if rds := (network_filter.get("typed_config") or {}).get("rds"):
+                    yield rds["route_config_name"]
