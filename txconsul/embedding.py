@@ -6,6 +6,7 @@ import json
 import os
 import signal
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, fail, succeed
@@ -19,7 +20,7 @@ from txconsul import plugins as plugin_kinds
 from txconsul.agent.agent import Agent
 from txconsul.agent.configuration import Configuration, agent_flags, load
 from txconsul.agent.environment import shared_process
-from txconsul.agent.startup import log_failure, open_agent
+from txconsul.agent.startup import Reread, log_failure, open_agent
 from txconsul.agent.startup_validation import validate_configuration
 from txconsul.errors import ConfigurationError, Unavailable
 from txconsul.interfaces import INetwork
@@ -70,8 +71,9 @@ def make_agent(
     except (TypeError, ValueError, FlagError, HelpRequested) as error:
         raise ConfigurationError(f"invalid configuration: {error}") from None
 
-    def read() -> Configuration:
-        return validate_configuration(load(parsed_flags, settings=settings, for_start=True, plugins=plugins), reactor)
+    def read(received: Mapping[str, object] = {}) -> Configuration:
+        loaded = load(parsed_flags, settings=settings, received=received, for_start=True, plugins=plugins)
+        return validate_configuration(loaded, reactor)
 
     return AgentService(read, reactor, network)
 
@@ -122,7 +124,7 @@ class AgentService(Service):
     again. Cancelling one of its Deferreds has no effect on the agent.
     """
 
-    def __init__(self, read: Callable[[], Configuration], reactor: IReactorTime, network: INetwork | None) -> None:
+    def __init__(self, read: Reread, reactor: IReactorTime, network: INetwork | None) -> None:
         """Use L{make_agent} instead."""
         self._read = read
         self._reactor = reactor
@@ -264,6 +266,8 @@ class _Run:
     def __init__(self, on_stopping: Callable[[], object]) -> None:
         self.listening, self.ready, self.stopped = _Outcome(), _Outcome(), _Outcome()
         self.agent: Agent | None = None
+        #: Starts and stops the agent. With auto_config, it exists before the agent does.
+        self._service: Service | None = None
         self.is_over = False
         self._on_stopping = on_stopping
         self._reactor: NestedReactor | None = None
@@ -277,17 +281,29 @@ class _Run:
     def start(
         self,
         configuration: Configuration,
-        reread: Callable[[], Configuration],
+        reread: Reread,
         outer: IReactorTime,
         network: INetwork | None,
     ) -> None:
         self._reactor = reactor = NestedReactor(outer)
         network = DirectNetwork(reactor) if network is None else network
         try:
-            agent = open_agent(configuration, reactor, network, shared_process(), self._on_failure, self._stop, reread)
+            self._service = open_agent(
+                configuration,
+                reactor,
+                network,
+                shared_process(),
+                self._on_failure,
+                self._stop,
+                partial(self._on_made, reactor),
+                reread,
+            )
         except Exception:
             self._on_failure(Failure())
             return
+        self._service.startService()
+
+    def _on_made(self, reactor: NestedReactor, agent: Agent) -> None:
         self.agent = agent
 
         def report(outcome: _Outcome) -> None:
@@ -296,7 +312,6 @@ class _Run:
 
         agent.listening.addCallback(lambda _: reactor.callLater(0, report, self.listening))
         agent.ready.addCallback(lambda _: reactor.callLater(0, report, self.ready))
-        agent.startService()
 
     def terminate(self) -> None:
         if self._is_terminating:
@@ -338,10 +353,10 @@ class _Run:
             self._reactor.callLater(0, Deferred.fromCoroutine, self._release(self._reactor))
 
     async def _release(self, reactor: NestedReactor) -> None:
-        agent, self.agent = self.agent, None
+        service, self._service, self.agent = self._service, None, None
         try:
-            if agent is not None:
-                await agent.stopService()
+            if service is not None:
+                await service.stopService()
         except Exception:
             self._on_failure(Failure())
         await reactor.close()

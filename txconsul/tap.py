@@ -69,7 +69,7 @@ class Options(dict[str, object]):
         except TxconsulError as error:
             raise SystemExit(f"txconsul: {error}") from None
         self.configuration = _with_bootstrap(configuration)
-        self.reread = lambda: _with_bootstrap(load_and_validate(flags, reactor))
+        self.reread = lambda received={}: _with_bootstrap(load_and_validate(flags, reactor, received))
 
     def getUsage(self, width: int | None = None) -> str:
         """
@@ -154,5 +154,5 @@ def makeService(options: Options) -> IService:
     except (TxconsulError, OSError) as error:
         raise SystemExit(f"txconsul: {explain_error(error)}") from None
     # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
-    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)
+    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at)
     return parent

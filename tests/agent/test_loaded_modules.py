@@ -50,7 +50,9 @@ print(*sys.modules)
         unwanted = {
             *MODULES,
             "twisted.internet.endpoints",
+            "txconsul.agent.auto_config",
             "txconsul.agent.certificates.auto_encrypt",
+            "txconsul.agent.certificates.automatic",
             "txconsul.agent.configuration.host.sockaddr",
             "txconsul.agent.remote_exec",
             "txconsul.door.server_context",

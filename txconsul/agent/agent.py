@@ -18,6 +18,15 @@ from txconsul.agent.logs.file import LogFile
 from txconsul.agent.parts import AgentParts
 from txconsul.agent.requests.cache_settings import fetch_limits
 from txconsul.agent.watches.watch_definitions import configured_watches
+from txconsul.storage.disk_thread import Worker
+
+
+def reopen_log(log_file: LogFile | None, worker: Worker) -> None:
+    """Reopen C{log_file}, which may have been moved. An error is logged."""
+    if log_file is not None:
+        worker.run(log_file.reopen).addErrback(
+            lambda failure: Agent._log.error("Cannot reopen log_file: error={error}", error=failure.value)
+        )
 
 
 class Agent(AgentParts):
@@ -39,10 +48,8 @@ class Agent(AgentParts):
 
     def hang_up(self, log_file: LogFile | None) -> None:
         """Handle SIGHUP. Logs that were moved are reopened first, since the reload may fail."""
-        if log_file is not None and self.running:
-            self._stores.configuration.run(log_file.reopen).addErrback(
-                lambda failure: self._log.error("Cannot reopen log_file: error={error}", error=failure.value)
-            )
+        if self.running:
+            reopen_log(log_file, self._stores.configuration)
         self._auditing.reopen()
         self.reloading.hang_up()
 
@@ -114,8 +121,8 @@ class Agent(AgentParts):
         if not self._configuration.telemetry.retry_failed_connection:
             await self._telemetry.connect()
         await self.pools.when_open()
-        if self._auto_encrypt is not None:
-            await self._auto_encrypt.first
+        if self._certificate is not None:
+            await self._certificate.first
         if self._is_stopping:
             return
         configuration = self.reloading.current
@@ -145,6 +152,10 @@ class Agent(AgentParts):
             self._watchers.setServiceParent(self)
             self.catalog.setServiceParent(self)
 
+    def leave_at(self, signal_number: int) -> Deferred[None] | None:
+        """See L{GracefulLeave.leave_at<txconsul.agent.graceful_leave.GracefulLeave.leave_at>}."""
+        return self.leaving.leave_at(signal_number)
+
     def stopService(self) -> Deferred[None]:
         """Close the ports, finish the requests under way, and close everything else."""
         self._is_stopping = True
@@ -158,6 +169,8 @@ class Agent(AgentParts):
             if self.running:
                 await self._stop_parts()
             await self._file_writer.flush()
+            if self._received is not None:
+                await self._received.flush()
         finally:
             await self._stores.close()
         self._log.info("Stopped")

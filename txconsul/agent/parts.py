@@ -28,7 +28,6 @@ from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.mesh_roots import MeshRoots
 from txconsul.agent.client_delegate import ClientDelegate
-from txconsul.agent.configuration.addresses import is_wildcard
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
@@ -36,7 +35,7 @@ from txconsul.agent.introspection.agent_self import Introspection, agent_info, a
 from txconsul.agent.introspection.host_info import CPUTimes, DiskUsage, host_gauges
 from txconsul.agent.introspection.operator_doctor import Examiner
 from txconsul.agent.introspection.profiles import Profiles
-from txconsul.agent.joining.retry_join_setup import server_addresses
+from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.links import Links, make_links, transports_in_use
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
@@ -83,7 +82,8 @@ from txconsul.rpc.dialer import Dialer
 from txconsul.storage.file_writer import FileWriter
 
 if TYPE_CHECKING:
-    from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
+    from txconsul.agent.auto_config.client import ReceivedConfiguration
+    from txconsul.agent.certificates.automatic import AutomaticCertificate
     from txconsul.agent.public_grpc import PublicServices
     from txconsul.agent.server.delegate import ServerDelegate
     from txconsul.agent.server.gateway_federation import GatewayFederation
@@ -121,6 +121,7 @@ class AgentParts(MultiService, ABC):
         reread: Callable[[], Configuration] | None = None,
         change_log_level: Callable[[str], object] | None = None,
         ended: Callable[[], object] = lambda: None,
+        received: ReceivedConfiguration | None = None,
     ) -> None:
         """
         @param environment: randomness, the time of day and the process.
@@ -128,6 +129,7 @@ class AgentParts(MultiService, ABC):
         @param reread: reads the configuration again, for a reload.
         @param change_log_level: changes the log level; None if another part decides that.
         @param ended: called when the agent has left; it must stop the process.
+        @param received: with C{auto_config}, the response of the servers. Its settings are in C{configuration}.
         """
         super().__init__()
         self._configuration = configuration
@@ -136,6 +138,7 @@ class AgentParts(MultiService, ABC):
         self._clock = network.clock
         self._environment = environment
         self._failed = failed
+        self._received = received
         self.reloading = reloading.Reloading(
             configuration, reread, self._reloadable, stores.configuration, TimeSlicer(self._clock).run
         )
@@ -160,13 +163,12 @@ class AgentParts(MultiService, ABC):
         self._wan_encryption = WANEncryption(configuration, unlimited, self.pools, self.tls)
         self.pools.setServiceParent(self)
         PoolMetrics(self.pools, self._telemetry.metrics, configuration.datacenter, self._clock).setServiceParent(self)
-        host = configuration.rpc_bind.host
         self._grpc_tls = GRPCTLSPort(configuration, links.clients)
         self._watch_expiry()
         self._dialer = Dialer(
             links.rpc,
             self.tls.outgoing,
-            bind_address="" if is_wildcard(host) else host,
+            bind_address=configuration.rpc_source_address,
             network_to=lambda datacenter: (
                 links.rpc if datacenter in ("", configuration.datacenter) else unlimited.wan_calls
             ),
@@ -203,8 +205,8 @@ class AgentParts(MultiService, ABC):
             configuration.datacenter, self.cache, signing, wait=configuration.default_query_time
         )
         self.leaves.setServiceParent(self)
-        self._auto_encrypt = self._make_auto_encrypt(signing) if configuration.auto_encrypt.tls else None
-        if self.tls.is_mutual and not configuration.server and self._auto_encrypt is None:
+        self._certificate = self._make_certificate(signing) if configuration.tls.automatic else None
+        if self.tls.is_mutual and not configuration.server and self._certificate is None:
             MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, self._clock).setServiceParent(self)
         self.local = LocalState(configuration.check_update_interval, configuration.discard_check_output, self._rng)
         self._check_environment = check_environment(configuration, network)
@@ -246,20 +248,41 @@ class AgentParts(MultiService, ABC):
         expiry.setServiceParent(self)
         self._telemetry.metrics.gauges(expiry.gauges)
 
-    def _make_auto_encrypt(self, signing: SigningContext) -> AutoEncrypt:
-        from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
+    def _make_certificate(self, signing: SigningContext) -> AutomaticCertificate:
+        """The certificate that the servers issue, by C{auto_encrypt} or C{auto_config}."""
+        from txconsul.agent.certificates.automatic import AutomaticCertificate, InitialRequest
 
-        auto_encrypt = AutoEncrypt(
-            self._configuration,
+        configuration = self._configuration
+        request: InitialRequest
+        if self._received is None:
+            from txconsul.agent.certificates.auto_encrypt import AutoEncryptRequest
+
+            request = AutoEncryptRequest(
+                configuration.datacenter, self._dialer, self._clock, self.tokens, self._server_addresses
+            )
+        else:
+            from txconsul.agent.auto_config.client import AutoConfigRequest
+
+            request = AutoConfigRequest(
+                configuration,
+                self._received,
+                self._network,
+                self._dialer,
+                self._stores.configuration,
+                current=lambda: self.reloading.current,
+                known_servers=self._known_servers,
+                tokens=self.tokens,
+            )
+        certificate = AutomaticCertificate(
+            configuration,
             self.tls,
-            self._dialer,
-            self.leaves,
-            self._server_addresses,
+            request,
+            with_token(self.cache, lambda: self.tokens.agent, configuration.acl),
             signing,
-            renewed=lambda: self.reloading.renew(lambda: [self._check_identities, *self.listeners.certificates()]),
+            changed=lambda: self.reloading.renew(lambda: [self._check_identities, *self.listeners.certificates()]),
         )
-        auto_encrypt.setServiceParent(self)
-        return auto_encrypt
+        certificate.setServiceParent(self)
+        return certificate
 
     def _make_federation(self) -> GatewayFederation:
         from txconsul.agent.server.gateway_federation import GatewayFederation
@@ -466,8 +489,13 @@ class AgentParts(MultiService, ABC):
 
     async def _server_addresses(self) -> list[str]:
         """The addresses of servers: those in the gossip pool, or else those that are configured to join."""
-        known = [server.address for server in self.routing.router.locals()]
-        return known or await server_addresses(self._configuration, self._network, self._check_environment.start)
+        configuration, start = self._configuration, self._check_environment.start
+        return self._known_servers() or await resolve_entries(
+            configuration.retry_join, configuration, self._network, start, keep_ports=False
+        )
+
+    def _known_servers(self) -> list[str]:
+        return [server.address for server in self.routing.router.locals()]
 
     def _make_running_checks(self) -> RunningChecks:
         configuration = self._configuration

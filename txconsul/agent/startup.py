@@ -7,7 +7,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha512
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, Protocol
 from uuid import UUID
 
 from twisted.internet.error import CannotListenError
@@ -28,10 +28,21 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
 
+if TYPE_CHECKING:
+    from txconsul.agent.auto_config.client import ReceivedConfiguration
+    from txconsul.agent.pending_agent import PendingAgent
+
 #: The machine's UUID, which only root may read; the installation's ID; one that lasts until the next boot.
 _ID_FILES = ("/sys/class/dmi/id/product_uuid", "/etc/machine-id", "/proc/sys/kernel/random/boot_id")
 
 _log = Logger("txconsul.agent")
+
+
+class Reread(Protocol):
+    """Reads the configuration again. It may raise L{TxconsulError}."""
+
+    def __call__(self, received: Mapping[str, object] = ..., /) -> Configuration:
+        """@param received: the settings from the servers, for C{auto_config}."""
 
 
 def log_file(configuration: Configuration) -> LogFile | None:
@@ -87,6 +98,40 @@ def open_stores(configuration: Configuration, reactor: IReactor, new_id: Callabl
     )
 
 
+def agent_service(
+    configuration: Configuration,
+    stores: Stores,
+    network: INetwork,
+    environment: Environment,
+    failed: Callable[[Failure], object],
+    ended: Callable[[], object],
+    made: Callable[[Agent], object],
+    reread: Reread | None = None,
+    change_log_level: Callable[[str], object] | None = None,
+) -> Agent | PendingAgent:
+    """
+    Make the service that starts and stops an agent: the agent itself, or with C{auto_config} one that makes it later.
+    See L{AgentParts<txconsul.agent.parts.AgentParts>} for the parameters.
+
+    @param made: called with the agent before its start.
+    @param reread: C{auto_config} needs it.
+    """
+
+    def make(
+        complete: Configuration, read: Callable[[], Configuration] | None, received: ReceivedConfiguration | None
+    ) -> Agent:
+        agent = Agent(complete, stores, network, environment, failed, read, change_log_level, ended, received)
+        made(agent)
+        return agent
+
+    if not configuration.auto_config.enabled:
+        return make(configuration, reread, None)
+    from txconsul.agent.pending_agent import PendingAgent
+
+    assert reread is not None
+    return PendingAgent(configuration, stores, network, environment, failed, reread, make)
+
+
 def open_agent(
     configuration: Configuration,
     reactor: IReactor,
@@ -94,12 +139,12 @@ def open_agent(
     environment: Environment,
     failed: Callable[[Failure], object],
     ended: Callable[[], object],
-    reread: Callable[[], Configuration] | None = None,
+    made: Callable[[Agent], object],
+    reread: Reread | None = None,
     change_log_level: Callable[[str], object] | None = None,
-) -> Agent:
+) -> Agent | PendingAgent:
     """
-    Open the stores, and make an agent with them. Its C{stopService} closes them. See
-    L{AgentParts<txconsul.agent.parts.AgentParts>} for the parameters.
+    Open the stores, and make an agent with them. Its C{stopService} closes them. See L{agent_service}.
 
     @raise TxconsulError: the data directory cannot be used, or its state is too old.
     @raise OSError: the data directory cannot be read or written.
@@ -107,7 +152,7 @@ def open_agent(
     check_last_seen(configuration, environment.now_utc())
     stores = open_stores(configuration, reactor, environment.new_id)
     try:
-        return Agent(configuration, stores, network, environment, failed, reread, change_log_level, ended)
+        return agent_service(configuration, stores, network, environment, failed, ended, made, reread, change_log_level)
     except BaseException:
         stores.close()
         raise
@@ -117,10 +162,10 @@ def assemble(
     configuration: Configuration,
     reactor: Any,
     stop: Callable[[], object],
-    reread: Callable[[], Configuration] | None = None,
+    reread: Reread | None = None,
     change_log_level: Callable[[str], object] | None = None,
     early: Mapping[str, socket.socket] | None = None,
-) -> Agent:
+) -> Agent | PendingAgent:
     """
     Make an agent that has this process for itself.
 
@@ -141,11 +186,14 @@ def assemble(
     def on_left() -> None:
         stop_once(reactor)
 
+    def on_made(agent: Agent) -> None:
+        LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
+        PeriodicFreezer(reactor).setServiceParent(agent)
+
     network = DirectNetwork(reactor, early=early)
-    agent = open_agent(configuration, reactor, network, this_process(), on_failure, on_left, reread, change_log_level)
-    LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
-    PeriodicFreezer(reactor).setServiceParent(agent)
-    return agent
+    return open_agent(
+        configuration, reactor, network, this_process(), on_failure, on_left, on_made, reread, change_log_level
+    )
 
 
 def log_failure(reason: Failure) -> None:

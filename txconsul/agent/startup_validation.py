@@ -10,7 +10,7 @@ from __future__ import annotations
 import grp
 import os
 import pwd
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -46,16 +46,19 @@ from txconsul.transports.context import AgentTLS
 Rules = tuple[tuple[tuple[str, ...], Callable[[Configuration, INetwork, Callable[[str], object]], object]], ...]
 
 
-def load_and_validate(flags: AgentFlags, reactor: Any, *, here: bool = True) -> Configuration:
+def load_and_validate(
+    flags: AgentFlags, reactor: Any, received: Mapping[str, object] = {}, *, here: bool = True
+) -> Configuration:
     """
     Load the configuration for these flags, and check that an agent can run with it.
 
     @param reactor: the reactor that would run the agent; nothing is started.
+    @param received: the settings from the servers, for C{auto_config}.
     @param here: whether the agent is to run on this machine. If not, missing files, directories and users only cause a
         warning.
     @raise ConfigurationError: it cannot be used; the text names the key, the file and the reason.
     """
-    return validate_configuration(load(flags, for_start=True), reactor, here=here)
+    return validate_configuration(load(flags, received=received, for_start=True), reactor, here=here)
 
 
 def validate_configuration(configuration: Configuration, reactor: Any, *, here: bool = True) -> Configuration:
@@ -201,7 +204,15 @@ def _check_scheduled_snapshots(configuration: Configuration, _: INetwork, warn: 
         warn("snapshot_agent takes no snapshots: neither local_storage.path nor aws_storage.s3_bucket is set in it")
 
 
+def _check_auto_config_authorizer(configuration: Configuration, network: INetwork, *_: object) -> None:
+    if configuration.auto_config_authorization.enabled:
+        from txconsul.agent.auto_config.authorizer import StaticAuthorizer
+
+        StaticAuthorizer(configuration.auto_config_authorization, network, lambda: 0.0, {})
+
+
 _RULES: Rules = (
+    (("auto_config.authorization.enabled",), _check_auto_config_authorizer),
     (("domain", "alt_domain"), _check_domains),
     (("recursors",), _check_dns),
     (("watches",), lambda configuration, *_: configured_watches(configuration.watches)),

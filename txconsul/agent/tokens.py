@@ -125,6 +125,12 @@ class AgentTokens:
         self._set = {} if self._file is None else self._tokens_to_store()
         self._changed()
 
+    def replace_configured(self, name: str, old: str, new: str) -> None:
+        """Replace one configured token if it is C{old}, as a reload would. The others stay as they are."""
+        if self._configured.get(name, "") == old != new:
+            self._configured[name] = new
+            self._changed()
+
     # ---- the file ----
 
     def _read(self) -> dict[str, str]:

@@ -24,12 +24,6 @@ def check(configuration: Configuration) -> Configuration:
     """
     values, connect = Values({}, dict(configuration.origins)), configuration.connect
     values.refuse_if(
-        configuration.raw.get("auto_config.enabled"),
-        "auto_config.enabled: not supported in this release of txconsul, and the agent would have no certificate;"
-        " use auto_encrypt",
-        "auto_config.enabled",
-    )
-    values.refuse_if(
         configuration.server
         and connect.enabled
         and connect.ca_provider

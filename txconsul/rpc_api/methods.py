@@ -170,3 +170,5 @@ CALLED = _by_name(METHODS)
 WITHOUT_CERTIFICATE = _by_wire(
     [_row(ca.sign_agent_certificate, RecordReply(SignedResponse), RequestForm(CASignRequest))]
 )
+#: One more such method. It does not go through the door; see C{txconsul.agent.auto_config.server}.
+AUTO_CONFIG = "AutoConfig.InitialConfiguration"

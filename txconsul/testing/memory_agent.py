@@ -10,6 +10,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from twisted.application.service import Service
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
@@ -17,6 +18,7 @@ from txconsul.agent.agent import Agent
 from txconsul.agent.configuration import Configuration, HostInfo, agent_flags, load
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.stores import Stores
+from txconsul.agent.startup import agent_service
 from txconsul.agent.unsupported_settings import check
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
@@ -49,7 +51,7 @@ class MemoryAgent:
     @ivar disk: survives restarts. For faults, set L{MemoryDisk}'s C{full}, C{failing} and C{sync_seconds}.
     @ivar events_disk: the same for the history of the keys' changes (C{kv_events}).
     @ivar wall_offset: the error of its wall clock, in seconds.
-    @ivar agent: the running agent, or None.
+    @ivar agent: the running agent; None if there is none, or while it waits for C{auto_config}.
     @ivar failure: the error with which the agent ended by itself, if it did.
     @ivar runs: how often it was started.
     """
@@ -64,6 +66,7 @@ class MemoryAgent:
         self.configuration = dict(configuration)
         self.wall_offset = 0.0
         self.agent: Agent | None = None
+        self._service: Service | None = None
         self.failure: Failure | None = None
         self.disk = MemoryDisk(sync_seconds=lambda: 0.0)
         self.events_disk = MemoryDisk(sync_seconds=lambda: self.disk.sync_seconds())
@@ -80,7 +83,7 @@ class MemoryAgent:
     @property
     def is_up(self) -> bool:
         """Whether its process is running."""
-        return self.agent is not None
+        return self._service is not None
 
     @property
     def is_server(self) -> bool:
@@ -100,7 +103,7 @@ class MemoryAgent:
         @raise ValueError: it is already running.
         @raise ConfigurationError: the configuration is invalid.
         """
-        if self.agent is not None:
+        if self.is_up:
             raise ValueError(f"{self.name} is already running")
         self.address = address or self.address
         self.runs += 1
@@ -132,8 +135,14 @@ class MemoryAgent:
             begin=lambda: FILES,
             notify=lambda state: None,
         )
-        self.agent = Agent(configuration, stores, self._network, environment, self._on_failure, ended=self.stop)
-        self.agent.startService()
+        reread = self._load_configuration if configuration.auto_config.enabled else None
+        self._service = agent_service(
+            configuration, stores, self._network, environment, self._on_failure, self.stop, self._on_made, reread
+        )
+        self._service.startService()
+
+    def _on_made(self, agent: Agent) -> None:
+        self.agent = agent
 
     def stop(self) -> Deferred[None]:
         """
@@ -141,9 +150,9 @@ class MemoryAgent:
 
         @return: a Deferred firing when it has ended.
         """
-        if self.agent is None:
+        if self._service is None:
             return succeed(None)
-        stopped: Deferred[None] = self.agent.stopService()
+        stopped: Deferred[None] = self._service.stopService()
         return stopped.addCallback(lambda _: self.kill())
 
     def kill(self, silent: bool = False, *, loses: Random | None = None) -> None:
@@ -154,9 +163,9 @@ class MemoryAgent:
         @param loses: selects the part of the data without a sync that is still on the disk; with None, all of it is
             lost.
         """
-        if self.agent is None or self._network is None:
+        if self._service is None or self._network is None:
             return
-        self.agent = None
+        self._service = self.agent = None
         self._clock.end()
         self._network.kill(silent)
         self.disk.crash(loses)
@@ -168,7 +177,7 @@ class MemoryAgent:
 
         @raise ValueError: it is running.
         """
-        if self.agent is not None:
+        if self.is_up:
             raise ValueError(f"{self.name} is still running")
         self.node_id = node_id
         self.disk = MemoryDisk(sync_seconds=self.disk.sync_seconds)
@@ -195,7 +204,7 @@ class MemoryAgent:
     def _wall_ns(self) -> int:
         return int((BEGAN_UTC + self._cluster.clock.now + self.wall_offset) * _NANOSECONDS)
 
-    def _load_configuration(self) -> Configuration:
+    def _load_configuration(self, received: Mapping[str, object] = {}) -> Configuration:
         keys = {
             "node_name": self.name,
             "bind_addr": self.address,
@@ -204,8 +213,8 @@ class MemoryAgent:
             **self.configuration,
         }
         host = HostInfo(hostname=lambda: self.name, interfaces=lambda: (), descriptors=lambda: FILES, environment={})
-        configuration = check(load(agent_flags([]), host=host, defaults=keys, plugins=self._cluster.plugins))
-        return msgspec.structs.replace(configuration, data_dir="")
+        loaded = load(agent_flags([]), host=host, defaults=keys, received=received, plugins=self._cluster.plugins)
+        return msgspec.structs.replace(check(loaded), data_dir="")
 
     # ---- requests ----
 

@@ -26,6 +26,7 @@ from txconsul.testing.memory_agent import BEGAN_UTC, MemoryAgent
 #: The error of the agents' clocks in seconds, a little less than an hour. OpenSSL uses the real time, at which
 #: certificates that are issued later in these tests must already be valid.
 BEHIND = 3400
+_FIRST_TOKEN = "7d1c0e0a-3b0e-4f0b-9a53-0c9d8f6f1a11"
 
 
 @implementer(IHandshakeListener)
@@ -176,6 +177,24 @@ class AutoEncryptTests(Files):
         assert client.agent is not None
         client.agent.routing.calls.disconnect(client.agent.routing.calls.peers[0])
         self.assertEqual(client.ask("PUT", "/v1/kv/a", "1").text, "true")
+
+    def test_tokenFromAPI(self) -> None:
+        """Renewals use the token that the agent has at that time."""
+        acl = {"enabled": True, "default_policy": "deny"}
+        self.server.configuration["acl"] = {**acl, "tokens": {"initial_management": "root"}}
+        self.client.configuration["acl"] = {**acl, "tokens": {"agent": _FIRST_TOKEN}}
+        self.start()
+        root = {"X-Consul-Token": "root"}
+        token = {"SecretID": _FIRST_TOKEN, "NodeIdentities": [{"NodeName": "client1", "Datacenter": "dc1"}]}
+        accessor = self.server.ask("PUT", "/v1/acl/token", token, root).json()["AccessorID"]
+        self.cluster.advance(30)
+        before = self.shown()
+        self.assertEqual(self.client.ask("PUT", "/v1/agent/token/agent", {"Token": "root"}, root).status, 200)
+        self.server.ask("DELETE", f"/v1/acl/token/{accessor}", headers=root)
+        config = {"Provider": "consul", "Config": {"PrivateKeyBits": 384}}
+        self.server.ask("PUT", "/v1/connect/ca/configuration", config, root)
+        self.cluster.advance(35)
+        self.assertNotEqual(self.shown(), before)
 
     def test_patient(self) -> None:
         """A client that starts before its servers retries, and is ready as soon as they are."""

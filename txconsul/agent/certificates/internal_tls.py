@@ -2,7 +2,7 @@
 TLS between agents, C{tls.internal_rpc}: this agent's certificate, the trusted CAs, and the required checks.
 
 The settings may change while the agent runs: after a reload, when a client gets a certificate from the servers
-(C{auto_encrypt}), and when the service mesh CA changes. A change applies to new connections.
+(C{auto_encrypt}, C{auto_config}), and when the service mesh CA changes. A change applies to new connections.
 
 Source: Consul's "Agent configuration file reference", C{tls} and C{auto_encrypt}; docs/internals/wire/rpc.md, section
 9.
@@ -24,6 +24,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.certificates.mutual_tls import MutualConnections, MutualSettings, identity_problem
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.sections.cluster import TLSProtocol
 from txconsul.door.agent_context import Introduction
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
 from txconsul.net.tls.client import ClientTLS
@@ -66,7 +67,7 @@ class InternalTLS:
         settings = configuration.tls.internal_rpc
         own = identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
         protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites)
-        if self.is_mutual and not configuration.auto_encrypt.tls and (problem := identity_problem(own)):
+        if self.is_mutual and not configuration.tls.automatic and (problem := identity_problem(own)):
             raise TLSUnusable(f"transports: {problem}")
 
         def apply() -> None:
@@ -173,6 +174,11 @@ class InternalTLS:
             self._authorities.add_cert(authority)
 
     @property
+    def settings(self) -> TLSProtocol:
+        """The present C{tls.internal_rpc}."""
+        return self._configuration.tls.internal_rpc
+
+    @property
     def issued_identity(self) -> Identity:
         """The certificate that the servers issued for this client."""
         return self._issued
@@ -205,13 +211,17 @@ class InternalTLS:
         """Return the TLS settings for connections to a datacenter's servers; None for no TLS."""
         if not self._configuration.tls.internal_rpc.verify_outgoing and not self._configuration.tls.automatic:
             return None
+        return self.to_server(datacenter)
+
+    def to_server(self, datacenter: str) -> IOpenSSLClientConnectionCreator:
+        """Like L{outgoing}, for connections that need TLS even without C{verify_outgoing}."""
         return self._client.creator(self.server_name(datacenter) if self.verify_server_hostname else None)
 
     # ---- transports ----
 
     def mutual(self, peers: Peers) -> MutualConnections:
         """See L{txconsul.transports.context.AgentTLS.mutual}."""
-        if not self._configuration.auto_encrypt.tls and (problem := identity_problem(self._own)):
+        if not self._configuration.tls.automatic and (problem := identity_problem(self._own)):
             raise ValueError(problem)
         self.is_mutual = True
         return MutualConnections(lambda: self._mutual, peers)

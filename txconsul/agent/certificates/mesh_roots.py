@@ -1,4 +1,4 @@
-"""Let a client agent with certificate files accept the agents that have their certificates from C{auto_encrypt}."""
+"""Let a client agent with certificate files accept the agents whose certificates the servers have issued."""
 
 from __future__ import annotations
 
@@ -29,8 +29,9 @@ PAUSE_SECONDS = 1.0
 
 class MeshRoots(Service):
     """
-    Watches the roots of the service mesh CA while a server has C{auto_encrypt.allow_tls}. Without that setting, the CA
-    still signs certificates of agents, but they must not be accepted.
+    Watches the roots of the service mesh CA while a server has C{auto_encrypt.allow_tls} or
+    C{auto_config.authorization}. Without them, the CA still signs certificates of agents, but they must not be
+    accepted.
     """
 
     _log = Logger("txconsul.agent")
@@ -68,8 +69,8 @@ class MeshRoots(Service):
     async def _watch(self) -> None:
         if self._tls.outgoing(self._datacenter) is None:
             self._log.error(
-                "Cannot gossip with agents that use auto_encrypt: set tls.internal_rpc.verify_outgoing, so that their "
-                "CA can be fetched securely"
+                "Cannot gossip with agents that use auto_encrypt or auto_config: set tls.internal_rpc.verify_outgoing, "
+                "so that their CA can be fetched securely"
             )
             return
         index = 0

@@ -41,6 +41,7 @@ def load(
     host: HostInfo | None = None,
     defaults: Mapping[str, object] | None = None,
     settings: str = "",
+    received: Mapping[str, object] = {},
     for_start: bool = False,
     plugins: Iterable[object] = (),
 ) -> Configuration:
@@ -50,6 +51,7 @@ def load(
     @param host: host name, interfaces and limits; those of this machine by default.
     @param defaults: keys and values as in a file, overridden by any file or flag.
     @param settings: JSON from a program that runs an agent; it counts as the last file.
+    @param received: keys and values that the servers sent for C{auto_config}, overridden by all of the above.
     @param for_start: also validate what only a starting agent validates, such as the log level.
     @param plugins: that the agent can use although they are not installed.
     @raise ConfigurationError: it cannot be used. The message names the key, and the file or flag that set it.
@@ -57,7 +59,7 @@ def load(
     if flags.rest:
         raise ConfigurationError(f"Unexpected extra arguments: [{' '.join(flags.rest)}]")
     host = host or HostInfo()
-    sources = collect(flags, defaults or {}, settings)
+    sources = collect(flags, defaults or {}, settings, received)
     configuration, values = build(sources, flags.dev, host)
     configuration = msgspec.structs.replace(configuration, plugins=tuple(plugins))
     validate(configuration, values, host)

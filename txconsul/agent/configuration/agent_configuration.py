@@ -10,7 +10,7 @@ from typing import Annotated
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import Address
+from txconsul.agent.configuration.addresses import Address, is_wildcard
 from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.sections.agent import (
     DNS,
@@ -24,6 +24,7 @@ from txconsul.agent.configuration.sections.agent import (
     UnixSockets,
 )
 from txconsul.agent.configuration.sections.audit import Audit
+from txconsul.agent.configuration.sections.auto_config import AutoConfig, AutoConfigAuthorization
 from txconsul.agent.configuration.sections.cluster import (
     ACL,
     TLS,
@@ -357,6 +358,10 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     acl: ACL = section("acl.")
     connect: Connect = section("connect.")
     auto_encrypt: AutoEncrypt = section("auto_encrypt.")
+    auto_config: AutoConfig = section("auto_config.", "AutoConfig.")
+    auto_config_authorization: AutoConfigAuthorization = section(
+        "auto_config.authorization.static.", "AutoConfig.Authorizer."
+    )
     dns: DNS = section("dns_config.", reload=True)
     ui: UI = section("ui_config.", "UIConfig.")
     peering_enabled: bool = setting("Allow cluster peering.", "PeeringEnabled", True, key="peering.enabled")
@@ -381,3 +386,13 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     files: tuple[str, ...]
     warnings: tuple[str, ...]
     plugins: tuple[object, ...] = ()
+
+    @property
+    def issues_agent_certificates(self) -> bool:
+        """Whether this server gives certificates of the service mesh CA to client agents, and accepts them."""
+        return self.auto_encrypt.allow_tls or self.auto_config_authorization.enabled
+
+    @property
+    def rpc_source_address(self) -> str:
+        """The local address of connections to servers; empty for the system's choice."""
+        return "" if is_wildcard(self.rpc_bind.host) else self.rpc_bind.host

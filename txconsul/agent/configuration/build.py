@@ -24,7 +24,8 @@ from txconsul.agent.configuration.merge import leaves
 from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.agent.configuration.sections.agent import Ports
-from txconsul.agent.configuration.setting_declaration import Setting, sections_of
+from txconsul.agent.configuration.sections.auto_config import INTRO_TOKEN_VARIABLE, AutoConfig
+from txconsul.agent.configuration.setting_declaration import Section, Setting, sections_of
 from txconsul.agent.configuration.sources import MergedSources
 from txconsul.agent.configuration.tls import build_tls
 from txconsul.language.go.quote import quote
@@ -78,6 +79,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Confi
         name: section(**_read_fields(name, values, section.derive_fields(values)))
         for name, section in _SECTIONS.items()
     }
+    auto_config = _complete_auto_config(sections["auto_config"], values, expander, host)
     for message in expander.errors:
         values.add_error(message.partition(":")[0], message)
     datacenter = values.string("datacenter").lower()
@@ -107,7 +109,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Confi
         derived["allow_proxy_protocol_from"] = ("127.0.0.1/32", "::1/128")
     fields = _read_fields("", values, derived | network | retry_join | sections)
     dns = msgspec.structs.replace(sections["dns"], recursors=recursors)
-    configuration = Configuration(**fields | {"dns": dns, "tls": build_tls(values)})
+    configuration = Configuration(**fields | {"dns": dns, "auto_config": auto_config, "tls": build_tls(values)})
     values.warn_if(expect == 1, "BootstrapExpect is set to 1; this is the same as Bootstrap mode.")
     return configuration, values
 
@@ -251,6 +253,19 @@ def _validate_connect(values: Values) -> None:
                 ipaddress.ip_address(text)
             except ValueError:
                 values.warnings.append(f"Cannot parse ip {quote(text)} from {section}")
+
+
+def _complete_auto_config(section: Section, values: Values, expander: Expander, host: HostInfo) -> AutoConfig:
+    """Add what depends on the host: the environment variable, and address templates."""
+    assert isinstance(section, AutoConfig)
+    token = host.environment.get(INTRO_TOKEN_VARIABLE, "")
+    values.warn_if(
+        token and section.intro_token,
+        f"Both auto_config.intro_token and the {INTRO_TOKEN_VARIABLE} environment variable are set. Using the value"
+        " from the environment variable",
+    )
+    addresses = tuple(expander.strings("auto_config.server_addresses", section.server_addresses))
+    return msgspec.structs.replace(section, intro_token=token or section.intro_token, server_addresses=addresses)
 
 
 def _node_name(values: Values, host: HostInfo) -> str:

@@ -14,6 +14,7 @@ DATA_FILES = frozenset(
     for name in (
         "acl-bootstrap-reset",
         "acl-tokens.json",
+        "auto-config.json",
         "format",
         "lock",
         "node-id",

@@ -38,8 +38,8 @@ def reference() -> str:
     lines += ["", "## Settings without effect", ""]
     lines += [
         "Most belong to Consul Enterprise, HCP or Circonus, to features that [compatibility](compatibility.md) lists",
-        "as missing, or are obsolete. A warning names those that would change something. `auto_config.enabled`, and",
-        "settings that are invalid in their block, are refused.",
+        "as missing, or are obsolete. A warning names those that would change something. Settings that are invalid in",
+        "their block are refused.",
         "",
     ]
     lines += [

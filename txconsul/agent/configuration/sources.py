@@ -1,9 +1,9 @@
 """
 Reads all sources of the configuration, and merges them in their order.
 
-From lowest to highest priority: defaults, those of C{-dev}, lists given by flags, the caller's own defaults, files
-in the order of the command line (those of a directory in the order of their names), all other flags, C{-hcl} fragments,
-fixed settings.
+From lowest to highest priority: defaults, those of C{-dev}, lists given by flags, the servers' settings of
+C{auto_config}, the caller's own defaults, files in the order of the command line (those of a directory in the order of
+their names), all other flags, C{-hcl} fragments, fixed settings.
 
 Source: Consul's documentation of -config-dir, -config-file and -hcl.
 """
@@ -31,6 +31,8 @@ from txconsul.language.text_file_decoding import BadText, decode_text
 FILE_BYTES_MAX = 16 * 1024 * 1024
 #: The name of a program's settings in messages.
 _PROGRAM = "the configuration of make_agent"
+#: The name of the servers' settings in messages.
+_RECEIVED = "the response of auto_config"
 
 #: Keys of Consul Enterprise, which have no effect, and the names in their warnings.
 _ENTERPRISE = (
@@ -77,12 +79,15 @@ class MergedSources:
             self.origins.update(dict.fromkeys(leaves(values), name))
 
 
-def collect(flags: AgentFlags, caller_defaults: Mapping[str, object], settings: str = "") -> MergedSources:
+def collect(
+    flags: AgentFlags, caller_defaults: Mapping[str, object], settings: str = "", received: Mapping[str, object] = {}
+) -> MergedSources:
     """
     Read and merge all sources.
 
     @param caller_defaults: the caller's defaults, which files override.
     @param settings: JSON from a program, which overrides the files.
+    @param received: the settings from the servers.
     @raise ConfigurationError: a file cannot be read or parsed, or has a key that is not known, or a wrong type.
     """
     if flags.config_format not in ("", "hcl", "json"):
@@ -93,6 +98,7 @@ def collect(flags: AgentFlags, caller_defaults: Mapping[str, object], settings: 
         sources.add(DEV)
     lists, values = split_lists(flags.values)
     sources.add(lists)
+    sources.add(_decode_defaults(received), _RECEIVED)
     sources.add(fold_single(_decode_defaults(caller_defaults)))
     sources.files = [path for path in flags.config_files if os.path.isdir(path)]
     # Which files of a directory are the agent's own is known only when all sources are merged.

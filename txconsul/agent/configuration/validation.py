@@ -502,12 +502,15 @@ def _validate_auto_config(configuration: Configuration, values: Values) -> None:
         key,
     )
     values.refuse_if(configuration.server, f"{key} cannot be set to true for server agents.", key, "server")
+    settings = configuration.auto_config
+    values.warn_if(
+        settings.intro_token and settings.intro_token_file,
+        "Both an intro token and intro token file are set. The intro token will be used instead of the file",
+    )
     values.refuse_if(
-        not values.string("auto_config.intro_token") and not values.string("auto_config.intro_token_file"),
+        not settings.intro_token and not settings.intro_token_file,
         "One of auto_config.intro_token, auto_config.intro_token_file or the CONSUL_INTRO_TOKEN environment"
         " variable must be set to enable auto_config",
         key,
     )
-    values.refuse_if(
-        not values.strings("auto_config.server_addresses"), f"{key} is set without providing a list of addresses", key
-    )
+    values.refuse_if(not settings.server_addresses, f"{key} is set without providing a list of addresses", key)

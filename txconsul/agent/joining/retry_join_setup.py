@@ -7,7 +7,7 @@ Source: Consul's "Agent configuration file reference". C{auto_encrypt} needs C{r
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from twisted.application.service import MultiService
@@ -68,19 +68,22 @@ def configured_joins(
     return joins
 
 
-async def server_addresses(configuration: Configuration, network: INetwork, start: Start) -> list[str]:
+async def resolve_entries(
+    entries: Iterable[str], configuration: Configuration, network: INetwork, start: Start, *, keep_ports: bool
+) -> list[str]:
     """
-    Return the addresses from C{retry_join}, each with this agent's own C{ports.server}: the configured ports are those
-    of gossip.
+    Return the RPC addresses of servers for entries like those of C{retry_join}. The default port is this agent's own
+    C{ports.server}.
 
     @param start: starts programs; see L{Discovery}.
+    @param keep_ports: False if the ports in the entries are those of gossip.
     """
     find = Discovery(network, start, configuration.plugins).find
     addresses: dict[str, None] = {}
-    for entry in configuration.retry_join:
+    for entry in entries:
         try:
             for text in await find(entry) if is_discovered(entry) else [entry]:
-                host = parse(text, 0).host
+                host = text if keep_ports else parse(text, 0).host
                 for address, port in await resolve(network, host, configuration.ports.server):
                     addresses[format_address(address, port)] = None
         except TxconsulError as error:

@@ -23,7 +23,7 @@ def open_early(configuration: Configuration) -> dict[str, socket.socket]:
         cannot be opened is left out: the agent reports the error later.
     """
     sockets: dict[str, socket.socket] = {}
-    if configuration.auto_encrypt.tls:  # the agent first needs a certificate from the servers, which may take any time
+    if configuration.tls.automatic:  # the agent first needs a certificate from the servers, which may take any time
         return sockets
     for address in wildcard_last(configuration.http_addresses):
         if not address.is_unix and not address.description:

@@ -82,7 +82,7 @@ def without_secrets(value: object, name: str = "") -> Any:
     if isinstance(value, list):
         return [without_secrets(item, name) for item in value]
     if isinstance(value, str):
-        if name in ("RetryJoinLAN", "RetryJoinWAN", "PrimaryGateways"):
+        if name in ("RetryJoinLAN", "RetryJoinWAN", "PrimaryGateways", "ServerAddresses"):
             return " ".join(_hide_secret_part(word) for word in value.split())
         if name not in _HARMLESS and _is_secret(name):
             return HIDDEN

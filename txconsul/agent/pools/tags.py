@@ -23,7 +23,7 @@ BUILD = f"{CONSUL_VERSION}:txconsul-{__version__}"
 #: What every server of this build supports. The names are appended to its build, so that a server with the default
 #: configuration has exactly Consul's tags. Other agents find them in C{ServerParts.flags}.
 FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE)
-#: Says that a server has C{auto_encrypt.allow_tls}. Only transports with mutual TLS need it.
+#: Says that a server issues certificates to client agents. Only transports with mutual TLS need it.
 AUTO_ENCRYPT_TAG = "auto_encrypt"
 #: From this version on, node ids must be unique.
 _UNIQUE_IDS_SINCE = (0, 8, 5)
@@ -73,7 +73,7 @@ def server_tags(configuration: Configuration, node_id: str, *, wan: bool = False
         if port > 0:
             tags[name] = str(port)
     tags |= tls_tags(configuration)
-    if not wan and configuration.auto_encrypt.allow_tls and not configuration.transports.are_default:
+    if not wan and configuration.issues_agent_certificates and not configuration.transports.are_default:
         tags[AUTO_ENCRYPT_TAG] = "1"
     if configuration.bootstrap:
         tags["bootstrap"] = "1"

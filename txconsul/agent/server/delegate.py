@@ -124,6 +124,19 @@ class ServerDelegate(MultiService):
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
         self.rate_limiters = RateLimiters(configuration, self.server.door, network.clock.seconds, metrics)
         self.port.serve(self.server, self.rate_limiters.others, pools)
+        if configuration.auto_config_authorization.enabled:
+            from txconsul.agent.auto_config.server import AutoConfigServer
+
+            self.port.auto_config = AutoConfigServer(
+                configuration,
+                self.server.context,
+                network,
+                environment,
+                rpc_network=rpc_network,
+                tls=tls,
+                pools=pools,
+                router=routing.router,
+            ).serve
         peers = self.server.mesh.peers
         if peers is not None and configuration.connect.enabled and configuration.grpc_tls_addresses:
             port = PeerPort(configuration, self.server, peers, self.rate_limiters.others, grpc_tls, environment.now_utc)
@@ -143,7 +156,7 @@ class ServerDelegate(MultiService):
             self.port.raft.accepts = self._replica.accepts
         elif configuration.bootstrap_expect > 1:
             self._bootstrap_expect.setServiceParent(self)
-        if configuration.auto_encrypt.allow_tls:
+        if configuration.issues_agent_certificates:
             MeshTrust(self.server.store, network.clock, tls).setServiceParent(self)
         self.port.setServiceParent(self)
         self.server.setServiceParent(self)

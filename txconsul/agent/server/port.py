@@ -5,6 +5,7 @@ The server port: Raft between servers, and RPC from all agents.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -22,7 +23,7 @@ from txconsul.agent.server.native_tls import NativeTLS
 from txconsul.agent.server.server import Server
 from txconsul.api.body_limits import BODY_BYTES_MAX
 from txconsul.door.rate_limits import RateLimiter
-from txconsul.errors import TxconsulError
+from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import GRPCServer
@@ -30,6 +31,7 @@ from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.timing import Timing
+from txconsul.rpc.call import Body
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_server import serve_frames
@@ -39,7 +41,7 @@ from txconsul.rpc.snapshot.server import SnapshotServer
 from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.rpc_api.grpc_methods import GRPCMethods
 from txconsul.rpc_api.health_subscriptions import HealthSubscriptions
-from txconsul.rpc_api.methods import WITHOUT_CERTIFICATE
+from txconsul.rpc_api.methods import AUTO_CONFIG, WITHOUT_CERTIFICATE
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import server_of
 
@@ -58,6 +60,7 @@ class OwnPort(Service):
     @ivar port: the listener, which chooses a protocol by the first byte.
     @ivar raft: the Raft transport over this port.
     @ivar listening: the listening port, once it is open.
+    @ivar auto_config: serves C{AutoConfig.InitialConfiguration}: C{(body, source) -> body}; None if that is disabled.
     """
 
     _log = Logger("txconsul.agent")
@@ -87,6 +90,7 @@ class OwnPort(Service):
         self._addresses: dict[str, str] = {}
         self._calls: list[CallServer] = []
         self.listening: IListeningPort | None = None
+        self.auto_config: Callable[[bytes, str], Deferred[Body]] | None = None
         self.port = ServerPort(
             network.clock,
             handshake_timeout=configuration.limits.rpc_handshake_timeout,
@@ -132,10 +136,8 @@ class OwnPort(Service):
         )
         calls.register(self.port)
         serve_frames(calls, self.port)
-        insecure_endpoint = RPCEndpoint(door, WITHOUT_CERTIFICATE)
-        calls_without_certificate = CallServer(
-            self._network.clock, insecure_endpoint.serve, self.port.warnings, metrics=self._metrics
-        )
+        insecure = partial(self._serve_without_certificate, RPCEndpoint(door, WITHOUT_CERTIFICATE))
+        calls_without_certificate = CallServer(self._network.clock, insecure, self.port.warnings, metrics=self._metrics)
         self.port.protocols[FirstByte.TLS_INSECURE] = calls_without_certificate.single
         self._calls = [calls, calls_without_certificate]
         SnapshotServer(self._network.clock, door, self.port.warnings).register(self.port)
@@ -146,6 +148,15 @@ class OwnPort(Service):
             self._network.clock, grpc, self.port.warnings, metrics=GRPCMetrics(self._metrics, "internal")
         ).protocol
         self.port.native_tls = NativeTLS(self.port, self._tls, pools.wan).accept
+
+    def _serve_without_certificate(
+        self, endpoint: RPCEndpoint, method: str, body: bytes, source: str
+    ) -> Body | Deferred[Body]:
+        if method != AUTO_CONFIG:
+            return endpoint.serve(method, body, source)
+        if self.auto_config is None:
+            raise InvalidRequest("Auto Config is disabled: this server has no auto_config.authorization.enabled")
+        return self.auto_config(body, source)
 
     def _serve_raft(self, address: IAddress) -> Protocol | None:
         self._raft_connections.add()

@@ -7,6 +7,7 @@ Source: Consul's "Agent CLI reference".
 from __future__ import annotations
 
 import gc
+from functools import partial
 
 from txconsul.agent.configuration.flags import AGENT_FLAGS, agent_flags
 from txconsul.cli.command_call import Call, command
@@ -61,13 +62,13 @@ def run(call: Call) -> int:
 
     try:
         agent = assemble(
-            configuration, reactor, stop_failed, lambda: load_and_validate(flags, reactor), change_log_level, early
+            configuration, reactor, stop_failed, partial(load_and_validate, flags, reactor), change_log_level, early
         )
     except (TxconsulError, OSError) as error:
         call.print_error(f"==> {explain_error(error)}")
         return 1
     reactor.callWhenRunning(agent.startService)  # type: ignore[attr-defined]
-    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)  # type: ignore[attr-defined]
+    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at)  # type: ignore[attr-defined]
     reactor.addSystemEventTrigger("before", "shutdown", agent.stopService)  # type: ignore[attr-defined]
     reactor.run()  # type: ignore[attr-defined]
     return status[0]

@@ -148,7 +148,7 @@ class TLSProtocol(Section, frozen=True, kw_only=True):
     verify_server_hostname: bool = setting(
         "Verify that a server's certificate is for `server.DATACENTER.DOMAIN`.", "VerifyServerHostname"
     )
-    use_auto_cert: bool = setting("Use the certificate of `auto_encrypt` if there is no other.", "UseAutoCert")
+    use_auto_cert: bool = setting("Use the certificate from the servers if there is no other.", "UseAutoCert")
 
 
 class TLS(Section, frozen=True, kw_only=True):
@@ -274,7 +274,12 @@ class AutoEncrypt(Section, frozen=True, kw_only=True):
 
     @staticmethod
     def derive_fields(values: Values) -> dict[str, object]:
-        return {"ip_san": tuple([text for text in values.strings("auto_encrypt.ip_san") if _is_address(text)])}
+        return {"ip_san": valid_addresses(values.strings("auto_encrypt.ip_san"))}
+
+
+def valid_addresses(texts: tuple[str, ...]) -> tuple[str, ...]:
+    """The strings that are IP addresses."""
+    return tuple([text for text in texts if _is_address(text)])
 
 
 def _is_address(text: str) -> bool:

@@ -20,7 +20,6 @@ from txconsul.agent.configuration.value_types import (
     FLOAT,
     INT,
     STRING,
-    STRING_MAP,
     STRINGS,
     Block,
     BlockList,
@@ -88,42 +87,24 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
     ),
     *(replace(setting, path="", debug="") for setting in iter_settings(TLSProtocol, _TLS_DEFAULTS)),
     # ---- without effect ----
-    *_settings(BOOL, "auto_config.authorization.enabled auto_config.enabled", neutral=False),
+    # As in Consul, a JWT can always be used again.
+    *_settings(BOOL, "auto_config.authorization.static.allow_reuse", neutral=True),
     *_settings(BOOL, "reporting.license.enabled", neutral=False),
     *_settings(BOOL, "telemetry.disable_per_tenancy_usage_metrics", neutral=True),
     *_settings(
         BOOL,
-        "acl.msp_disable_bootstrap audit.rpc_enabled auto_config.authorization.static.allow_reuse"
-        " dns_config.prefer_namespace raft_logstore.boltdb.no_freelist_sync",
+        "acl.msp_disable_bootstrap audit.rpc_enabled dns_config.prefer_namespace raft_logstore.boltdb.no_freelist_sync",
     ),
     *_settings(
         STRING,
-        "auto_config.authorization.static.bound_issuer auto_config.authorization.static.jwks_ca_cert"
-        " auto_config.authorization.static.jwks_url auto_config.authorization.static.oidc_discovery_ca_cert"
-        " auto_config.authorization.static.oidc_discovery_url auto_config.intro_token auto_config.intro_token_file"
-        " license_path partition telemetry.circonus_api_app telemetry.circonus_api_token"
+        "license_path partition telemetry.circonus_api_app telemetry.circonus_api_token"
         " telemetry.circonus_api_url telemetry.circonus_broker_id telemetry.circonus_broker_select_tag"
         " telemetry.circonus_check_display_name telemetry.circonus_check_force_metric_activation"
         " telemetry.circonus_check_id telemetry.circonus_check_instance_id telemetry.circonus_check_search_tag"
         " telemetry.circonus_check_tags telemetry.circonus_submission_interval telemetry.circonus_submission_url"
         " ui_config.metrics_provider_options_json",
     ),
-    *_settings(
-        DURATION,
-        "auto_config.authorization.static.clock_skew_leeway auto_config.authorization.static.expiration_leeway"
-        " auto_config.authorization.static.not_before_leeway",
-    ),
-    *_settings(
-        STRINGS,
-        "auto_config.authorization.static.bound_audiences auto_config.authorization.static.claim_assertions"
-        " auto_config.authorization.static.jwt_supported_algs"
-        " auto_config.authorization.static.jwt_validation_pub_keys auto_config.dns_sans auto_config.ip_sans"
-        " auto_config.server_addresses ui_config.metrics_provider_files",
-    ),
-    *_settings(
-        STRING_MAP,
-        "auto_config.authorization.static.claim_mappings auto_config.authorization.static.list_claim_mappings",
-    ),
+    *_settings(STRINGS, "ui_config.metrics_provider_files"),
     *_settings(_CLOUD, "cloud"),
     *_settings(BlockList(Block({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"),
     *_settings(BOOL, "disable_anonymous_signature", debug="DisableAnonymousSignature", dev=True, neutral=True),

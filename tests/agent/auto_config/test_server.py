@@ -1,0 +1,157 @@
+"""What a server with C{auto_config.authorization} accepts and refuses."""
+
+from __future__ import annotations
+
+import json
+import time
+from base64 import b64encode
+
+from cryptography.hazmat.primitives.asymmetric import ec
+from jwt.algorithms import ECAlgorithm
+from twisted.web.server import Site
+from twisted.web.static import Data
+
+from tests.agent.auto_config.datacenter import ROOT, DatacenterTestCase
+from tests.agent.auto_config.intro_tokens import KEY, authorization, intro_token
+from tests.agent.certificates.test_auto_encrypt import BEHIND
+from txconsul.agent.auto_config.messages import Request, Response, decode_response, encode_request
+from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.connect import signing
+from txconsul.connect.spiffe import UNKNOWN_DOMAIN, AgentID, ServiceID, SpiffeID
+from txconsul.errors import RemoteError
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.one_shot_call import one_shot_call
+from txconsul.rpc_api.methods import AUTO_CONFIG
+
+
+def csr(id: SpiffeID, *names: str) -> str:
+    """A signing request."""
+    return signing.new_request(id, KEY, names, ())
+
+
+class ServerTests(DatacenterTestCase):
+    def send(self, body: bytes) -> Response:
+        """Call the first server, without a certificate."""
+        dialer = Dialer(self.cluster.client, InternalTLS(self.client._load_configuration()).outgoing)
+        peer = Peer("server1", "10.0.0.1:8300", "dc1")
+        call = one_shot_call(dialer, self.cluster.clock, peer, AUTO_CONFIG, body, 10)
+        return decode_response(self.cluster.result(call))
+
+    def ask(self, node: str = "web", **fields: str) -> Response:
+        """Request the configuration of a node, by default with a JWT for it."""
+        return self.send(encode_request(Request(**{"node": node, "jwt": intro_token(node), **fields})))
+
+    def refusal(self, node: str = "web", **fields: str) -> str:
+        """The error for such a request."""
+        return str(self.assertRaises(RemoteError, self.ask, node, **fields))
+
+    def test_refused(self) -> None:
+        """An invalid request gets the reason, and creates no token."""
+        self.create()
+        self.start_servers()
+        domain = self.server.ask("GET", "/v1/connect/ca/roots").json()["TrustDomain"]
+        web = AgentID(UNKNOWN_DOMAIN, "dc1", "web")
+        for fields, reason in [
+            ({"jwt": ""}, "Permission denied: Failed JWT authorization: missing jwt"),
+            ({"jwt": "a.b.c"}, "error parsing token"),
+            ({"jwt": intro_token("web", ec.generate_private_key(ec.SECP256R1()))}, "no known key"),
+            ({"jwt": intro_token("web", iss="other")}, "invalid issuer"),
+            ({"jwt": intro_token("web", aud="dc2")}, "aud claim does not match"),
+            ({"jwt": intro_token("web", exp=1)}, "token is expired"),
+            ({"jwt": intro_token("db")}, "Permission denied: Failed JWT claim assertion"),
+            ({"jwt": intro_token("web", sub=None)}, "Failed JWT claim assertion"),
+            ({"datacenter": "dc2"}, 'invalid datacenter "dc2"'),
+            ({"segment": "a"}, "Consul Enterprise"),
+            ({"partition": "a"}, "Consul Enterprise"),
+            ({"csr": "x"}, "PEM"),
+            ({"csr": csr(AgentID(UNKNOWN_DOMAIN, "dc1", "db"))}, "is not for the correct node (web)"),
+            ({"csr": csr(AgentID(UNKNOWN_DOMAIN, "dc2", "web"))}, "from a different datacenter"),
+            ({"csr": csr(ServiceID(domain, "dc1", "web"))}, "SPIFFE ID is not an Agent ID"),
+            ({"csr": csr(web, "server.dc1.consul")}, "does not allow the name of a server"),
+        ]:
+            self.assertIn(reason, self.refusal(**fields))
+        for body in (b"\x80", b"\xa1\xff"):
+            self.assertIn("protobuf", str(self.assertRaises(RemoteError, self.send, body)))
+        self.assertEqual(self.node_tokens(), [])
+        self.assertEqual(len(self.logged("auto_config: refused")), 1)
+        self.assertEqual(self.ask(csr=csr(web), jwt=intro_token("web") + "\n").signed.issued_cert.agent, "web")
+
+    def test_nodeNames(self) -> None:
+        """A name cannot have the syntax of assertions, regular expressions or ACL rules, even if the JWT has it."""
+        self.create()
+        self.start_servers()
+        for name in ("", 'a" or "b', "a`b", "a b", "web\n", r"\x77eb", "a|b", ".*", "(a)", "${node}", "é", "a" * 257):
+            self.assertIn("Invalid request field. node", self.refusal(name))
+        self.assertEqual(
+            self.ask("Web_1.example", jwt=intro_token("web_1.example")).settings["node_name"], "Web_1.example"
+        )
+
+    def test_assertionsAndLeeway(self) -> None:
+        """All assertions must hold, also those about lists. The leeways apply."""
+        settings = authorization(
+            list_claim_mappings={"/host/groups": "groups"},
+            claim_assertions=['value.node_name == "${node}"', '"agents" in list.groups'],
+            expiration_leeway="10m",
+            not_before_leeway="10m",
+            clock_skew_leeway="-1s",
+        )
+        self.create(auto_config=settings)
+        self.start_servers()
+        now = time.time() - BEHIND + self.cluster.clock.now - 1000
+        host = {"groups": ["agents"]}
+        self.assertIn("claim assertion", self.refusal(jwt=intro_token("web", host={"groups": ["users"]})))
+        self.assertIn("expired", self.refusal(jwt=intro_token("web", host=host, exp=now - 30)))
+        for times in ({"nbf": now - 400, "exp": None}, {"nbf": None, "exp": now + 400}):
+            self.assertEqual(self.ask(jwt=intro_token("web", host=host, **times)).settings["node_name"], "web")
+
+    def test_keysFromURL(self) -> None:
+        """The keys can come from C{jwks_url}, and C{jwt_supported_algs} applies to them."""
+        url = "http://10.255.0.1:8080/"
+        self.create()
+        keys = Data(json.dumps({"keys": [json.loads(ECAlgorithm.to_jwk(KEY.public_key()))]}).encode(), "text/json")
+        keys.isLeaf = True
+        self.cluster.result(self.cluster.client.listen("tcp:8080", Site(keys, reactor=self.cluster.clock)))
+        for algorithm in ("RS256", "ES256"):
+            self.server.kill()
+            self.server.configuration["auto_config"] = authorization(
+                jwt_validation_pub_keys=[], jwks_url=url, jwt_supported_algs=[algorithm]
+            )
+            self.start_servers()
+            if algorithm == "RS256":
+                self.assertIn("failed to verify id token signature", self.refusal())
+        self.assertEqual(self.ask().settings["node_name"], "web")
+
+    def test_onlyOwnTokenIsKept(self) -> None:
+        """A request gets its token back only if that was made for this node."""
+        self.create()
+        self.start_servers()
+        web = str(self.ask().settings["acl.tokens.agent"])
+        self.assertEqual(self.ask(token=web).settings["acl.tokens.agent"], web)
+        for token in (web, "root"):
+            self.assertNotIn(self.ask("db", token=token).settings["acl.tokens.agent"], (web, "root"))
+
+    def test_presentGossipKey(self) -> None:
+        """After a change of the gossip key, clients get the new one."""
+        self.create()
+        self.start_servers()
+        key = b64encode(bytes(32)).decode()
+        for method in ("POST", "PUT"):
+            self.assertEqual(self.server.ask(method, "/v1/operator/keyring", {"Key": key}, ROOT).status, 200)
+        self.assertEqual(self.ask().settings["encrypt"], key)
+
+    def test_unable(self) -> None:
+        """A server that cannot configure agents says why."""
+        self.create()
+        usual = self.server.configuration
+        secondary = {"primary_datacenter": "dc0", "acl": {"enabled": True, "enable_token_replication": True}}
+        for settings, reason in [
+            ({"bootstrap_expect": 3}, "No cluster leader"),
+            ({"auto_config": {}}, "Auto Config is disabled"),
+            ({"connect": {"enabled": False}}, "Connect must be enabled"),
+            (secondary, "requires local token usage"),
+        ]:
+            self.server.kill()
+            self.server.configuration = usual | settings
+            self.server.start()
+            self.cluster.advance(10)
+            self.assertIn(reason, self.refusal())

@@ -1,0 +1,187 @@
+"""A client agent's part of C{auto_config}: the request, and the last response with its file."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from txconsul.agent.auto_config import messages
+from txconsul.agent.auto_config.messages import Request, Response
+from txconsul.agent.certificates.automatic import RESPONSE_SECONDS, read_identity
+from txconsul.agent.checks.programs import program_starter
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.joining.retry_join_setup import resolve_entries
+from txconsul.agent.tokens import AgentTokens
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.errors import TxconsulError
+from txconsul.gossip.addresses import address_of, parse
+from txconsul.interfaces import INetwork
+from txconsul.records.mesh.certificate_requests import SignedResponse
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.one_shot_call import one_shot_call
+from txconsul.rpc_api.methods import AUTO_CONFIG
+from txconsul.storage.disk_thread import Worker
+from txconsul.storage.file_writer import Content, FileWriter
+
+FILE = "auto-config.json"
+#: The size limit of C{intro_token_file}.
+TOKEN_BYTES_MAX = 1 << 16
+
+_log = Logger("txconsul.agent")
+
+
+class NoIntroToken(TxconsulError):
+    """C{intro_token_file} cannot be used. Another program may still write it."""
+
+
+class ReceivedConfiguration:
+    """
+    The last response of the servers, with the present certificate. It is stored in the data directory, if there is one.
+
+    @ivar response: None before the first one.
+    """
+
+    def __init__(self, data_dir: str, worker: Worker) -> None:
+        self.path = Path(data_dir) / FILE if data_dir else None
+        self._worker = worker
+        self._writer = FileWriter(worker)
+        self.response: Response | None = None
+
+    @property
+    def settings(self) -> Mapping[str, object]:
+        """The settings for L{load<txconsul.agent.configuration.load>}. They never switch a verification of TLS off."""
+        settings = dict(self.response.settings if self.response else {})
+        # The agent has it for RPC anyway. For HTTPS it has no effect, but would need a CA.
+        settings.pop("tls.defaults.verify_outgoing", None)
+        if not settings.get("tls.internal_rpc.verify_server_hostname"):
+            settings.pop("tls.internal_rpc.verify_server_hostname", None)
+        return messages.nest(settings)
+
+    @property
+    def token(self) -> str:
+        """The secret of the agent's ACL token; empty for none."""
+        return str(self.response.settings.get("acl.tokens.agent", "")) if self.response else ""
+
+    async def read(self) -> None:
+        """
+        Read the file, if it exists. A damaged one is ignored.
+
+        @raise OSError: it cannot be read.
+        """
+        if self.path is None:
+            return
+        try:
+            self.response = validate_response(messages.decode_file(await self._worker.run(self.path.read_bytes)))
+        except FileNotFoundError:
+            pass
+        except TxconsulError as error:
+            _log.warn("auto_config: ignoring a damaged file path={path}: {error}", path=str(self.path), error=error)
+
+    def store(self, signed: SignedResponse) -> None:
+        """Write the file, with these certificates. An error is logged."""
+        assert self.response is not None
+        self.response = self.response._replace(signed=signed)
+        if self.path is not None:
+            self._writer.write_unobserved({self.path: Content(messages.encode_file(self.response), sync=True)})
+
+    def flush(self) -> Deferred[None]:
+        """Return a Deferred that fires when the file is written."""
+        return self._writer.flush()
+
+
+def validate_response(response: Response) -> Response:
+    """@raise TxconsulError: an agent cannot use the response."""
+    if not response.signed.issued_cert.cert_pem:
+        raise BadMessage("the response has no certificate; servers need connect.enabled")
+    read_identity(response.signed)
+    read_certificate(response.signed.issued_cert.cert_pem)
+    joins = response.settings.get("retry_join")
+    # Other entries of retry_join can run programs.
+    for entry in joins if isinstance(joins, list) else ():
+        address = parse(entry, 0)
+        if address.node or address_of(address.host) is None or "%" in address.host:
+            raise BadMessage("the response has an address to join that is not an IP address")
+    return response
+
+
+class AutoConfigRequest:
+    """The L{InitialRequest<txconsul.agent.certificates.automatic.InitialRequest>} of C{auto_config}."""
+
+    feature = "auto_config"
+    addresses_key = "auto_config.server_addresses"
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        received: ReceivedConfiguration,
+        network: INetwork,
+        dialer: Dialer,
+        worker: Worker,
+        *,
+        current: Callable[[], Configuration] | None = None,
+        known_servers: Callable[[], list[str]] = list,
+        tokens: AgentTokens | None = None,
+    ) -> None:
+        """
+        @param received: gets the response.
+        @param worker: reads C{intro_token_file}.
+        @param current: returns the configuration after reloads.
+        @param known_servers: returns the addresses of the servers in the gossip pool.
+        @param tokens: those of a running agent. They get the token of a new response, unless the user has set one.
+        """
+        self._configuration = configuration
+        self._current = current or (lambda: configuration)
+        self._received = received
+        self._network = network
+        self._dialer = dialer
+        self._worker = worker
+        self._known_servers = known_servers
+        self._tokens = tokens
+
+    async def servers(self) -> list[str]:
+        configuration, network = self._current(), self._network
+        entries = configuration.auto_config.server_addresses
+        configured = await resolve_entries(
+            entries, configuration, network, program_starter(network.clock), keep_ports=True
+        )
+        return list(dict.fromkeys([*self._known_servers(), *configured]))
+
+    async def send(self, address: str, csr: str, key: str) -> SignedResponse:
+        settings, datacenter = self._current().auto_config, self._configuration.datacenter
+        jwt = settings.intro_token or await self._worker.run(_read_token, settings.intro_token_file)
+        request = Request(datacenter, self._configuration.node_name, jwt, self._received.token, csr)
+        peer, body = Peer(address, address, datacenter), messages.encode_request(request)
+        reply = await one_shot_call(self._dialer, self._network.clock, peer, AUTO_CONFIG, body, RESPONSE_SECONDS)
+        response = messages.decode_response(reply)
+        signed = replace(response.signed, issued_cert=replace(response.signed.issued_cert, private_key_pem=key))
+        self._received.response = validate_response(response._replace(signed=signed))
+        if self._tokens is not None:
+            self._tokens.replace_configured("agent", request.token, self._received.token)
+        return signed
+
+    def stored(self) -> SignedResponse | None:
+        response = self._received.response
+        return None if response is None else response.signed
+
+    def store(self, signed: SignedResponse) -> None:
+        self._received.store(signed)
+
+
+def _read_token(path: str) -> str:
+    """Read the intro token. This is done for each request, since a JWT is often valid only for a short time."""
+    try:
+        with open(path, "rb") as file:
+            data = file.read(TOKEN_BYTES_MAX + 1)
+    except (OSError, ValueError) as error:
+        raise NoIntroToken(f"Failed to read intro token from file: {error}") from None
+    if len(data) > TOKEN_BYTES_MAX:
+        raise NoIntroToken(f"intro_token_file {path} has more than {TOKEN_BYTES_MAX} bytes")
+    token = data.decode("utf-8-sig", "replace").strip()
+    if not token:
+        raise NoIntroToken(f"intro_token_file {path} did not contain any token")
+    return token

@@ -1,0 +1,254 @@
+"""
+The certificate that a client agent gets from the servers, by C{auto_encrypt} or C{auto_config}.
+
+The I{initial request} needs no certificate. Renewals are normal RPC calls with the agent's token. If the certificate
+expires nevertheless, the initial request is repeated.
+
+Source: C{auto_encrypt} and C{auto_config} in Consul's "Agent configuration file reference".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from ipaddress import ip_address
+from typing import Protocol
+
+from msgspec.structs import replace
+from OpenSSL.crypto import X509
+from twisted.application.service import MultiService
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext, Subject
+from txconsul.agent.timers import cancel, in_background
+from txconsul.connect import signing
+from txconsul.connect.ca_settings import AuthoritySettings
+from txconsul.connect.spiffe import UNKNOWN_DOMAIN
+from txconsul.errors import TxconsulError
+from txconsul.interfaces import ICaller
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
+from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair
+from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert, SignedResponse
+
+#: Timeout in seconds for the initial request to one server.
+RESPONSE_SECONDS = 15.0
+#: Pause in seconds before the next attempt. It doubles each time, and up to half of it is added at random.
+PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 1.0, 60.0
+#: Seconds between two checks whether the certificate has expired.
+CHECK_SECONDS = 60.0
+#: Names and addresses in every agent's certificate.
+_NAMES = ("localhost",)
+_ADDRESSES = ("127.0.0.1", "::1")
+
+_log = Logger("txconsul.agent")
+
+
+class InitialRequest(Protocol):
+    """
+    How an agent without a valid certificate gets one, and where it keeps that.
+
+    @ivar feature: the name of its settings, for the log.
+    @ivar addresses_key: the setting with the addresses of servers, for the log.
+    """
+
+    feature: str
+    addresses_key: str
+
+    async def servers(self) -> list[str]:
+        """Find the addresses of servers."""
+
+    async def send(self, address: str, csr: str, key: str) -> SignedResponse:
+        """
+        Ask one server.
+
+        @param csr: the signing request, and C{key} its private key, as PEM.
+        @return: the response, with the private key.
+        @raise TxconsulError: the server cannot be reached, or refuses.
+        """
+
+    def stored(self) -> SignedResponse | None:
+        """The certificate that the agent starts with; None to request one."""
+
+    def store(self, signed: SignedResponse) -> None:
+        """Keep a new certificate or new CAs for the next start."""
+
+
+def own_subject(configuration: Configuration) -> Subject:
+    """The subject of this agent's certificate."""
+    encrypt, config = configuration.auto_encrypt, configuration.auto_config
+    names, addresses = (config.dns_sans, config.ip_sans) if config.enabled else (encrypt.dns_san, encrypt.ip_san)
+    return Subject(
+        node=configuration.node_name,
+        names=(*_NAMES, *names),
+        addresses=tuple([ip_address(address) for address in (*_ADDRESSES, *addresses)]),
+    )
+
+
+async def request_until_issued(
+    request: InitialRequest,
+    configuration: Configuration,
+    context: SigningContext,
+    use: Callable[[SignedResponse], object],
+    is_needed: Callable[[], bool],
+) -> None:
+    """
+    Send the initial request to one server after the other, with pauses, until one issues a certificate.
+
+    @param use: gets the response. It may refuse that with a L{TxconsulError}.
+    @param is_needed: False ends the attempts. A cancellation may not, since a cancelled call fails like others.
+    """
+    settings, subject = AuthoritySettings.read(configuration.connect.ca_config), own_subject(configuration)
+    key, pem = await context.worker.run(
+        signing.new_key, settings.private_key_type, settings.private_key_bits, context.entropy
+    )
+    csr = signing.new_request(
+        subject.id(UNKNOWN_DOMAIN, configuration.datacenter), key, subject.names, subject.addresses
+    )
+    backoff, attempt = PAUSE_SECONDS_MIN, 1
+    while is_needed():
+        addresses = await request.servers()
+        for address in addresses:
+            if not is_needed():
+                return
+            try:
+                use(await request.send(address, csr, pem))
+            except TxconsulError as error:
+                _log.warn(
+                    "{feature}: cannot get a certificate from a server address={address}: {error}",
+                    feature=request.feature,
+                    address=address,
+                    error=str(error),
+                )
+            else:
+                _log.info(
+                    "{feature}: received the agent's certificate from a server address={address}",
+                    feature=request.feature,
+                    address=address,
+                )
+                return
+        if not is_needed():
+            return
+        pause = backoff * (1 + context.rng.random() / 2)
+        _log.error(
+            "{feature}: {problem}. Attempt {attempt} has failed; the next one is in {pause:.0f}s",
+            feature=request.feature,
+            problem="no server issued a certificate for this agent, which needs one for all other requests"
+            if addresses
+            else f"no server is known that could issue this agent's certificate: check {request.addresses_key}",
+            attempt=attempt,
+            pause=pause,
+        )
+        await deferLater(context.clock, pause)
+        backoff, attempt = min(2 * backoff, PAUSE_SECONDS_MAX), attempt + 1
+
+
+def read_identity(signed: SignedResponse) -> tuple[Identity, tuple[X509, ...]]:
+    """
+    Parse the certificates of a response.
+
+    @return: the agent's certificate with all CAs, and the CAs of the servers' own certificates.
+    @raise TLSUnusable: a certificate is malformed, or does not match the private key.
+    """
+    issued = signed.issued_cert
+    servers = tuple(one for pem in signed.manual_ca_roots or () for one in certificates(pem.encode()))
+    mesh = (one for root in signed.connect_ca_roots.roots for one in certificates(root.root_cert.encode()))
+    identity = pair(issued.cert_pem.encode(), issued.private_key_pem.encode())
+    return identity._replace(trusted=(*servers, *mesh)), servers
+
+
+class AutomaticCertificate(MultiService):
+    """
+    Keeps a client agent's certificate valid while this service runs.
+
+    @ivar first: fires when there is a certificate for the first time.
+    """
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        tls: InternalTLS,
+        request: InitialRequest,
+        cache: ICaller,
+        signing_context: SigningContext,
+        changed: Callable[[], object],
+    ) -> None:
+        """
+        @param tls: gets the certificate and the trusted CAs.
+        @param cache: sends the renewals, with the agent's present token.
+        @param changed: called when the certificate or the trusted CAs have changed.
+        """
+        super().__init__()
+        self._configuration = configuration
+        self._tls = tls
+        self._request = request
+        self._signing_context = signing_context
+        self._changed = changed
+        self._signed = request.stored()
+        self._leaves = LeafCertificates(
+            configuration.datacenter, cache, signing_context, wait=configuration.default_query_time
+        )
+        self._leaves.setServiceParent(self)
+        self._work: Deferred[None] | None = None
+        self.first: Deferred[None] = Deferred()
+
+    def startService(self) -> None:
+        """Use or request a certificate, and keep it valid."""
+        super().startService()
+        if self._signed is not None:
+            self._adopt(self._signed)
+        self._work = in_background(self._keep_valid(), _log, "The renewal of the agent's certificate stopped")
+
+    def stopService(self) -> Deferred[object]:
+        """Stop requesting certificates."""
+        stopped = maybeDeferred(super().stopService)
+        cancel(self._work)
+        return stopped
+
+    def _needs_request(self) -> bool:
+        return bool(self.running) and self._seconds_left() <= 0
+
+    def _seconds_left(self) -> float:
+        if self._signed is None:
+            return 0.0
+        return unpack_time(self._signed.issued_cert.valid_before) / SECOND - self._signing_context.now()
+
+    async def _keep_valid(self) -> None:
+        while True:
+            if self._needs_request():
+                if self._signed is not None:
+                    _log.warn("The agent's certificate has expired before it could be renewed")
+                # A renewal may still succeed, on a connection that is open.
+                await request_until_issued(
+                    self._request, self._configuration, self._signing_context, self._adopt, self._needs_request
+                )
+            if not self.running:
+                return
+            # The wall clock may be set in the meantime. If it is wrong, even a new certificate has expired.
+            left = self._seconds_left()
+            await deferLater(self._signing_context.clock, left if 0 < left < CHECK_SECONDS else CHECK_SECONDS)
+
+    def _adopt(self, signed: SignedResponse) -> None:
+        """Use the response to an initial request, and renew its certificate from now on."""
+        self._use(signed)
+        self._leaves.adopt(own_subject(self._configuration), signed.issued_cert, self._on_renewal)
+        if not self.first.called:
+            self.first.callback(None)
+
+    def _use(self, signed: SignedResponse) -> None:
+        """@raise TLSUnusable: see L{read_identity}."""
+        self._tls.receive(*read_identity(signed), verify_server_hostname=signed.verify_server_hostname)
+        self._signed = signed
+        self._request.store(signed)
+        self._changed()
+
+    def _on_renewal(self, issued: IssuedCert, roots: IndexedCARoots) -> None:
+        """The certificate or the trusted CAs have changed."""
+        assert self._signed is not None
+        try:
+            self._use(replace(self._signed, issued_cert=issued, connect_ca_roots=roots))
+        except TLSUnusable as error:
+            _log.error("The agent's new certificate cannot be used: {error}", error=error)
