@@ -69,6 +69,12 @@ class _CachedToken(Struct, frozen=True, gc=False):
     policy_version: int
 
 
+def require_initial_objects(store: Store) -> None:
+    """@raise NotYetWritten: the first leader still writes the initial ACL objects. The anonymous token comes last."""
+    if ANONYMOUS_SECRET not in store.tables.acl.tokens.rows:
+        raise NotYetWritten()
+
+
 class StateTokenResolver:
     """
     A L{txconsul.door.authorizer.TokenResolver} that reads this server's state.
@@ -144,9 +150,9 @@ class StateTokenResolver:
             raise NotCaughtUp()
         secret = presented or ANONYMOUS_SECRET
         token = self._store.tables.acl.tokens.rows.get(secret)
+        if same_secret(self._initial, secret) and (token is None or self._is_primary):
+            require_initial_objects(self._store)
         if token is None and secret != ANONYMOUS_SECRET:
-            if same_secret(self._initial, secret) and ANONYMOUS_SECRET not in self._store.tables.acl.tokens.rows:
-                raise NotYetWritten()
             if secret in ROOT_SECRETS:
                 raise RootDenied()
             needs_bootstrap = self._is_primary and not self._store.acl_tokens.bootstrap_index

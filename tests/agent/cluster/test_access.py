@@ -120,3 +120,38 @@ class AccessTests(SynchronousTestCase):
     def test_tokensReplicated(self) -> None:
         """The second datacenter replicates the tokens."""
         self.check_everywhere(enable_token_replication=True)
+
+
+class NewClusterTests(SynchronousTestCase):
+    """A first leader with a slow disk writes the initial ACL objects one after the other."""
+
+    def start(self, **tokens: str) -> MemoryAgent:
+        """Start a server, and return as soon as it leads."""
+        cluster = MemoryCluster(1, configuration={"acl": {"enabled": True, "default_policy": "deny", "tokens": tokens}})
+        cluster["server1"].disk.sync_seconds = lambda: 0.5
+        self.cluster = cluster.start()
+        self.addCleanup(cluster.stop)
+        return cluster["server1"]
+
+    def assert_complete(self, server: MemoryAgent, secret: str) -> None:
+        """The first request with a management token sees the anonymous token."""
+        tokens = ask(server, "GET", "acl/tokens", secret=secret).json()
+        self.assertIn("Anonymous Token", [token["Description"] for token in tokens])
+
+    def test_initialToken(self) -> None:
+        """The initial management token works only when all objects exist."""
+        server = self.start(initial_management=ROOT)
+        assert server.agent is not None
+        tokens = server.agent.server.store.acl_tokens
+        self.cluster.until(lambda: tokens.with_secret(ROOT)[1] is not None)
+        self.assert_complete(server, ROOT)
+
+    def test_bootstrap(self) -> None:
+        """A bootstrap waits for them."""
+        server = self.start()
+        self.assert_complete(server, ask(server, "PUT", "acl/bootstrap", secret="").json()["SecretID"])
+
+    def test_bootstrapWithInitialToken(self) -> None:
+        """A bootstrap cannot come before the configured token, which would give anybody a management token."""
+        server = self.start(initial_management=ROOT)
+        self.assertEqual(ask(server, "PUT", "acl/bootstrap", secret="").status, 403)

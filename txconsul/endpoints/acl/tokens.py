@@ -18,7 +18,7 @@ from txconsul.door import long_reads
 from txconsul.door.acl_context import ACLDisabled, redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, ReadResponse, Result, Rows, Rule, call_method, read, server, write
-from txconsul.door.token_resolver import ACLNotFound
+from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.endpoints.acl.objects import stub_of
 from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
 from txconsul.endpoints.acl.validation import failure_prefix, first_of, is_uuid
@@ -93,12 +93,17 @@ async def propose(server: ServerContext, command: Command, request: Record, acti
     timer="acl.token.bootstrap",
     reply=ACLToken,
 )
-async def bootstrap(
+def bootstrap(
     server: ServerContext, request: ACLInitialTokenBootstrapRequest, authorizer: Authorizer
-) -> ACLToken:
+) -> Deferred[ACLToken]:
     """Create the first management token: once, and again if an operator allows it after it was lost."""
     if server.primary:
         raise TxconsulError(ACLDisabled.text)  # with the status of any error, as in Consul
+    require_initial_objects(server.store)  # outside of the coroutine, so that the door holds the request
+    return Deferred.fromCoroutine(_bootstrap(server, request))
+
+
+async def _bootstrap(server: ServerContext, request: ACLInitialTokenBootstrapRequest) -> ACLToken:
     acl, secret = server.acl, request.bootstrap_secret
     last, reset_index = server.store.acl_tokens.bootstrap_index, 0
     if last:
