@@ -535,6 +535,7 @@ class AgentParts(MultiService, ABC):
                 policy == "allow",
                 self._clock,
                 self.context.authorizer,
+                configuration.domain.removesuffix(".").lower(),
             ),
             grpc_services=self._make_grpc_services,
             server=self.server.context if configuration.server else None,

@@ -19,6 +19,7 @@ class ProxySources(NamedTuple):
     @ivar door: handles the queries, with a cache.
     @ivar authorizer: returns the permissions of a token; see L{txconsul.door.authorizer.TokenResolver}.
     @ivar default_allow: whether services may connect to each other if no intention applies.
+    @ivar domain: the end of the names of servers.
     """
 
     local: LocalServices
@@ -28,3 +29,4 @@ class ProxySources(NamedTuple):
     default_allow: bool
     clock: IReactorTime
     authorizer: Callable[[str], Authorizer]
+    domain: str = "consul"

@@ -22,7 +22,6 @@ from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.timers import cancel, in_background
-from txconsul.connect.mesh_gateways import exposes_servers, gateway_address
 from txconsul.errors import Unavailable
 from txconsul.gossip.addresses import BadAddress, format_address, parse
 from txconsul.gossip.pool import GossipPool
@@ -32,6 +31,8 @@ from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.serf.messages import Status
 from txconsul.state.store import Store
 from txconsul.transports.mesh_gateway.dialing import ANY_SERVER
+from txconsul.xds.builders.endpoints import host_and_port
+from txconsul.xds.kinds.wan_federation import exposes_servers
 
 #: The gateways of one kind that a connection tries, so that many stale ones leave time for the next kind.
 GATEWAYS_TRIED_MAX = 3
@@ -176,7 +177,7 @@ class GatewayFederation(MultiService):
 def _addresses(gateways: Iterable[CheckServiceNode], *, wan: bool) -> list[HostPort]:
     """The addresses of the gateways that carry the servers' traffic, and have no critical check."""
     return [
-        gateway_address(gateway, wan=wan)
+        host_and_port(gateway, use_wan=wan)
         for gateway in gateways
         if exposes_servers(gateway.service) and all(check.status != "critical" for check in gateway.checks or ())
     ]

@@ -20,6 +20,7 @@ from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener, usable_
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, prebuilt
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
+from txconsul.xds.kinds.wan_federation import ExposedServers, ServerRoute, add_server_clusters
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import GatewaySettings, HostPort
 
@@ -35,12 +36,14 @@ class MeshGateway(ConfigSnapshot, frozen=True):
     @ivar gateways: the mesh gateways of all datacenters, by datacenter.
     @ivar peers: all peers, and the services that are exported to them.
     @ivar limits: the thresholds of circuit breakers for all clusters, by Envoy's names.
+    @ivar exposed: the servers of its datacenter; None unless it carries WAN federation.
     """
 
     services: Sequence[ServiceSubsets] = ()
     gateways: Mapping[str, Sequence[CheckServiceNode]] = {}
     peers: Sequence[PeerTrust] = ()
     limits: dict[str, int] = {}
+    exposed: ExposedServers | None = None
 
     def build(self, out: Output) -> Steps[None]:
         settings = self.proxy.settings.gateway
@@ -58,8 +61,13 @@ class MeshGateway(ConfigSnapshot, frozen=True):
             instances = Instances(nodes=self.gateways[datacenter], use_wan=True)
             yield from add_gateway_cluster(out, settings, cluster, instances, is_remote=True)
         chains = (yield from out.part_in_steps(_exported_chains, "exported services", self.peers)) or []
+        routes = self.exposed and (
+            yield from out.part_in_steps(
+                add_server_clusters, "servers", self.exposed, self.gateways, settings, self.limits
+            )
+        )
         for name, host_port in gateway_addresses(out, self.proxy).items():
-            out.part(_add_listener, f"listener {name}", name, host_port, datacenters, chains)
+            out.part(_add_listener, f"listener {name}", name, host_port, datacenters, routes or [], chains)
 
 
 def _remote_cluster_name(out: Output, datacenter: str) -> str:
@@ -104,14 +112,23 @@ def sni_chain(out: Output, server_name: str, stat_prefix: str, cluster: str) -> 
     return {"filter_chain_match": {"server_names": [server_name]}, "filters": [tcp_proxy(out, stat_prefix, cluster)]}
 
 
-def _add_listener(out: Output, name: str, host_port: HostPort, datacenters: list[str], chains: list[Message]) -> None:
+def _add_listener(
+    out: Output,
+    name: str,
+    host_port: HostPort,
+    datacenters: list[str],
+    routes: list[ServerRoute],
+    chains: list[Message],
+) -> None:
     """Any server name without a filter chain is the name of a cluster."""
     clusters = {datacenter: _remote_cluster_name(out, datacenter) for datacenter in datacenters}
     remote = [
         sni_chain(out, f"*.{cluster}", f"mesh_gateway_remote.{name}.{datacenter}", cluster)
         for datacenter, cluster in clusters.items()
     ]
+    here = out.options.datacenter
+    servers = [sni_chain(out, route.server_name, route.stat_prefix(name, here), route.cluster) for route in routes]
     local = {
         "filters": [envoy_filter("network.sni_cluster", "SniCluster"), tcp_proxy(out, f"mesh_gateway_local.{name}")]
     }
-    add_listener(out, name, address(*host_port), [*remote, *chains, local], listener_filters=[TLS_INSPECTOR])
+    add_listener(out, name, address(*host_port), [*remote, *servers, *chains, local], listener_filters=[TLS_INSPECTOR])

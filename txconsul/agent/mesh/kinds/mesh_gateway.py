@@ -5,17 +5,24 @@ from __future__ import annotations
 from msgspec.structs import asdict, replace
 
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import cluster_peers, config_entry, mesh_gateways, service_subsets
+from txconsul.agent.mesh.service_queries import (
+    cluster_peers,
+    config_entry,
+    mesh_gateways,
+    service_instances,
+    service_subsets,
+)
 from txconsul.door.long_reads import Steps
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.config_entry.requests import ConfigEntryQuery
-from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 from txconsul.xds.kinds.mesh_gateway import MeshGateway
+from txconsul.xds.kinds.wan_federation import ExposedServers, exposes_servers
 from txconsul.xds.proxy_config import upstream_settings
 
 _NO_RESOLVER = ServiceResolverConfigEntry()
@@ -39,7 +46,13 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[MeshGateway]:
         gateways=mesh_gateways(queries),
         peers=cluster_peers(queries),
         limits=_limits(queries, proxy.service.service),
+        exposed=_servers(queries) if exposes_servers(proxy.service) else None,
     )
+
+
+def _servers(queries: Queries) -> ExposedServers:
+    servers = service_instances(queries, "consul", ServiceResolverSubset(), queries.datacenter, connect=False)
+    return ExposedServers(domain=queries.sources.domain, servers=servers.nodes)
 
 
 def _service(queries: Queries, name: str, resolver: ServiceResolverConfigEntry) -> ServiceSubsets:
