@@ -59,6 +59,7 @@ nav:
           - docs/mesh/traffic.md
           - docs/mesh/gateways.md
           - docs/mesh/certificates.md
+          - docs/mesh/vault.md
           - docs/mesh/datacenters.md
       - docs/peering.md
       - docs/cli.md

@@ -18,6 +18,7 @@ __all__ = [
     "ICaller",
     "ICheck",
     "ICheckKind",
+    "IExternalCAProvider",
     "ILogStore",
     "IMemberTransport",
     "IMetricExporter",
@@ -559,6 +560,33 @@ class ICAProvider(Interface):
         root or intermediate certificate must stay, so name it after the settings that determine the key.
 
         @return: an awaitable.
+        """
+
+
+class IExternalCAProvider(ICAProvider):
+    """
+    Optional, for a CA whose keys are in another service, such as Vault. It differs from L{ICAProvider} in this:
+
+      - It signs leaf certificates with an intermediate certificate in the primary datacenter, too. There, C{ask} of
+        C{renew} leads to its own C{sign_intermediate}.
+      - C{root} may return the chain of the root's issuers after it. The leader calls it every hour, and follows a root
+        that was replaced in the service.
+      - C{sign} is also called on followers, in place of C{vouch}.
+      - C{forget} is called only after a successful change, and only if its intermediate certificate is not in use.
+    """
+
+    def refresh():
+        """
+        Ask the service for the certificate that C{intermediate} then returns. This must not change anything.
+
+        @return: an awaitable.
+        """
+
+    def maintain():
+        """
+        Do background work, such as renewing a token, while this server leads and this configuration is the active one.
+
+        @return: an awaitable. It has no time limit, and is cancelled afterwards.
         """
 
 

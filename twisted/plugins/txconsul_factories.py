@@ -1,8 +1,9 @@
-"""The certificate authority, the types of auth methods, and the metric sinks that come with txconsul."""
+"""The certificate authorities, the types of auth methods, and the metric sinks that come with txconsul."""
 
 from txconsul.providers import factories
 
 consul = factories.BuiltinCAFactory()
+vault = factories.VaultFactory()
 
 jwt = factories.JWTFactory()
 kubernetes = factories.KubernetesFactory()

@@ -21,6 +21,12 @@ from txconsul.language.go.quote import quote
 
 #: Consul's providers: the servers themselves, HashiCorp's Vault, or AWS Private CA.
 PROVIDERS = ("consul", "vault", "aws-pca")
+#: The settings of the provider C{vault}, beside those of all authorities.
+VAULT_NAMES = (
+    *("Address", "Token", "AuthMethod", "Namespace"),
+    *("RootPKIPath", "RootPKINamespace", "IntermediatePKIPath", "IntermediatePKINamespace"),
+    *("CAFile", "CAPath", "CertFile", "KeyFile", "TLSServerName", "TLSSkipVerify"),
+)
 
 _DAY = 24 * HOUR
 #: The default lifetime of intermediate certificates, in ns.
@@ -124,9 +130,39 @@ def settings_for(provider: str, config: Mapping[str, object] | None, primary: bo
     return settings
 
 
+def changes_key(first: Mapping[str, object] | None, second: Mapping[str, object] | None) -> bool:
+    """Whether two configurations ask for different types or sizes of keys."""
+    one, other = AuthoritySettings.read(first), AuthoritySettings.read(second)
+    return (one.private_key_type, one.private_key_bits) != (other.private_key_type, other.private_key_bits)
+
+
+def plain_name(name: str) -> str:
+    """
+    What the spellings of a setting have in common.
+
+    >>> plain_name("RootPKIPath") == plain_name("root_pki_path")
+    True
+    """
+    return name.lower().replace("_", "")
+
+
+def with_api_names(provider: str, config: dict[str, Any] | None) -> dict[str, Any] | None:
+    """
+    The settings of C{vault} with C{RootPKIPath} for C{root_pki_path}, and so on: Consul's servers would not read the
+    spelling of files in the replicated state, except C{auth_method}. The settings of other providers are unchanged.
+    """
+    if provider != "vault" or config is None:
+        return config
+    labels = {plain_name(label): label for label in (*VAULT_NAMES, *(label for _, label, _ in _FIELDS.values()))}
+    return {
+        labels.get(plain_name(name), name) if "_" in name and name != "auth_method" else name: value
+        for name, value in config.items()
+    }
+
+
 def _check_vault(config: Mapping[str, object], primary: bool) -> None:
-    names = {name.lower().replace("_", "") for name, value in config.items() if value}
-    has_method = any(name.lower().replace("_", "") == "authmethod" for name in config)
+    names = {plain_name(name) for name, value in config.items() if value}
+    has_method = any(plain_name(name) == "authmethod" and value is not None for name, value in config.items())
     if "token" not in names and not has_method:
         raise BadSettings("must provide a Vault token or configure a Vault auth method")
     if "token" in names and has_method:

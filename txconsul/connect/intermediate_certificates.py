@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 
 from txconsul.connect.certificate_parsing import (
     BadCertificate,
@@ -48,12 +49,12 @@ def read_intermediate_request(
     return request, x509.SubjectAlternativeName([x509.UniformResourceIdentifier(str(own))])
 
 
-def check_intermediate(pem: str, root: str, key: PrivateKey, id: AuthorityID) -> None:
+def check_intermediate(pem: str, root: str, key: PrivateKey | PublicKeyTypes, id: AuthorityID) -> None:
     """
     Check an intermediate certificate from the primary datacenter.
 
     @param root: the root certificate that must have signed it, as PEM.
-    @param key: the key to which it must belong.
+    @param key: the private or public key to which it must belong.
     @raise BadCertificate: it is not what was requested.
     """
     certificate = read_certificate(pem)
@@ -67,7 +68,7 @@ def check_intermediate(pem: str, root: str, key: PrivateKey, id: AuthorityID) ->
         raise BadCertificate(f"incoming cert URI {quote(uris[0])} does not match current URI: {quote(str(id))}")
     try:
         certificate.verify_directly_issued_by(read_certificate(root))
-        own = certificate.public_key() == key.public_key()
+        own = certificate.public_key() == (key.public_key() if isinstance(key, PrivateKey) else key)
     except (InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm) as error:
         reason = str(error) or "it was signed by another one"
         raise BadCertificate(f"could not verify intermediate cert against root: {reason}") from None

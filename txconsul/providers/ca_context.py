@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -16,6 +16,10 @@ T = TypeVar("T")
 
 #: The most characters of a key and its value together.
 STORED_CHARACTERS_MAX = 64 * 1024
+
+
+class CAUnavailable(Unavailable):
+    """The service that has the keys of a certificate authority cannot be used now."""
 
 
 class CAWorker(Protocol):
@@ -97,6 +101,8 @@ class CAContext:
     @ivar network: with its clock.
     @ivar now: returns the time of day, in seconds since 1970.
     @ivar entropy: returns so many unpredictable bytes.
+    @ivar environment: the environment variables of the server.
+    @ivar cache: the plugin's own dict in this server's memory, for what its operations share, such as a login.
     """
 
     datacenter: str
@@ -111,3 +117,5 @@ class CAContext:
     entropy: Callable[[int], bytes]
     worker: CAWorker
     storage: CAStorage
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+    cache: dict[str, object] = field(default_factory=dict, repr=False)

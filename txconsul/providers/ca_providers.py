@@ -12,14 +12,14 @@ from twisted.python.failure import Failure
 from txconsul.connect.ca_settings import AuthoritySettings, BadSettings
 from txconsul.connect.spiffe import trust_domain
 from txconsul.errors import InvalidRequest, Unavailable
-from txconsul.interfaces import ICAProvider, ICAProviderFactory, INetwork
+from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork
 from txconsul.language.duration import SECOND
 from txconsul.plugins import CA_PROVIDERS
 from txconsul.providers.builtin_ca import BuiltinCA
 from txconsul.providers.ca_context import CAContext, CAStorage
 from txconsul.providers.ca_validation import caller_of, describe_missing, validate_settings
 from txconsul.providers.plugin_lookup import PluginLookup
-from txconsul.providers.verified_ca import VerifiedCA
+from txconsul.providers.verified_ca import VerifiedCA, VerifiedExternalCA
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest
 from txconsul.storage.disk_thread import Worker
 
@@ -35,11 +35,13 @@ class CAPlugins(NamedTuple):
 
     @ivar worker: their own thread, so that one that blocks, even in its import, does not stop the built-in authority.
     @ivar given: the plugins that the program gave to the agent.
+    @ivar environment: the environment variables.
     """
 
     network: INetwork
     worker: Worker
     given: tuple[object, ...] = ()
+    environment: Mapping[str, str] = {}
 
 
 class _BoundedWorker:
@@ -82,6 +84,7 @@ class CAProviders:
         @param worker: the thread for the built-in authority.
         """
         self._network = plugins.network
+        self._environment = plugins.environment
         self._factories = PluginLookup(CA_PROVIDERS.including(plugins.given), plugins.worker, plugins.network.clock)
         self._own_worker, self._plugins_worker = worker, _BoundedWorker(plugins.worker)
         self._datacenter = datacenter
@@ -90,6 +93,8 @@ class CAProviders:
         self._change = change
         self._entropy = entropy
         self._now = now
+        #: What each plugin keeps in memory, by its name.
+        self._caches: dict[str, dict[str, object]] = {}
         #: The classes of providers that are known to provide the whole interface.
         self._verified: set[type] = set()
         #: The configuration that was validated last, with its settings.
@@ -113,11 +118,12 @@ class CAProviders:
             raise InvalidRequest(f"error configuring provider: {error}") from None
         caller = caller_of(factory)
         provider: ICAProvider = caller.call(factory.provider, deepcopy(config), context)
+        is_external = IExternalCAProvider.providedBy(provider)
         if type(provider) not in self._verified:
-            self._verified.add(type(caller.verify(ICAProvider, provider)))
+            self._verified.add(type(caller.verify(IExternalCAProvider if is_external else ICAProvider, provider)))
         if type(provider) is BuiltinCA:  # verifying its certificates would double the cost of signing
             return provider
-        return VerifiedCA(provider, caller, context, root)
+        return (VerifiedExternalCA if is_external else VerifiedCA)(provider, caller, context, root)
 
     def _settings(self, factory: ICAProviderFactory, configuration: CAConfiguration) -> AuthoritySettings:
         if self._validated is None or self._validated[0] is not configuration:
@@ -138,4 +144,6 @@ class CAProviders:
             entropy=self._entropy,
             worker=self._own_worker if configuration.provider == "consul" else self._plugins_worker,
             storage=CAStorage(configuration.provider, self._rows, self._change),
+            environment=self._environment,
+            cache=self._caches.setdefault(configuration.provider, {}),
         )

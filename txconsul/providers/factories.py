@@ -1,6 +1,6 @@
 """
-The plugins for the built-in certificate authority, auth methods and metric exporters. Every run of C{twist} may import
-this module, so each imports its implementation only when it is used.
+The plugins for the built-in certificate authorities, auth methods and metric exporters. Every run of C{twist} may
+import this module, so each imports its implementation only when it is used.
 """
 
 from __future__ import annotations
@@ -56,6 +56,23 @@ class BuiltinCAFactory:
             context.now,
             context.is_primary,
         )
+
+
+@implementer(IPlugin, ICAProviderFactory)
+class VaultFactory:
+    """HashiCorp Vault as the certificate authority."""
+
+    name = "vault"
+
+    def validate(self, config: Mapping[str, object], is_primary: bool) -> None:
+        from txconsul.providers.vault.settings import read_settings
+
+        read_settings(config, is_primary, {})
+
+    def provider(self, config: Mapping[str, object], context: CAContext) -> ICAProvider:
+        from txconsul.providers.vault.authority import VaultCA
+
+        return VaultCA(config, context)
 
 
 @implementer(IPlugin, IAuthMethodFactory)

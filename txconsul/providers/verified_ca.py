@@ -14,12 +14,14 @@ from zope.interface import implementer
 
 from txconsul.connect.certificate_parsing import UNREADABLE, BadCertificate, extension, read_certificate, signing_key_id
 from txconsul.errors import InvalidRequest
-from txconsul.interfaces import ICAProvider
+from txconsul.interfaces import ICAProvider, IExternalCAProvider
 from txconsul.providers.ca_context import CAContext
 from txconsul.providers.plugin_calls import PluginCaller
 
 #: The longest time in seconds for one call.
 CALL_SECONDS_MAX = 30.0
+#: A century: the time limit of a call that runs until it is cancelled.
+_FOREVER_SECONDS = 100 * 365 * 86400.0
 
 
 @implementer(ICAProvider)
@@ -112,6 +114,34 @@ class VerifiedCA:
             _verify_subject(chain[0], public, names)
             _verify_chain(chain, self._root)
             return _encode(chain)
+
+
+@implementer(IExternalCAProvider)
+class VerifiedExternalCA(VerifiedCA):
+    """The same for an authority in another service."""
+
+    _provider: IExternalCAProvider
+
+    async def root(self) -> str:
+        pem = await self._wait(self._provider.root)
+        with self._verifying("root certificate"):
+            first, *issuers = _parse(pem)
+            _require(all(map(_is_authority, issuers)), "an issuer is not a CA")
+            return _encode([self._read_authority(_encode([first])), *issuers])
+
+    async def refresh(self) -> None:
+        await self._wait(self._provider.refresh)
+
+    async def maintain(self) -> None:
+        await self._caller.wait(self._context.network.clock, _FOREVER_SECONDS, self._provider.maintain)
+
+
+async def current_intermediate(provider: ICAProvider) -> str:
+    """The PEM of the intermediate certificate with which a provider signs now; empty if there is none."""
+    if isinstance(provider, VerifiedExternalCA):
+        await provider.refresh()
+    pem: str = provider.intermediate()
+    return pem
 
 
 def _require(condition: bool, problem: str) -> None:

@@ -15,7 +15,7 @@ from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
 from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
 from txconsul.errors import DiskFull, InvalidRequest, NotYetWritten
-from txconsul.leader.mesh.ca import PRUNE_SECONDS, RETRY_SECONDS, CertificateAuthority
+from txconsul.leader.mesh.ca import CHECK_SECONDS, RETRY_SECONDS, CertificateAuthority
 from txconsul.net.memory import Wire
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -141,7 +141,7 @@ class AuthorityTests(SynchronousTestCase):
         self.served.clock.advance(RETRY_SECONDS)
         self.assertEqual(len(self.roots().roots), 1)
         self.authority.stopService()
-        self.served.clock.advance(10 * PRUNE_SECONDS)
+        self.served.clock.advance(10 * CHECK_SECONDS)
         self.assertEqual(len(self.ops()), 5)
 
     def test_signs(self) -> None:
@@ -202,9 +202,9 @@ class AuthorityTests(SynchronousTestCase):
         chain[0].verify_directly_issued_by(chain[1])
         chain[1].verify_directly_issued_by(read_certificate(old.root_cert))
         self.assertEqual(len(self.served.store.tables.ca_builtin.rows), 1)
-        self.served.clock.pump([PRUNE_SECONDS] * 140)
+        self.served.clock.pump([CHECK_SECONDS] * 140)
         self.assertEqual(len(self.roots().roots), 2)
-        self.served.clock.pump([PRUNE_SECONDS] * 6)
+        self.served.clock.pump([CHECK_SECONDS] * 6)
         self.assertEqual([one.id for one in self.roots().roots], [found.active_root_id])
 
     def test_forced(self) -> None:

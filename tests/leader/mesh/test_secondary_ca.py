@@ -15,7 +15,7 @@ from txconsul.connect.certificate_parsing import authority_key_id, read_certific
 from txconsul.connect.spiffe import ServiceID
 from txconsul.endpoints.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
-from txconsul.leader.mesh.ca import PRUNE_SECONDS, RETRY_SECONDS, CertificateAuthority
+from txconsul.leader.mesh.ca import CHECK_SECONDS, RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
 from txconsul.net.memory import Wire
 from txconsul.providers.ca_providers import CAPlugins
@@ -169,23 +169,23 @@ class SecondaryTests(SynchronousTestCase):
         """
         self.authority.startService()
         before = self.check_leaf()[1]
-        self.pass_time(PRUNE_SECONDS, 2)
+        self.pass_time(CHECK_SECONDS, 2)
         self.assertEqual(self.check_leaf()[1], before)
         self.is_cut = True
-        self.pass_time(PRUNE_SECONDS)
+        self.pass_time(CHECK_SECONDS)
         self.assertEqual(self.check_leaf()[1], before)
         self.is_cut = False
-        self.pass_time(PRUNE_SECONDS / 10)
+        self.pass_time(CHECK_SECONDS / 10)
         self.assertNotEqual(self.check_leaf()[1], before)
         self.assertEqual([one.active for one in self.roots().roots], [True])
-        self.pass_time(PRUNE_SECONDS, 30)
+        self.pass_time(CHECK_SECONDS, 30)
         self.assertLess(len(self.active().intermediate_certs or ()), 4)
 
     def test_expired(self) -> None:
         """With an expired intermediate certificate, nothing is signed."""
         self.authority.startService()
         self.is_cut = True
-        self.pass_time(PRUNE_SECONDS, 7)
+        self.pass_time(CHECK_SECONDS, 7)
         self.assertIn("intermediate expired", str(self.failureResultOf(self.sign(), InvalidRequest).value))
 
     def test_configured(self) -> None:

@@ -17,7 +17,12 @@ from txconsul.records.config_entry.base import ConfigEntry
 
 
 def ca_problem(
-    provider: str, settings: Mapping[str, object], primary: bool = True, plugins: Iterable[object] = ()
+    provider: str,
+    settings: Mapping[str, object],
+    primary: bool = True,
+    plugins: Iterable[object] = (),
+    *,
+    is_server: bool = True,
 ) -> str:
     """
     The error in a certificate authority's settings, or an empty string.
@@ -25,11 +30,12 @@ def ca_problem(
     @param settings: with keys such as C{LeafCertTTL}.
     @param primary: whether this is the primary datacenter.
     @param plugins: those that the program gave to the agent.
+    @param is_server: if not, the provider is never used: the agent accepts all of Consul's settings for Vault.
     """
     kind = CA_PROVIDERS.including(plugins)
     try:
         factory = kind.find(provider)
-        if factory is not None:
+        if factory is not None and (is_server or provider != "vault" or factory in kind.given):
             validate_settings(factory, settings, primary)
         elif provider in PROVIDERS:  # only a server refuses it
             settings_for(provider, settings, primary)

@@ -376,7 +376,8 @@ def _validate_grpc(configuration: Configuration, values: Values) -> None:
 def _validate_connect(configuration: Configuration, values: Values) -> None:
     provider = configuration.connect.ca_provider
     primary = configuration.primary_datacenter == configuration.datacenter
-    problem = ca_problem(provider, configuration.connect.ca_config, primary, configuration.plugins) if provider else ""
+    settings, plugins = configuration.connect.ca_config, configuration.plugins
+    problem = ca_problem(provider, settings, primary, plugins, is_server=configuration.server) if provider else ""
     values.refuse_if(problem, problem, "connect.ca_provider", "connect.ca_config")
     values.refuse_if(
         configuration.server and values.flag("auto_encrypt.tls"),

@@ -105,7 +105,7 @@ class ServerDelegate(MultiService):
             environment,
             transport=self.port.raft,
             clock=network.clock,
-            ca_plugins=CAPlugins(network, stores.plugins, configuration.plugins),
+            ca_plugins=CAPlugins(network, stores.plugins, configuration.plugins, environment.environment),
             introspection=introspection,
             failed=failed,
             metrics=metrics,

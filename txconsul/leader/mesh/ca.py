@@ -10,7 +10,8 @@ Source: Consul's documentation of its certificate authority and of root rotation
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from cryptography import x509
@@ -18,30 +19,31 @@ from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.connect import signing
-from txconsul.connect.ca_settings import INTERMEDIATE_TTL, AuthoritySettings
-from txconsul.connect.certificate_parsing import hex_text, nanoseconds, read_certificate, root_record
+from txconsul.connect.ca_settings import INTERMEDIATE_TTL, AuthoritySettings, changes_key, with_api_names
+from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, read_request, root_record
 from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
-from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID, trust_domain
-from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
+from txconsul.connect.spiffe import SpiffeID, trust_domain
+from txconsul.endpoints.mesh.ca import NotInitialized, StateReadOnly
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND, format_duration
-from txconsul.language.go.time import format_time, pack_time, unpack_time
+from txconsul.leader.mesh import leaf_signing, root_records
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
+from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
 from txconsul.leader.proposals import Propose
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
+from txconsul.providers.ca_context import CAUnavailable
 from txconsul.providers.ca_providers import CAPlugins, CAProviders
 from txconsul.providers.plugin_calls import PluginTimedOut
+from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
-from txconsul.records.raft.log import NO_TIME
 from txconsul.state.commands import encode_command
 from txconsul.state.mesh.ca import ROOTS
 from txconsul.storage.disk_thread import Worker
@@ -51,12 +53,10 @@ if TYPE_CHECKING:
 
 #: Seconds before a failed initialization is repeated.
 RETRY_SECONDS = 5.0
-#: Seconds between two removals of old roots.
-PRUNE_SECONDS = 3600.0
-#: Seconds before a failed removal is repeated.
-PRUNE_RETRY_SECONDS = 300.0
-#: The longest time in seconds that a request waits because of the signing rate limit.
-TURN_SECONDS_MAX = 0.5
+#: Seconds between two checks, which remove old roots and renew the intermediate certificate.
+CHECK_SECONDS = 3600.0
+#: Seconds before a failed check is repeated.
+CHECK_RETRY_SECONDS = 60.0
 #: Leaf certificates that are signed at the same time.
 SIGNING_MAX = 16
 
@@ -116,7 +116,8 @@ class CertificateAuthority(Service):
         self._changing = DeferredLock()
         self.is_configuring = False
         self._timer: IDelayedCall | None = None
-        self._next_turn = 0.0
+        self._maintenance = ProviderMaintenance(self._provider)
+        self._rate_limit = leaf_signing.SigningRateLimit(clock)
         self._parsing = ConcurrencyLimit(SIGNING_MAX, clock)
         self._signing = ConcurrencyLimit(SIGNING_MAX, clock)
 
@@ -126,7 +127,7 @@ class CertificateAuthority(Service):
         """Leadership was gained."""
         super().startService()
         self.is_configuring = True
-        self._try_initialize()
+        self._check()
 
     def stopService(self) -> None:
         """Leadership was lost. Writes in progress fail by themselves."""
@@ -134,32 +135,42 @@ class CertificateAuthority(Service):
             self._timer.cancel()
             self._timer = None
         self.is_configuring = False
+        self._maintenance.stop()
         super().stopService()
 
-    def _try_initialize(self) -> None:
+    def _check(self) -> None:
         self._timer = None
-        self._changing.run(self._initialize).addCallbacks(self._on_initialized, self._on_initialize_failure)
+        checked = self._changing.run(self._bring_up_to_date)
+        checked.addCallbacks(lambda _: self._check_within(CHECK_SECONDS), self._on_check_failure)
 
-    def _on_initialized(self, _: object) -> None:
-        self._schedule(PRUNE_SECONDS, self._prune_roots)
+    def _on_check_failure(self, reason: Failure) -> None:
+        if self._active_root() is None:
+            problem, seconds = "Cannot initialize the certificate authority", RETRY_SECONDS
+        else:
+            problem, seconds = "Cannot check and renew the certificate authority", CHECK_RETRY_SECONDS
         if self.running:
-            Deferred.fromCoroutine(self._warn_if_unusable())
+            self._log.warn("{problem}: {error}", problem=problem, error=reason.getErrorMessage())
+        self._check_within(seconds)
 
-    async def _warn_if_unusable(self) -> None:
-        """Report a missing plugin when the leadership begins, and not only to those who ask for a certificate."""
+    def _check_within(self, seconds: float) -> None:
+        if self.running and self._timer is None:
+            self._timer = self._clock.callLater(seconds, self._check)
+        elif self._timer is not None and self._timer.getTime() > self._clock.seconds() + seconds:
+            self._timer.reset(seconds)
+
+    async def _bring_up_to_date(self) -> None:
+        active = self._active_root()
+        await self._initialize()
+        if not self.running or active is None:
+            return
+        await self._remove_old_roots()
         try:
             await self._provider(self._require_configuration())
-        except TxconsulError as error:
+        except TxconsulError as error:  # not only those who ask for a certificate should learn of a missing plugin
             self._log.warn("This leader cannot sign certificates: {error}", error=error)
-
-    def _on_initialize_failure(self, reason: Failure) -> None:
-        if self.running:
-            self._log.warn("Cannot initialize the certificate authority: {error}", error=reason.getErrorMessage())
-        self._schedule(RETRY_SECONDS, self._try_initialize)
-
-    def _schedule(self, seconds: float, call: Callable[[], object]) -> None:
-        if self.running and self._timer is None:
-            self._timer = self._clock.callLater(seconds, call)
+            self._check_within(CHECK_RETRY_SECONDS)
+        else:
+            await self._update_intermediate()
 
     async def _initialize(self) -> None:
         """Initialize the CA if necessary."""
@@ -177,6 +188,11 @@ class CertificateAuthority(Service):
                 await self._propose_change(CARequest(op="set-config", config=replace(configuration, config=settings)))
         finally:
             self.is_configuring = False
+        self._maintain_provider()
+
+    def _maintain_provider(self) -> None:
+        if self.running:
+            self._maintenance.follow(self._require_configuration())
 
     def _first_configuration(self) -> CAConfiguration:
         first = replace(self._first, cluster_id=self._first.cluster_id or self._new_id())
@@ -187,8 +203,7 @@ class CertificateAuthority(Service):
         if self._active_root() is None:
             configuration = self._require_configuration()
             root = await self._new_root(await self._provider(configuration), configuration)
-            self._require_unchanged(configuration)
-            await self._write_roots((*self._roots(), root), configuration)
+            await self._activate(await self._with_signer(root, configuration), configuration, configuration)
             self._log.info("Initialized the certificate authority trust_domain={domain}", domain=self._trust_domain())
 
     # ---- present state ----
@@ -212,13 +227,14 @@ class CertificateAuthority(Service):
     def _trust_domain(self) -> str:
         return trust_domain(self._require_configuration().cluster_id)
 
-    async def _provider(self, configuration: CAConfiguration) -> ICAProvider:
+    async def _provider(self, configuration: CAConfiguration, root: CARoot | None = None) -> ICAProvider:
         """
         Return the provider for a configuration.
 
+        @param root: under which it must issue certificates; by default the active one.
         @raise InvalidRequest: there is none, or its settings are invalid.
         """
-        root, is_stored = self._active_root(), configuration.provider == self._require_configuration().provider
+        root, is_stored = root or self._active_root(), configuration.provider == self._require_configuration().provider
         return await self._providers.create(configuration, root.root_cert if root else "", is_stored=is_stored)
 
     # ---- changes ----
@@ -226,21 +242,33 @@ class CertificateAuthority(Service):
     def _propose_change(self, request: CARequest) -> Deferred[object]:
         return self._propose(encode_command(Command.CONNECT_CA, request), request)
 
-    async def _write_roots(self, roots: tuple[CARoot, ...], configuration: CAConfiguration) -> None:
-        present = self._require_configuration()
-        await self._propose_change(
-            CARequest(
-                op="set-roots-config",
-                index=self._store.tables.index(ROOTS),
-                roots=roots,
-                config=replace(configuration, modify_index=present.modify_index),
+    async def _activate(self, root: CARoot, configuration: CAConfiguration, present: CAConfiguration) -> None:
+        """
+        Store the active root and the configuration, as far as they are new.
+
+        @raise Unavailable: the stored configuration is not C{present} any more: another leader has changed it while
+            this one waited for a provider.
+        """
+        if self._require_configuration() != present:
+            raise Unavailable("the configuration of the CA was changed in the meantime")
+        if root != self._active_root():
+            await self._propose_change(
+                CARequest(
+                    op="set-roots-config",
+                    index=self._store.tables.index(ROOTS),
+                    roots=root_records.with_active(self._roots(), root, self._now()),
+                    config=replace(configuration, modify_index=present.modify_index),
+                )
             )
-        )
+        elif not _has_same_settings(configuration, present):
+            await self._propose_change(CARequest(op="set-config", config=configuration))
+        self._maintain_provider()
 
     def configure(self, requested: CAConfiguration) -> Deferred[None]:
         return self._changing.run(self._configure, requested)
 
     async def _configure(self, requested: CAConfiguration) -> None:
+        requested = replace(requested, config=with_api_names(requested.provider, requested.config))
         try:
             await self._initialize()
         except (InvalidRequest, Unavailable):
@@ -256,49 +284,47 @@ class CertificateAuthority(Service):
         requested = replace(requested, cluster_id=present.cluster_id, state=state, create_index=0, modify_index=0)
         provider = await self._provider(requested)
         requested = replace(requested, state=provider_state(requested))
-        if await self._switch_provider(provider, requested, present, active):
-            self._log.info("The certificate authority has a new root")
+        try:
+            await self._switch_provider(provider, requested, present, active)
+        except TxconsulError:
+            if isinstance(provider, VerifiedExternalCA):  # it may have replaced the present intermediate certificate
+                self._check_within(0)
+            raise
 
     async def _switch_provider(
         self, provider: ICAProvider, requested: CAConfiguration, present: CAConfiguration, active: CARoot | None
-    ) -> bool:
-        """
-        Switch to a new provider.
-
-        @return: whether its root certificate is a new one.
-        """
+    ) -> None:
+        """Switch to a new provider. If that has another root certificate, rotate the root."""
+        is_built_in, is_external = isinstance(provider, BuiltinCA), isinstance(provider, VerifiedExternalCA)
         try:
             root = await self._new_root(provider, requested)
         except InvalidRequest as error:
             # A plugin may fail although the key of the new configuration is the active one, which must stay.
-            if requested.provider != present.provider or isinstance(provider, BuiltinCA):
+            if is_built_in or (requested.provider != present.provider and not is_external):
                 await self._forget(requested)
             raise InvalidRequest(f"error generating CA root certificate: {error}") from None
         # The built-in CA has its private key in the state, where it must not stay when a plugin takes the key over.
-        leaves_built_in = present.provider == "consul" and not isinstance(provider, BuiltinCA)
+        leaves_built_in = present.provider == "consul" and not is_built_in
         if active is not None and active.id == root.id:
-            self._require_unchanged(present)
-            await self._propose_change(CARequest(op="set-config", config=requested))
+            root = replace(active, root_cert=root.root_cert) if is_external else active
+            root = await self._with_signer(root, requested, renew=changes_key(requested.config, present.config))
+            await self._activate(root, requested, present)
             if leaves_built_in:
                 await self._forget(present)
-            return False
+            return
         # Two roots of one key, such as a renewed certificate, may share their data.
         has_new_key = active is None or _public_key(active) != _public_key(root)
         try:
             if active is not None and not requested.force_without_cross_signing:
                 root = replace(root, intermediate_certs=(await self._cross_sign(present, root),))
-            self._require_unchanged(present)
-            now = pack_time(int(self._now() * SECOND))
-            others = [other for other in self._roots() if other.id != root.id]
-            before = [replace(other, active=False, rotated_out_at=now) if other.active else other for other in others]
-            await self._write_roots((*before, root), requested)
-        except InvalidRequest:
-            if has_new_key or isinstance(provider, BuiltinCA):
+            await self._activate(await self._with_signer(root, requested), requested, present)
+        except (InvalidRequest, CAUnavailable):
+            if is_built_in or (has_new_key and not is_external):
                 await self._forget(requested)
             raise
-        if active is not None and (has_new_key or leaves_built_in or isinstance(provider, BuiltinCA)):
+        self._log.info("The certificate authority has a new root")
+        if active is not None and (has_new_key or leaves_built_in or is_built_in):
             await self._forget(present)
-        return True
 
     async def _new_root(self, provider: ICAProvider, configuration: CAConfiguration) -> CARoot:
         return root_record(await provider.root(), configuration.provider, configuration.cluster_id)
@@ -307,47 +333,73 @@ class CertificateAuthority(Service):
         """Have a new root signed by the present provider."""
         try:
             pem: str = await (await self._provider(present)).cross_sign(read_certificate(root.root_cert))
-        except (InvalidRequest, PluginTimedOut) as error:
+        except (InvalidRequest, CAUnavailable, PluginTimedOut) as error:
             raise InvalidRequest(
                 f"error having the old CA cross-sign the new root: {error} (ForceWithoutCrossSigning skips this)"
             ) from None
         return pem
 
-    def _require_unchanged(self, configuration: CAConfiguration) -> None:
-        """@raise Unavailable: another leader has changed the configuration while this one waited for a provider."""
-        if self._require_configuration() != configuration:
-            raise Unavailable("the configuration of the CA was changed in the meantime")
-
     async def _forget(self, configuration: CAConfiguration) -> None:
         """Let the provider of an unused configuration delete its data. Nothing depends on that, so it may fail."""
         try:
-            await (await self._provider(configuration)).forget()
+            provider, active = await self._provider(configuration), self._active_root()
+            if isinstance(provider, VerifiedExternalCA):
+                pem = await current_intermediate(provider)
+                if not pem or active is None or read_certificate(pem) == root_records.intermediate_of(active):
+                    return  # it has nothing, or the present configuration uses its data
+            await provider.forget()
         except TxconsulError as error:
             self._log.warn("Cannot delete the data of an unused CA provider: {error}", error=error)
 
-    def _prune_roots(self) -> None:
-        self._timer = None
-        self._changing.run(self._remove_old_roots).addBoth(self._prune_done)
-
-    def _prune_done(self, result: object) -> None:
-        if isinstance(result, Failure) and self.running:
-            self._log.warn("Cannot remove old root certificates: {error}", error=result.getErrorMessage())
-        self._schedule(PRUNE_RETRY_SECONDS if isinstance(result, Failure) else PRUNE_SECONDS, self._prune_roots)
-
     async def _remove_old_roots(self) -> None:
         """Remove old roots when all of their leaf certificates have expired."""
-        lifetime = AuthoritySettings.read(self._require_configuration().config).leaf_cert_ttl
-        oldest = int(self._now() * SECOND) - 2 * lifetime
-        roots = self._roots()
-        remaining = tuple(
-            root
-            for root in roots
-            if root.active or root.rotated_out_at == NO_TIME or unpack_time(root.rotated_out_at) > oldest
-        )
-        if len(remaining) < len(roots):
+        lifetime = AuthoritySettings.read(self._require_configuration().config).leaf_cert_ttl / SECOND
+        remaining = root_records.without_old(self._roots(), self._now() - 2 * lifetime)
+        if len(remaining) < len(self._roots()):
             await self._propose_change(
                 CARequest(op="set-roots", index=self._store.tables.index(ROOTS), roots=remaining)
             )
+
+    # ---- the intermediate certificate ----
+
+    async def _update_intermediate(self) -> None:
+        """Renew the intermediate certificate of an external provider, and follow changes that others made there."""
+        configuration, active = self._require_configuration(), self._active_root()
+        provider = await self._provider(configuration)
+        if active is None or not isinstance(provider, VerifiedExternalCA):
+            return
+        root = await self._new_root(provider, configuration)
+        if root.id == active.id:
+            root = replace(active, root_cert=root.root_cert)
+        root = await self._with_signer(root, configuration)
+        if root_records.is_due(root, self._now()):
+            root = await self._with_signer(root, configuration, renew=True)
+        await self._activate(root, configuration, configuration)
+        if root.id != active.id:
+            self._log.warn("The root was replaced at the CA provider. The new one is active, without cross-signing")
+
+    async def _with_signer(self, root: CARoot, configuration: CAConfiguration, *, renew: bool = False) -> CARoot:
+        """Return the record of a root, with the key that signs leaf certificates in the primary datacenter."""
+        provider = await self._provider(configuration, root)
+        if not isinstance(provider, VerifiedExternalCA):
+            own = root_record(root.root_cert, configuration.provider, configuration.cluster_id)
+            return replace(root, signing_key_id=own.signing_key_id)
+        return await self._with_intermediate(provider, root, partial(self._sign_intermediate, provider), renew=renew)
+
+    async def _with_intermediate(
+        self, provider: ICAProvider, root: CARoot, ask: Callable[[str], Awaitable[str]], *, renew: bool
+    ) -> CARoot:
+        """
+        Return the record of a root, with the intermediate certificate of a provider.
+
+        @param ask: has a new certificate signed.
+        @param renew: get a new one even if the provider has a usable one.
+        """
+        pem = await current_intermediate(provider)
+        if renew or not root_records.can_sign_under(root, pem, self._now()):
+            pem = await provider.renew(root.root_cert, ask)
+            self._log.info("The certificate authority has a new intermediate certificate")
+        return root_records.with_intermediate(root, pem, self._now())
 
     # ---- signing ----
 
@@ -370,21 +422,36 @@ class CertificateAuthority(Service):
 
     async def sign(self, subject: LeafSubject) -> IssuedCert:
         """Sign a leaf certificate, within the rate limit."""
-        await self._wait_for_rate_limit(AuthoritySettings.read(self._require_configuration().config).csr_max_per_second)
+        await self._rate_limit.wait(AuthoritySettings.read(self._require_configuration().config).csr_max_per_second)
         async with self._signing:
-            return await self._sign_leaf(subject)
+            root = self._active_root()
+            try:
+                pem = await self._sign_leaf(subject.request, subject.names)
+            except InvalidRequest:
+                # A change of the CA may have replaced the provider's key, or deleted it.
+                await self._changing.run(lambda: None)
+                if self._active_root() == root:
+                    raise
+                pem = await self._sign_leaf(subject.request, subject.names)
+            request = CALeafRequest(op="increment-index", datacenter=self._datacenter)
+            index = await self._propose(encode_command(Command.CONNECT_CA_LEAF, request, ignorable=True), request)
+        assert isinstance(index, int)
+        return leaf_signing.issued_certificate(pem, subject, index)
 
-    async def _sign_leaf(self, subject: LeafSubject) -> IssuedCert:
+    async def _sign_leaf(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
         configuration, root = self._require_configuration(), self._active_root()
         if root is None:
             raise NotInitialized()
-        self._check_not_expired("root", root.not_after)
-        pem = await (await self._provider(configuration)).sign(subject.request, subject.names)
-        pem = _with_intermediates(pem, root)
-        request = CALeafRequest(op="increment-index", datacenter=self._datacenter)
-        index = await self._propose(encode_command(Command.CONNECT_CA_LEAF, request, ignorable=True), request)
-        assert isinstance(index, int)
-        return _issued_certificate(pem, subject, index)
+        leaf_signing.check_not_expired(root, self._now())
+        provider, pem = await self._provider(configuration), ""
+        try:
+            pem = await provider.sign(request, names)
+        finally:
+            if isinstance(provider, VerifiedExternalCA) and not self._changing.locked:
+                signer = pem and authority_key_id(read_certificate(pem))
+                if signer != root.signing_key_id:  # others may have changed the certificates in its service
+                    self._check_within(RETRY_SECONDS)
+        return leaf_signing.with_chain(pem, root)
 
     async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
         """
@@ -395,39 +462,22 @@ class CertificateAuthority(Service):
         if root is None:
             raise NotInitialized()
         key, key_pem = await self._worker.run(signing.new_key, "ec", 256, self._entropy)
-        names = [x509.DNSName(name), x509.UniformResourceIdentifier(str(id))]
+        names = x509.SubjectAlternativeName([x509.DNSName(name), x509.UniformResourceIdentifier(str(id))])
         provider = await self._provider(configuration)
-        pem = await provider.vouch(key.public_key(), x509.SubjectAlternativeName(names))
-        return _with_intermediates(pem, root), key_pem
-
-    def _check_not_expired(self, kind: str, until: bytes) -> None:
-        """@raise InvalidRequest: the signing certificate has expired."""
-        if unpack_time(until) < self._now() * SECOND:
-            raise InvalidRequest(f"{kind} expired: certificate expired, expiration date: {format_time(until)}")
+        if isinstance(provider, VerifiedExternalCA):
+            request = await self._worker.run(signing.new_request, id, key, [name], ())
+            pem = await provider.sign(read_request(request), names)
+        else:
+            pem = await provider.vouch(key.public_key(), names)
+        return leaf_signing.with_chain(pem, root), key_pem
 
     async def sign_intermediate(self, csr: str) -> str:
         await self._wait_until_initialized()
-        request, names = read_intermediate_request(csr, self._trust_domain())
-        provider = await self._provider(self._require_configuration())
-        pem: str = await provider.sign_intermediate(request, names)
+        return await self._sign_intermediate(await self._provider(self._require_configuration()), csr)
+
+    async def _sign_intermediate(self, provider: ICAProvider, csr: str) -> str:
+        pem: str = await provider.sign_intermediate(*read_intermediate_request(csr, self._trust_domain()))
         return pem
-
-    async def _wait_for_rate_limit(self, rate: float) -> None:
-        """
-        Wait for the signing rate limit.
-
-        @param rate: certificates per second; 0 for no limit.
-        @raise SigningTooOften: the wait would be too long.
-        """
-        if rate <= 0:
-            return
-        now = self._clock.seconds()
-        turn = max(now, self._next_turn)
-        if turn > now + TURN_SECONDS_MAX:
-            raise SigningTooOften()
-        self._next_turn = turn + 1 / rate
-        if turn > now:
-            await deferLater(self._clock, turn - now)
 
 
 def _has_same_settings(first: CAConfiguration, second: CAConfiguration) -> bool:
@@ -436,35 +486,3 @@ def _has_same_settings(first: CAConfiguration, second: CAConfiguration) -> bool:
 
 def _public_key(root: CARoot) -> object:
     return read_certificate(root.root_cert).public_key()
-
-
-def _with_intermediates(pem: str, root: CARoot) -> str:
-    """Return a certificate with its intermediate certificates."""
-    for cert in root.intermediate_certs or ():
-        if cert.strip() not in pem:
-            pem += cert if cert.endswith("\n") else f"{cert}\n"
-    return pem
-
-
-def _issued_certificate(pem: str, subject: LeafSubject, index: int) -> IssuedCert:
-    """Return the description of a new certificate."""
-    certificate, id = read_certificate(pem), subject.id
-    uri = str(id)
-    if isinstance(id, ServiceID):
-        subject_fields = {"service": id.service, "service_uri": uri}
-    elif isinstance(id, AgentID):
-        subject_fields = {"agent": id.node, "agent_uri": uri}
-    elif isinstance(id, GatewayID):
-        subject_fields = {"kind": "mesh-gateway", "kind_uri": uri}
-    else:
-        subject_fields = {"server_uri": uri}
-    number = certificate.serial_number
-    return IssuedCert(
-        cert_pem=pem,
-        create_index=index,
-        modify_index=index,
-        serial_number=hex_text(number.to_bytes((number.bit_length() + 7) // 8, "big")),
-        valid_after=pack_time(nanoseconds(certificate.not_valid_before_utc)),
-        valid_before=pack_time(nanoseconds(certificate.not_valid_after_utc)),
-        **subject_fields,
-    )

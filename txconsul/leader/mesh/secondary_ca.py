@@ -19,25 +19,24 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
-from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, signing_key_id
-from txconsul.connect.intermediate_certificates import is_past_half_life
+from txconsul.connect.ca_settings import changes_key
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
-from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
+from txconsul.leader.mesh.root_records import is_due
 from txconsul.leader.proposals import Propose
 from txconsul.providers.builtin_ca import provider_state
+from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
 from txconsul.records.catalog.requests import DCSpecificRequest
-from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
-from txconsul.records.mesh.certificate_requests import CASignRequest, IssuedCert
+from txconsul.records.mesh.ca import CAConfiguration, CARoot
+from txconsul.records.mesh.certificate_requests import CASignRequest
 from txconsul.records.query import Context, QueryOptions
 
 if TYPE_CHECKING:
-    from txconsul.connect.leaf_signing_requests import LeafSubject
     from txconsul.state.store import Store
 
 #: How long the blocking query for the primary's roots may take, in seconds.
@@ -120,10 +119,12 @@ class SecondaryAuthority(CertificateAuthority):
             await self._use(self._require_configuration())
 
     async def _update_intermediate(self) -> None:
-        """Get an intermediate certificate for the primary's active root, if necessary."""
-        if self.running:
+        """Get an intermediate certificate for the primary's active root, if there is none or it is due."""
+        if self.running and self._primary_root is not None:
             await self._ensure_configuration()
             await self._use(self._require_configuration())
+            if (active := self._active_root()) is not None and is_due(active, self._now()):
+                await self._use(self._require_configuration(), renew=True)
 
     async def _use(self, requested: CAConfiguration, renew: bool = False) -> None:
         """
@@ -132,60 +133,31 @@ class SecondaryAuthority(CertificateAuthority):
         @param renew: get a new certificate even if the present one is still good.
         @raise TxconsulError: this failed; nothing has changed.
         """
-        primary_root = self._primary_root
+        primary_root, present = self._primary_root, self._require_configuration()
         if primary_root is None:
             raise InvalidRequest("primary datacenter does not have an active root CA for Connect")
         requested = replace(requested, cluster_id=primary_root.external_trust_domain, state=provider_state(requested))
-        provider = await self._provider(requested)
-        pem = provider.intermediate()
-        local_root = next((root for root in self._roots() if root.active and root.id == primary_root.id), None)
-        if local_root and pem and signing_key_id(read_certificate(pem)) == local_root.signing_key_id and not renew:
-            present = self._require_configuration()
-            if (requested.provider, requested.config) != (present.provider, present.config):
-                await self._propose_change(CARequest(op="set-config", config=requested))
-            return
-        pem = await provider.renew(primary_root.root_cert, self._request_signature)
-        known = (local_root or primary_root).intermediate_certs or ()
-        root = replace(
-            primary_root,
-            intermediate_certs=(*(certificate for certificate in known if self._is_valid(certificate)), pem),
-            signing_key_id=signing_key_id(read_certificate(pem)),
-        )
-        now = pack_time(int(self._now() * SECOND))
-        others = [other for other in self._roots() if other.id != root.id]
-        before = [replace(other, active=False, rotated_out_at=now) if other.active else other for other in others]
-        await self._write_roots((*before, root), requested)
-        self._log.info("Received an intermediate certificate from the primary datacenter")
+        root, active = primary_root, self._active_root()
+        if active is not None and active.id == primary_root.id:
+            root = replace(active, root_cert=primary_root.root_cert)
+        provider = await self._provider(requested, root)
+        root = await self._with_intermediate(provider, root, self._request_signature, renew=renew)
+        await self._activate(root, requested, present)
 
     async def _request_signature(self, csr: str) -> str:
         request = CASignRequest(csr=csr, datacenter=self._primary)
         return await call_method(self._ask, ca.sign_intermediate, request, Context(token=self._replication_token()))
 
-    def _is_valid(self, pem: str) -> bool:
-        return nanoseconds(read_certificate(pem).not_valid_after_utc) > self._now() * SECOND
-
     # ---- differences from the primary ----
 
     async def _switch_provider(
         self, provider: ICAProvider, requested: CAConfiguration, present: CAConfiguration, active: CARoot | None
-    ) -> bool:
+    ) -> None:
+        renew = isinstance(provider, VerifiedExternalCA) and changes_key(requested.config, present.config)
         try:
-            await self._use(requested)
+            await self._use(requested, renew)
         except TxconsulError as error:
             raise InvalidRequest(f"Error updating secondary datacenter CA config: {error}") from None
         with suppress(TxconsulError):  # the old provider may be missing or broken
-            if (await self._provider(present)).intermediate() != provider.intermediate():
+            if await current_intermediate(await self._provider(present)) != await current_intermediate(provider):
                 await self._forget(present)
-        return False
-
-    async def _remove_old_roots(self) -> None:
-        await super()._remove_old_roots()
-        pem = (await self._provider(self._require_configuration())).intermediate()
-        if pem and is_past_half_life(read_certificate(pem), self._now()):
-            await self._use(self._require_configuration(), renew=True)
-
-    async def sign(self, subject: LeafSubject) -> IssuedCert:
-        pem = (await self._provider(self._require_configuration())).intermediate()
-        if pem:
-            self._check_not_expired("intermediate", pack_time(nanoseconds(read_certificate(pem).not_valid_after_utc)))
-        return await super().sign(subject)

@@ -16,9 +16,10 @@ from txconsul.connect.certificate_parsing import extension, read_certificate, re
 from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
 from txconsul.errors import NoLeader
-from txconsul.interfaces import ICAProvider, ICAProviderFactory, INetwork
+from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork
 from txconsul.plugins import CA_PROVIDERS
 from txconsul.providers.ca_providers import CAPlugins, CAProviders
+from txconsul.providers.verified_ca import current_intermediate
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
 from txconsul.state.mesh.ca import ConnectCA
 from txconsul.state.store import Store
@@ -69,11 +70,13 @@ class CAProviderContract(PluginCase):
 
     @ivar config: a valid configuration.
     @ivar other_config: a valid one with another root certificate; None skips the test of rotations.
+    @ivar secondary_config: a valid one for another datacenter; None for C{config}.
     @ivar invalid_config: one that the plugin refuses; None skips that test.
     """
 
     config: Mapping[str, object] = {}
     other_config: Mapping[str, object] | None = None
+    secondary_config: Mapping[str, object] | None = None
     invalid_config: Mapping[str, object] | None = None
 
     def make_factory(self) -> ICAProviderFactory:
@@ -86,6 +89,11 @@ class CAProviderContract(PluginCase):
 
     async def _create_root(self, config: Mapping[str, object]) -> str:
         root: str = await (await self._primary.provider(config)).root()
+        provider = await self._primary.provider(config, root)
+        if IExternalCAProvider.providedBy(provider) and not await current_intermediate(provider):
+            await provider.renew(
+                root, lambda pem: provider.sign_intermediate(*read_intermediate_request(pem, _TRUST_DOMAIN))
+            )
         return root
 
     async def _sign(self, provider: ICAProvider, root: str) -> x509.Certificate:
@@ -139,8 +147,11 @@ class CAProviderContract(PluginCase):
         """A server that cannot write gets its own certificate."""
         root = await self._create_root(self.config)
         follower = await self._primary.provider(self.config, root, leads=False)
-        public = signing.new_key("ec", 256, os.urandom)[0].public_key()
-        self._verify_leaf(await follower.vouch(public, _names()), public, root)
+        if IExternalCAProvider.providedBy(follower):
+            await self._sign(follower, root)
+        else:
+            public = signing.new_key("ec", 256, os.urandom)[0].public_key()
+            self._verify_leaf(await follower.vouch(public, _names()), public, root)
 
     @advancing_time
     async def test_rotation(self) -> None:
@@ -162,6 +173,7 @@ class CAProviderContract(PluginCase):
         """Another datacenter signs with an intermediate certificate, which stays in use if a renewal fails."""
         root = await self._create_root(self.config)
         secondary = _Datacenter("dc2", self.make_factory, self.network)
+        config = self.config if self.secondary_config is None else self.secondary_config
 
         async def ask(pem: str) -> str:
             primary = await self._primary.provider(self.config, root)
@@ -171,15 +183,15 @@ class CAProviderContract(PluginCase):
         async def refuse(pem: str) -> str:
             raise NoLeader()
 
-        self.assertEqual((await secondary.provider(self.config)).intermediate(), "")
-        first = await (await secondary.provider(self.config)).renew(root, ask)
+        self.assertEqual(await current_intermediate(await secondary.provider(config)), "")
+        first = await (await secondary.provider(config)).renew(root, ask)
         with self.assertRaises(NoLeader):
-            await (await secondary.provider(self.config, root)).renew(root, refuse)
-        self.assertEqual((await secondary.provider(self.config, root)).intermediate(), first)
-        await self._sign(await secondary.provider(self.config, root), root)
-        second = await (await secondary.provider(self.config, root)).renew(root, ask)
+            await (await secondary.provider(config, root)).renew(root, refuse)
+        self.assertEqual(await current_intermediate(await secondary.provider(config, root)), first)
+        await self._sign(await secondary.provider(config, root), root)
+        second = await (await secondary.provider(config, root)).renew(root, ask)
         self.assertNotEqual(read_certificate(first).public_key(), read_certificate(second).public_key())
-        leaf = await self._sign(await secondary.provider(self.config, root), root)
+        leaf = await self._sign(await secondary.provider(config, root), root)
         leaf.verify_directly_issued_by(read_certificate(second))
 
 

@@ -1,0 +1,83 @@
+"""
+Changes of the list of root certificates, as pure functions. Times are seconds since 1970.
+
+The record of the active root also has the intermediate certificate that signs leaf certificates in this datacenter, if
+there is one. It is the last of C{intermediate_certs}, and C{signing_key_id} names its key.
+
+Source: the roots that Consul's leaders write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import lru_cache
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from msgspec.structs import replace
+
+from txconsul.connect.certificate_parsing import UNREADABLE, authority_key_id, read_certificate, signing_key_id, uris_of
+from txconsul.connect.intermediate_certificates import is_past_half_life
+from txconsul.connect.spiffe import AuthorityID, trust_domain
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.mesh.ca import CARoot
+from txconsul.records.raft.log import NO_TIME
+
+_read_certificate = lru_cache(4)(read_certificate)
+
+
+def with_active(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[CARoot, ...]:
+    """The roots with C{root} as the active one. It replaces a record with the same ID."""
+    moment = pack_time(int(now * SECOND))
+    others = [other for other in roots if other.id != root.id]
+    return (*[replace(other, active=False, rotated_out_at=moment) if other.active else other for other in others], root)
+
+
+def without_old(roots: Iterable[CARoot], oldest: float) -> tuple[CARoot, ...]:
+    """The roots without those that were replaced before a time."""
+    return tuple(
+        root
+        for root in roots
+        if root.active or root.rotated_out_at == NO_TIME or unpack_time(root.rotated_out_at) > oldest * SECOND
+    )
+
+
+def intermediate_of(root: CARoot) -> x509.Certificate | None:
+    """The intermediate certificate that signs leaf certificates; None if the root signs them itself."""
+    if not root.intermediate_certs or root.signing_key_id == signing_key_id(_read_certificate(root.root_cert)):
+        return None
+    return _read_certificate(root.intermediate_certs[-1])
+
+
+def is_due(root: CARoot, now: float) -> bool:
+    """Whether the intermediate certificate must be renewed."""
+    certificate = intermediate_of(root)
+    return certificate is not None and is_past_half_life(certificate, now)
+
+
+def with_intermediate(root: CARoot, pem: str, now: float) -> CARoot:
+    """The record with an intermediate certificate that signs from now on, and without the expired ones."""
+    certificate = read_certificate(pem)
+    if certificate == intermediate_of(root):
+        return root
+    known = [(other, read_certificate(other)) for other in root.intermediate_certs or ()]
+    kept = [other for other, parsed in known if parsed != certificate and parsed.not_valid_after_utc.timestamp() > now]
+    return replace(root, intermediate_certs=(*kept, pem), signing_key_id=signing_key_id(certificate))
+
+
+def can_sign_under(root: CARoot, pem: str, now: float) -> bool:
+    """Whether a provider's intermediate certificate is valid, and was made for this root and this cluster."""
+    if not pem:
+        return False
+    certificate, issuer = read_certificate(pem), read_certificate(root.root_cert)
+    if certificate == issuer or certificate.not_valid_after_utc.timestamp() <= now:
+        return False
+    if certificate == intermediate_of(root):
+        return True
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (InvalidSignature, *UNREADABLE):
+        return False
+    own = str(AuthorityID(trust_domain(root.external_trust_domain)))
+    return authority_key_id(certificate) == signing_key_id(issuer) and own in uris_of(certificate)

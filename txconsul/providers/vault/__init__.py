@@ -1,0 +1,1 @@
+"""HashiCorp Vault as the certificate authority of the mesh."""

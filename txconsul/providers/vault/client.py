@@ -1,0 +1,206 @@
+"""
+Sends requests to Vault's HTTP API. Errors name the address and the cause, and contain no secret.
+
+Source: Vault's documentation of its HTTP API.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import TypeVar
+from urllib.parse import SplitResult, quote, urlsplit
+
+import msgspec
+from twisted.internet.defer import Deferred
+from twisted.internet.defer import TimeoutError as DeferredTimeout
+
+from txconsul.errors import InvalidRequest, PeerMisbehaved
+from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
+from txconsul.net.http.client import HTTPClient
+from txconsul.net.http.http1 import Response
+from txconsul.net.tls.certificates import TLSUnusable, identity
+from txconsul.providers.ca_context import CAContext, CAUnavailable
+from txconsul.providers.vault.settings import ConnectionSettings
+
+T = TypeVar("T")
+
+#: Seconds for a request, including redirects.
+REQUEST_SECONDS = 10.0
+#: After a request without a response, others fail at once for this many seconds. So they do not pile up.
+PAUSE_SECONDS = 1.0
+#: A connection that was unused for longer is not used again, as a firewall may have dropped it.
+IDLE_SECONDS_MAX = 30.0
+#: Seconds after which the files for TLS are read again.
+TLS_FILES_SECONDS = 60.0
+#: The largest response that is accepted.
+RESPONSE_BYTES_MAX = 1 << 20
+#: So much of Vault's error message is passed on.
+_MESSAGE_CHARACTERS_MAX = 300
+
+
+class VaultRefused(InvalidRequest):
+    """
+    Vault responded with an error.
+
+    @ivar code: the HTTP status of its response.
+    """
+
+    def __init__(self, text: str, code: int) -> None:
+        super().__init__(text)
+        self.code = code
+
+
+class _Errors(msgspec.Struct):
+    errors: list[str]
+
+
+def decode(kind: type[T], body: bytes, path: str) -> T:
+    """Decode the response to the request for a path. @raise InvalidRequest: it has another form."""
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise InvalidRequest(f"the response to {path} is not one of Vault: {error}") from None
+
+
+class VaultClient:
+    """Requests may overlap; each has its own connection."""
+
+    def __init__(self, settings: ConnectionSettings, context: CAContext) -> None:
+        self._settings = settings
+        self._network = context.network
+        self._clock = context.network.clock
+        self._worker = context.worker
+        self._environment = context.environment
+        url = urlsplit(settings.address)
+        self._label = f"Vault at {url.scheme}://{url.netloc.rpartition('@')[2]}"
+        self._tls = TLSOptions(OutgoingTLS(), settings.server_name, settings.verify)
+        self._tls_until = float("-inf") if url.scheme == "https" else float("inf")
+        self._paused_until = float("-inf")
+        #: Unused connections, each with the time of its last use; None while none are kept.
+        self._idle: list[tuple[HTTPClient, float]] | None = None
+
+    @property
+    def keeps_connections(self) -> bool:
+        """Whether L{keeping_connections} is in effect."""
+        return self._idle is not None
+
+    @contextmanager
+    def keeping_connections(self) -> Iterator[None]:
+        """Within this block, connections are reused. Otherwise each is closed after its request."""
+        idle: list[tuple[HTTPClient, float]] = []
+        self._idle = idle
+        try:
+            yield
+        finally:
+            if self._idle is idle:
+                self._idle = None
+            for connection, _ in idle:
+                connection.close()
+
+    async def request(
+        self,
+        method: str,
+        path: str,
+        document: Mapping[str, object] | None = None,
+        *,
+        namespace: str,
+        token: str = "",
+        secrets: Iterable[str] = (),
+        seconds: float = REQUEST_SECONDS,
+    ) -> bytes:
+        """
+        Send a request, and return the body of the response.
+
+        @param path: after C{/v1/}.
+        @param secrets: what the document has that no error may show.
+        @raise CAUnavailable: Vault is sealed, overloaded or not reachable.
+        @raise VaultRefused: it responded with another error.
+        """
+        if self._clock.seconds() < self._paused_until:
+            raise CAUnavailable(f"{self._label} does not respond")
+        headers = {"X-Vault-Token": token, "X-Vault-Namespace": namespace}
+        body = b"" if document is None else json.dumps(document).encode()
+        sending = Deferred.fromCoroutine(self._send(method, path, headers, body))
+        try:
+            response = await sending.addTimeout(seconds, self._clock)
+        except DeferredTimeout:
+            self._paused_until = self._clock.seconds() + PAUSE_SECONDS
+            raise CAUnavailable(f"{self._label} did not respond within {seconds:g} s") from None
+        except (CannotDial, PeerMisbehaved, ValueError) as error:
+            raise CAUnavailable(f"cannot reach {self._label}: {error}") from None
+        if response.body_size > RESPONSE_BYTES_MAX:
+            raise InvalidRequest(f"the response of {self._label} has more than {RESPONSE_BYTES_MAX} bytes")
+        if 200 <= response.status <= 299:
+            return response.body
+        message = _message(response, (token, *secrets))
+        if response.status == 503 and "sealed" in message:
+            raise CAUnavailable(f"{self._label} is sealed")
+        if response.status in (412, 429, 502, 503, 504):
+            raise CAUnavailable(f"{self._label} is not available: {message}")
+        raise VaultRefused(f"{self._label} refused {method} {path}: {message}", response.status)
+
+    async def _send(self, method: str, path: str, headers: Mapping[str, str], body: bytes) -> Response:
+        connection = self._take_idle() or await self._new_connection()
+        url = f"{self._settings.address}/v1/{quote(path)}"
+        try:
+            response = await connection.request(
+                url, method, {name: (value,) for name, value in headers.items() if value}, body
+            )
+        except BaseException:
+            connection.close()
+            raise
+        if self._idle is None:
+            connection.close()
+        else:
+            self._idle.append((connection, self._clock.seconds()))
+        return response
+
+    def _take_idle(self) -> HTTPClient | None:
+        oldest = self._clock.seconds() - IDLE_SECONDS_MAX
+        while self._idle and self._idle[0][1] < oldest:
+            self._idle.pop(0)[0].close()
+        return self._idle.pop()[0] if self._idle else None
+
+    async def _new_connection(self) -> HTTPClient:
+        if self._clock.seconds() >= self._tls_until:
+            self._tls = await self._worker.run(_load_tls, self._settings)
+            self._tls_until = self._clock.seconds() + TLS_FILES_SECONDS
+        return HTTPClient(
+            self._network,
+            self._tls,
+            self._environment,
+            _keeps_scheme,
+            timeout=REQUEST_SECONDS,
+            body_size_max=RESPONSE_BYTES_MAX,
+            # Vault's agent and proxy may require the second one.
+            defaults={"Content-Type": "application/json", "X-Vault-Request": "true"},
+        )
+
+
+def _keeps_scheme(before: SplitResult, after: SplitResult) -> bool:
+    """A standby server redirects to the active one, which gets the token, too."""
+    return before.scheme == after.scheme
+
+
+def _load_tls(settings: ConnectionSettings) -> TLSOptions:
+    """Read the files for TLS. This blocks."""
+    try:
+        tls = OutgoingTLS(identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path))
+    except TLSUnusable as error:
+        raise InvalidRequest(f"cannot use TLS with Vault: {error}") from None
+    tls.client(settings.verify, ())  # reads the system's authorities
+    return TLSOptions(tls, settings.server_name, settings.verify)
+
+
+def _message(response: Response, secrets: Iterable[str]) -> str:
+    """Vault's error message on one line. The body of another server's response is not shown."""
+    try:
+        message = "; ".join(decode(_Errors, response.body, "").errors)
+    except InvalidRequest:
+        message = ""
+    for secret in filter(None, secrets):
+        message = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", "[hidden]", message)
+    return f"{' '.join(message.split())[:_MESSAGE_CHARACTERS_MAX]} (status {response.status})".strip()
