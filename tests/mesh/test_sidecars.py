@@ -85,6 +85,108 @@ class TrafficTests(MeshTestCase):
         self.assertEqual([request.headers.get(name) for name in ("x-a", "x-b", "x-c")], ["1", "2", None])
 
 
+class ManualTests(MeshTestCase):
+    """The examples of docs/mesh."""
+
+    def test_routeAndSplit(self) -> None:
+        """A path leads to another service, and both versions get the other requests."""
+        cluster = self.cluster
+        cluster.write(*examples("traffic.md", "Route and split").entries())
+        cluster.allow("web", "*")
+        admin = cluster.service("admin")
+        for version in ("v1", "v2"):
+            cluster.service("api", ID=f"api-{version}", Meta={"version": version})
+        web = cluster.service("web", upstreams=["api"])
+        upstream = web.upstreams["api"]
+        self.assertEventually(lambda: upstream.get("/admin/users").application, "admin")
+        self.assertEqual({request.path for request in admin.application.requests}, {"/users"})
+        for version in ("v1", "v2"):
+            self.assertEventually(lambda: upstream.get("/").application, f"api-{version}")
+        splits = [{"Weight": 0, "ServiceSubset": "v1"}, {"Weight": 100, "ServiceSubset": "v2"}]
+        cluster.write(Kind="service-splitter", Name="api", Splits=splits)
+        self.assertEventually(lambda: {upstream.get("/").application for _ in range(10)}, {"api-v2"})
+
+    def test_failover(self) -> None:
+        """Connections go to the standby while the only instance has a warning."""
+        cluster = self.cluster
+        cluster.write(*examples("traffic.md", "Fail over").entries())
+        cluster.allow("web", "*")
+        db = cluster.service("db")
+        cluster.service("db-standby")
+        upstream = cluster.service("web", upstreams=["db"]).upstreams["db"]
+        for status, reply in (("passing", b"db: hello"), ("warning", b"db-standby: hello"), ("passing", b"db: hello")):
+            db.set_health(status)
+            self.assertEventually(upstream.send, reply)
+
+    def test_intentionsAndSettings(self) -> None:
+        """Permissions decide each request. Large headers pass both proxies, and the log names a misspelled key."""
+        cluster = self.cluster
+        cluster.write(
+            *examples("envoy.md", "Settings").entries(), *examples("intentions.md", "Paths and methods").entries()
+        )
+        cluster.service("api", proxy={"Config": {"local_timeout_ms": 1}})
+        upstream = cluster.service("web", upstreams=["api"]).upstreams["api"]
+        self.assertEventually(lambda: upstream.get("/v1/items").application, "api")
+        for method, path in (("GET", "/v1/admin"), ("GET", "/v1/x/../admin"), ("POST", "/v1/items"), ("GET", "/")):
+            self.assertEqual(upstream.request(method, path).status, 403, (method, path))
+        statuses = [upstream.get("/v1/items", dict.fromkeys(names, "x" * 35_000)).status for names in ("ab", "abc")]
+        self.assertEqual(statuses, [200, 431])
+        self.assertEventuallyIn("Config.local_timeout_ms is not supported", lambda: cluster.agent.log)
+
+    def test_terminatingGateway(self) -> None:
+        """It speaks HTTP/2 to the service, and applies its intentions."""
+        cluster = self.cluster
+        cluster.write(*examples("gateways.md", "Terminating gateway").entries())
+        permission = {"Action": "allow", "HTTP": {"PathExact": "/"}}
+        cluster.write(Kind="service-intentions", Name="billing", Sources=[{"Name": "web", "Permissions": [permission]}])
+        billing = cluster.external_service("billing")
+        config = {"connect_timeout_ms": 60_000, "envoy_gateway_remote_tcp_enable_keepalive": True}
+        cluster.gateway("terminating-gateway", "out", Proxy={"Config": config})
+        upstream = cluster.service("web", upstreams=["billing"]).upstreams["billing"]
+        self.assertEventually(lambda: upstream.get("/").application, "billing")
+        self.assertEqual(upstream.get("/other").status, 403)
+        self.assertEqual({request.protocol for request in billing.requests}, {"http2"})
+
+
+class CertificateTests(MeshTestCase):
+    """Certificates go by SDS."""
+
+    def test_rootRotation(self) -> None:
+        """Both sidecars get new roots and certificates without a new listener or cluster. A connection stays open."""
+        cluster = self.new_cluster(client=None)
+        cluster.allow("web", "db")
+        db, web = cluster.service("db"), cluster.service("web", upstreams=["db"])
+        upstream, envoys = web.upstreams["db"], (db.envoy, web.envoy)
+        self.assertEventually(upstream.send, b"db: hello")
+
+        def serials(kind: str) -> set[str]:
+            contexts = [context for envoy in envoys for context in envoy.admin.get("/certs").json()["certificates"]]
+            return {certificate["serial_number"] for context in contexts for certificate in context.get(kind, ())}
+
+        def changes() -> list[dict[str, int]]:
+            return [envoy.stats(r"_manager\.(listener|cluster)_(modified|removed)$") for envoy in envoys]
+
+        with upstream.connect() as connection:
+            connection.sendall(b"before")
+            self.assertEqual(connection.recv(100), b"db: before")
+            old_leaves, old_changes = serials("cert_chain"), changes()
+            self.assertEqual(len(old_leaves), 2)
+            new_key = {"Provider": "consul", "Config": {"PrivateKeyType": "ec", "PrivateKeyBits": 384}}
+            cluster.agent.call("PUT", "/v1/connect/ca/configuration", new_key)
+
+            def old_leaves_in_use() -> set[str]:
+                for service in (db, web):  # otherwise the agent spreads the renewals over half a minute
+                    cluster.agent.call("GET", f"/v1/agent/connect/ca/leaf/{service.id}", token=service.token)
+                    self.assertEqual(upstream.send(), b"db: hello")
+                return serials("cert_chain") & old_leaves
+
+            self.assertEventually(old_leaves_in_use, set())
+            connection.sendall(b"after")
+            self.assertEqual(connection.recv(100), b"db: after")
+        self.assertEqual(upstream.send(), b"db: hello")
+        self.assertEqual(changes(), old_changes)
+
+
 class FailureTests(MeshTestCase):
     """New intentions take effect, whatever else is wrong."""
 

@@ -1,0 +1,78 @@
+"""Proxies share their queries, an update repeats only what a change touches, and a stream leaves nothing behind."""
+
+from __future__ import annotations
+
+import gc
+from typing import Any
+from weakref import ref
+
+from tests.agent.test_proxy_failures import MeshTestCase
+from txconsul.agent.mesh import upstreams
+from txconsul.agent.mesh.queries import Queries, SharedWatch
+from txconsul.agent.mesh.xds_stream import XDSStream
+from txconsul.xds.envoy_protobuf import ENDPOINT
+from txconsul.xds.output import Output
+
+
+class SharedWorkTests(MeshTestCase):
+    """A sidecar with the upstreams C{db} and C{api}."""
+
+    def setUp(self) -> None:
+        """Register it."""
+        self.start()
+        self.sidecar("db", "api")
+
+    def record(self, class_: Any) -> list[Any]:
+        """Return a list that gets a weak reference to each new instance of a class."""
+        made: list[Any] = []
+        initialize = class_.__init__
+
+        def record(instance: Any, *arguments: Any) -> None:
+            made.append(ref(instance))
+            initialize(instance, *arguments)
+
+        self.patch(class_, "__init__", record)
+        return made
+
+    def add_instance(self, service: str) -> None:
+        """Register an instance at C{10.1.0.1}."""
+        fields = {"Service": service, "Port": 1, "Connect": {"Native": True}}
+        self.ask("PUT", "catalog/register", {"Node": "n", "Address": "10.1.0.1", "Service": fields})
+        self.cluster.advance(1)
+
+    def test_sharedQueries(self) -> None:
+        """A second stream with the same token starts no query, and gets changes after the first has ended."""
+        watches = self.record(SharedWatch)
+        _, first = self.connect()
+        count = len(watches)
+        second, _ = self.connect()
+        self.assertEqual(len(watches), count)
+        first.ended.addErrback(lambda _: None).cancel()
+        self.add_instance("db")
+        self.assertIn("10.1.0.1", str(second.has[ENDPOINT]))
+
+    def test_oneUpstream(self) -> None:
+        """A new instance makes the proxy look at its upstream again, and at no other."""
+        self.connect()
+        resolved: list[str] = []
+        resolve = upstreams.resolve_target
+
+        def record(queries: Queries, target: Any, trust_domain: str) -> Any:
+            resolved.append(target.service)
+            return resolve(queries, target, trust_domain)
+
+        self.patch(upstreams, "resolve_target", record)
+        self.add_instance("db")
+        self.assertEqual({*resolved}, {"db"})
+
+    def test_noCycles(self) -> None:
+        """All of a stream is freed, also if it has lived long enough to be frozen for the garbage collector."""
+        made = [self.record(class_) for class_ in (XDSStream, Queries, SharedWatch, Output)]
+        self.connect()
+        self.add_instance("db")
+        gc.freeze()
+        self.addCleanup(gc.unfreeze)
+        self.disconnect()
+        gc.collect()
+        self.assertTrue(all(made))
+        self.assertEqual([alive for references in made for reference in references if (alive := reference())], [])
