@@ -57,7 +57,8 @@ def wire_names() -> list[str]:
     found = {f"method {method.wire or method.name}" for method in METHODS}
     found |= {f"{what} {one.value}: {one.name}" for what, numbers in NUMBERS.items() for one in numbers}
     for record in _records():
-        if record.__module__.startswith("txconsul."):
+        # The snapshots of proxies are never sent or stored.
+        if record.__module__.startswith("txconsul.") and not record.__module__.startswith("txconsul.xds."):
             fields = sorted(field.encode_name for field in msgspec.structs.fields(record))
             found.add(f"record {record.__name__}: {' '.join(fields)}")
     return sorted(found)
