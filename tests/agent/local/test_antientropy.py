@@ -123,7 +123,7 @@ class RepairTests(SynchronousTestCase):
 
     def test_batches(self) -> None:
         """
-        The first request also registers the node. Many requests for services with their checks follow, then the rest.
+        The first request also registers the node. Many requests for services with their checks follow at once.
         """
         local = LocalState(0.0, False, Random(1))
         for number in range(REPAIRS_AT_ONCE + 2):
@@ -135,9 +135,9 @@ class RepairTests(SynchronousTestCase):
             batches.append([(one.request.service, one.request.checks, one.request.skip_node_update) for one in batch])
             for one in batch:
                 one.done(0.0)
-        self.assertEqual([len(batch) for batch in batches], [1, REPAIRS_AT_ONCE, 1, 1])
+        self.assertEqual([len(batch) for batch in batches], [1, REPAIRS_AT_ONCE, 2])
         self.assertEqual([skipped for batch in batches for _, _, skipped in batch], [False] + [True] * 66)
-        self.assertEqual([check.check_id for check in batches[1][0][1]], ["own"])
+        self.assertEqual([check.check_id for check in batches[1][1][1]], ["own"])
         self.assertEqual([check.check_id for check in batches[3][0][1]], ["node"])
         self.assertEqual(list(repairs(local, NODE)), [])
 

@@ -31,3 +31,15 @@ class OrderTests(SynchronousTestCase):
                     repair.done(0.0)
         self.assertEqual(sent, ["Synced service: service=first", "Synced service: service=late"])
         self.assertTrue(local.checks["of-late"].in_sync)
+
+    def test_nodeChecksFirst(self) -> None:
+        """No service is registered before the checks of its node, without which it would look healthy."""
+        local = LocalState(0.0, False, Random(1))
+        local.add_service(NodeService(id="web", service="web"))
+        local.add_check(HealthCheck(check_id="disk"), 0.0)
+        sent = []
+        for batch in repairs(local, NODE):
+            for repair in batch:
+                sent.append(describe(repair.request))
+                repair.done(0.0)
+        self.assertEqual(sent, ["Synced check: check=disk", "Synced service: service=web"])

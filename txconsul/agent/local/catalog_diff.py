@@ -7,7 +7,7 @@ Source: Consul's documentation of anti-entropy.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -188,9 +188,13 @@ def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None
     former_spellings = _remove_former_spellings(local, node, tokens.agent)
     while batch := list(islice(former_spellings, REPAIRS_AT_ONCE)):
         yield batch
-    # A service is registered before its checks, and the first request also registers the node.
+    # The node's checks come first, or its services would look healthy without them. A service is registered before
+    # its own checks. The first request also registers the node.
     services = local.services.copy()
-    for stage in (_service_repairs(local, node, tokens), _check_repairs(local, node, tokens, services)):
+    for stage in (
+        chain(_check_repairs(local, node, tokens, services, of_node=True), _service_repairs(local, node, tokens)),
+        _check_repairs(local, node, tokens, services, of_node=False),
+    ):
         size = REPAIRS_AT_ONCE if local.node_in_sync else 1
         while batch := list(islice(stage, size)):
             yield batch
@@ -250,11 +254,14 @@ def _checks_by_service(local: LocalState) -> dict[str, list[str]]:
 
 
 def _check_repairs(
-    local: LocalState, node: RegisterRequest, tokens: AgentTokens, services: Mapping[str, LocalService]
+    local: LocalState, node: RegisterRequest, tokens: AgentTokens, services: Mapping[str, LocalService], of_node: bool
 ) -> Iterator[Repair]:
-    """@param services: those that this round has sent. The checks of later ones wait for the next round."""
+    """
+    @param services: those that this round has sent. The checks of later ones wait for the next round.
+    @param of_node: whether to register the node's own checks, or to do everything else.
+    """
     for id, check in list(local.checks.items()):
-        if local.checks.get(id) is not check:
+        if local.checks.get(id) is not check or of_node != (not check.check.service_id and not check.deleted):
             continue
         owner = local.services.get(check.check.service_id)
         if not (check.deleted or owner is None or owner.in_sync or services.get(owner.service.id) is owner):
