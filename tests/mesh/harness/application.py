@@ -42,12 +42,13 @@ class Application:
         the body has at most 16 KiB.
     """
 
-    def __init__(self, name: str, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, name: str, tls: ssl.SSLContext | None = None, listener: socket.socket | None = None) -> None:
+        """@param listener: by default a new one, at a loopback address."""
         self.name = name
         self.requests: list[Request] = []
         self.respond: Callable[[Request], Response] = echo
         self._tls = tls
-        self._listener = socket.create_server((own_address()[0], 0))
+        self._listener = listener or socket.create_server((own_address()[0], 0))
         self._connections: list[socket.socket] = []
         self.address = Address(*self._listener.getsockname())
         self._accepting = threading.Thread(target=self._accept, daemon=True)

@@ -6,6 +6,7 @@ import http.client
 import socket
 import ssl
 from collections.abc import Mapping
+from itertools import count
 from typing import Any, NamedTuple
 
 from h2.config import H2Configuration
@@ -15,6 +16,9 @@ from h2.events import DataReceived, ResponseReceived, StreamEnded, StreamReset, 
 from tests.mesh.harness.messages import GRPC, Response, grpc_frame, header_map
 from tests.real.process import own_address
 from tests.waiting import DEADLINE_SECONDS, may_block
+
+#: They are below the ports that the system chooses, so none is that of an earlier address.
+_FURTHER_PORTS = count(24000)
 
 
 class Address(NamedTuple):
@@ -76,8 +80,10 @@ class Address(NamedTuple):
             return (_http2 if http2 else _http1)(connection, method, path, headers, body)
 
 
-def new_address() -> Address:
-    """An address at which nothing listens, and that nothing else will use."""
+def new_address(host: str = "") -> Address:
+    """An address at which nothing listens, and that nothing else will use. @param host: that of an earlier one."""
+    if host:
+        return Address(host, next(_FURTHER_PORTS))
     return Address(*own_address())
 
 

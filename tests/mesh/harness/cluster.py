@@ -73,12 +73,14 @@ class Cluster:
         client: Mapping[str, Any] | None = {},
         primary: Cluster | None = None,
         program: Sequence[str] = COMMAND,
+        client_program: Sequence[str] = (),
     ) -> None:
         """
         @param server: changes of the server's configuration; see L{merged}.
         @param client: the same for the client agent; None for no client agent.
         @param primary: the primary datacenter, which this one joins.
         @param program: of the agents, such as the path of Consul in a list.
+        @param client_program: another one for the client agent.
         """
         self.datacenter = datacenter
         self.primary = primary
@@ -86,13 +88,13 @@ class Cluster:
         self.envoys: list[Envoy] = []
         self.applications: list[Application] = []
         self.processes: dict[str, Process] = {}
-        self._startup = server, client, program
+        self._startup = server, client, program, client_program or program
 
     # ---- the agents ----
 
     def start(self) -> None:
         """Start the agents, and wait until they serve the mesh."""
-        server, client, program = self._startup
+        server, client, program, client_program = self._startup
         common = {"primary_datacenter": (self.primary or self).datacenter}
         keys = {**common, "server": True, "bootstrap_expect": 1, "performance": {"raft_multiplier": 1}}
         if self.primary is None:
@@ -105,7 +107,7 @@ class Cluster:
             identity = {"NodeName": f"{self.datacenter}-client", "Datacenter": self.datacenter}
             token = self.server.call("PUT", "/v1/acl/token", {"NodeIdentities": [identity], "Local": True})
             keys = {**common, "retry_join": [self.server.host], "acl": {"tokens": {"agent": token["SecretID"]}}}
-            self._start_agent("client", merged(keys, client), program)
+            self._start_agent("client", merged(keys, client), client_program)
         self.agent = self.agents[-1]
         self._initial = self._objects()
 
@@ -282,6 +284,7 @@ class Cluster:
         options: Sequence[str] = (),
         env: Mapping[str, str] = {},
         may_reject: Iterable[str] = (),
+        admin: Address | None = None,
         wait: bool = True,
     ) -> Envoy:
         """
@@ -291,8 +294,9 @@ class Cluster:
         @param may_reject: see L{Envoy}.
         @param wait: until it has its first configuration.
         """
-        admin = new_address()
-        own = (f"-admin-bind={admin}", f"-envoy-binary={envoy_program()}")
+        admin = admin or new_address()
+        # The deprecated labels would cost a quarter of Envoy's start.
+        own = (f"-admin-bind={admin}", f"-envoy-binary={envoy_program()}", "-omit-deprecated-tags")
         arguments = (*COMMAND, "connect", "envoy", *own, *flags, "--", *OPTIONS, *options)
         process = start_process(arguments, {**self.agent.environment(token), **env})
         envoy = Envoy(" ".join(flags), process, admin)

@@ -16,8 +16,11 @@ from unittest import SkipTest
 from tests.mesh.harness.client import Address
 from tests.real.process import Process, until
 
-#: Envoy's options: one worker, nothing shared with other Envoys, and access logs without delay.
-OPTIONS = ("--concurrency", "1", "--disable-hot-restart", "--file-flush-interval-msec", "50")
+#: Envoy's options. Access logs come without delay, and an HTTP connection to a changed listener ends after one request.
+OPTIONS = (
+    *("--concurrency", "1", "--disable-hot-restart"),
+    *("--file-flush-interval-msec", "50", "--drain-strategy", "immediate"),
+)
 _REJECTED = re.compile(r"config for \S+ rejected")
 
 
