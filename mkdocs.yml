@@ -55,12 +55,14 @@ nav:
       - Service mesh:
           - docs/mesh/index.md
           - docs/mesh/envoy.md
+          - docs/mesh/bootstrap.md
           - docs/mesh/intentions.md
           - docs/mesh/traffic.md
           - docs/mesh/gateways.md
           - docs/mesh/certificates.md
           - docs/mesh/vault.md
           - docs/mesh/datacenters.md
+          - docs/mesh/troubleshooting.md
       - docs/peering.md
       - docs/cli.md
   - Python:

@@ -1,4 +1,4 @@
-"""The metrics of Envoy: their labels, and pages for their readers."""
+"""The labels of Envoy's metrics."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.xds.envoy_metrics import PAGES, labels, page_listener
+from txconsul.xds.bootstrap.metrics import labels
 
 TRUST = "11111111-2222-3333-4444-555555555555"
 
@@ -14,7 +14,7 @@ TRUST = "11111111-2222-3333-4444-555555555555"
 def split(metric: str) -> tuple[str, dict[str, str]]:
     """What Envoy makes of the name of a metric: the name without the labels, and the labels that are not empty."""
     name, found = metric, {}
-    for label in labels((), {}):
+    for label in labels((), {}, deprecated=False):
         match = re.search(label["regex"], metric)
         if match is not None:
             name = name.replace(match[1], "")
@@ -27,7 +27,7 @@ class LabelTests(SynchronousTestCase):
 
     def test_own(self) -> None:
         """The user's labels replace others. A name alone is a switch, and what is not known is left out."""
-        found = labels(["Team=a=b", "canary", "dc=x"], {"dc": "dc1", "zone": ""})
+        found = labels(["Team=a=b", "canary", "dc=x"], {"dc": "dc1", "zone": ""}, deprecated=True)
         fixed = {label["tag_name"]: label["fixed_value"] for label in found if "fixed_value" in label}
         self.assertEqual(fixed, {"dc": "x", "team": "a=b", "canary": "1"})
 
@@ -51,6 +51,13 @@ class LabelTests(SynchronousTestCase):
         together = {name: f"abc~v2.{usual[name]}" for name in ("destination.target", "destination.full_target")}
         self.assertEqual(found, {**usual, **more, **together})
 
+    def test_otherClusters(self) -> None:
+        """A cluster of a peer has no datacenter. The prefix of a passthrough cluster is no hash."""
+        _, found = split(f"cluster.db.default.east.external.{TRUST}.consul.upstream_cx_total")
+        self.assertEqual([found.get(f"destination.{name}") for name in ("peer", "datacenter")], ["east", None])
+        _, found = split(f"cluster.passthrough~db.default.dc1.internal.{TRUST}.consul.upstream_cx_total")
+        self.assertEqual([found.get(f"destination.{name}") for name in ("service", "custom_hash")], ["db", None])
+
     def test_listeners(self) -> None:
         """So it is for the metrics of an upstream's listener, here and at a cluster peer."""
         expected = {"service": "db", "namespace": "default", "partition": "default", "datacenter": "dc1"}
@@ -61,17 +68,3 @@ class LabelTests(SynchronousTestCase):
         self.assertEqual(name, "http.upstream_peered.downstream_cx_total")
         expected = {"service": "db", "namespace": "default", "peer": "east"}
         self.assertEqual(found, {f"upstream.{label}": value for label, value in expected.items()})
-
-
-class PageTests(SynchronousTestCase):
-    """L{page_listener}."""
-
-    def test_nothingElse(self) -> None:
-        """A listener for one page of the admin interface answers nothing else."""
-        (chain,) = page_listener(PAGES["envoy_prometheus_bind_addr"], {})["filter_chains"]
-        (host,) = chain["filters"][0]["typed_config"]["route_config"]["virtual_hosts"]
-        shown, rest = host["routes"]
-        self.assertEqual(
-            (shown["match"], shown["route"]["prefix_rewrite"]), ({"path": "/metrics"}, "/stats/prometheus")
-        )
-        self.assertEqual(rest, {"match": {"prefix": "/"}, "direct_response": {"status": 404}})

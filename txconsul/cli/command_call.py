@@ -54,6 +54,7 @@ class Call:
     @ivar arguments: all arguments, with flags.
     @ivar flags: by name; see L{Parsed}.
     @ivar rest: the arguments behind the flags.
+    @ivar connect: makes a client for any address. L{client} makes one for the agent.
     """
 
     def __init__(
@@ -75,7 +76,7 @@ class Call:
         self.stdin = stdin
         self._stdout = stdout
         self._stderr = stderr
-        self._connect = connect
+        self.connect = connect
         self._settings: Settings | None = None
 
     def print(self, text: str | bytes) -> None:
@@ -155,7 +156,7 @@ class Call:
         from txconsul.net.http.agent_settings import BadSettings
 
         try:
-            return self._connect(self.settings())
+            return self.connect(self.settings())
         except BadSettings as error:
             raise Failed(f"{error_prefix}{error}") from None
 

@@ -82,6 +82,10 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("connect", "ca", "get-config"): Command("Show the authority's configuration", ".commands.mesh.ca:get_config"),
     ("connect", "ca", "set-config"): Command("Change the authority's configuration", ".commands.mesh.ca:set_config"),
     ("connect", "envoy"): Command("Run Envoy as a service's proxy or as a gateway", ".commands.mesh.envoy:run"),
+    ("connect", "envoy", "pipe-bootstrap"): Command(
+        "Pass a bootstrap configuration through a named pipe", ".commands.mesh.pipe_bootstrap:run"
+    ),
+    ("connect", "expose"): Command("Expose a service through an ingress gateway", ".commands.mesh.expose:run"),
     ("connect", "proxy"): Command("Run the built-in proxy for a service", ".commands.mesh.proxy:run"),
     ("connect", "redirect-traffic"): Command(
         "Send all connections through a transparent proxy", ".commands.mesh.redirect_traffic:run"
@@ -169,6 +173,9 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("tls", "cert"): Command("Make certificates"),
     ("tls", "cert", "create"): Command("Create a certificate for an agent", ".commands.tls.create:create_certificate"),
     ("top",): Command("Show which requests and clients keep an agent busy", ".commands.top:run"),
+    ("troubleshoot",): Command("Find out why an Envoy does not reach an upstream"),
+    ("troubleshoot", "proxy"): Command("Check one upstream of an Envoy", ".commands.troubleshoot.envoy:proxy"),
+    ("troubleshoot", "upstreams"): Command("List the upstreams of an Envoy", ".commands.troubleshoot.envoy:upstreams"),
     ("validate",): Command("Check configuration files", ".commands.validate:run"),
     ("version",): Command("Show the version", ".commands.version:run"),
     ("watch",): Command("Run a program on each change of some data", ".commands.watch:run"),

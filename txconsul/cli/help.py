@@ -245,4 +245,10 @@ GROUP_HELP = {
 
       $ txconsul tls cert create -server
 """,
+    "troubleshoot": """
+  Asks the admin interface of a running Envoy why it does not reach an upstream.
+
+      $ txconsul troubleshoot upstreams
+      $ txconsul troubleshoot proxy -upstream-envoy-id db
+""",
 }

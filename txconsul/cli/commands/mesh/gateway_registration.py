@@ -11,17 +11,19 @@ from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
 from txconsul.language.host_port import split_address
 
 #: The values of -gateway, with the kinds of their registrations.
-GATEWAYS = {"ingress": "ingress-gateway", "mesh": "mesh-gateway", "terminating": "terminating-gateway"}
+GATEWAYS = {name: f"{name}-gateway" for name in ("api", "ingress", "mesh", "terminating")}
 #: Of an address without a port, as in Consul.
-_PORT = 443
-THIS_HOST = "127.0.0.1"
+_PORT = 8443
+_THIS_HOST = "127.0.0.1"
+_ADDRESS_FLAGS = {"lan": "address", "wan": "wan-address"}
 
 GATEWAY_FLAGS = (
     Flag(
         "gateway",
         STRING,
-        "Run the gateway of this `kind` that is registered with the agent: ingress, mesh or terminating.",
+        "Run the gateway of this `kind` that is registered with the agent: api, ingress, mesh or terminating.",
     ),
+    Flag("mesh-gateway", BOOL, "The old form of -gateway=mesh."),
     Flag("register", BOOL, "Register the gateway first. The flags below say how."),
     Flag("service", STRING, "Name of the registered gateway, by default its kind, such as ingress-gateway."),
     Flag(
@@ -37,6 +39,7 @@ GATEWAY_FLAGS = (
         "Another address on which Envoy listens, as `NAME=ADDRESS:PORT`, if those above belong to another machine. May "
         "be repeated.",
     ),
+    Flag("expose-servers", BOOL, "Let the servers of other datacenters reach ours through this mesh gateway."),
     Flag(
         "deregister-after-critical",
         STRING,
@@ -54,11 +57,21 @@ def gateway_id(call: Call, explicit_id: str) -> str:
     @raise Failed: there is no ID, and the agent has no gateway of this kind, or several.
     """
     name = call.flags["gateway"]
+    if call.flags["mesh-gateway"]:
+        if name:
+            raise Failed("The mesh-gateway flag is deprecated and cannot be used alongside the gateway flag")
+        name = "mesh"
+    if call.flags["expose-servers"] and name != "mesh":
+        raise Failed("'-expose-servers' can only be used for mesh gateways")
+    if call.flags["expose-servers"] and not call.flags["register"]:
+        raise Failed("'-expose-servers' requires '-register'")
     if name and name not in GATEWAYS:
         raise Failed(f"-gateway must be one of {', '.join(GATEWAYS)}, not {name}")
     if call.flags["register"]:
         if not name:
             raise Failed("-register is only for gateways, and needs -gateway")
+        if call.flags["node-name"]:
+            raise Failed("'-register' cannot be used with '-node-name'")
         return _register(call, GATEWAYS[name], explicit_id)
     if explicit_id or not name:
         return explicit_id
@@ -68,11 +81,16 @@ def gateway_id(call: Call, explicit_id: str) -> str:
     )
 
 
-def gateway_address(call: Call, flag: str) -> tuple[str, int] | None:
-    """Host and port of C{-address} or C{-wan-address}; the host may be empty. None without the flag."""
-    text: str = call.flags[flag]
-    if not text:
+def ingress_ready_address(call: Call) -> tuple[str, int] | None:
+    """Where an ingress gateway answers C{/ready}, so that the check of its registration passes."""
+    if not call.flags["address"] and not call.flags["register"]:
         return None
+    host, port = _parse_address("address", call.flags["address"])
+    return host or _THIS_HOST, port
+
+
+def _parse_address(flag: str, text: str) -> tuple[str, int]:
+    """Host and port in a flag's value, which may be a template. The host may be empty."""
     with failing(f"-{flag}", ValueError, TxconsulError):
         if "{{" in text:
             from txconsul.agent.configuration.host.network_interfaces import read_interfaces
@@ -90,12 +108,12 @@ def _register(call: Call, kind: str, id: str) -> str:
     """
     name = call.flags["service"] or kind
     id = id or name
-    flag_addresses = {what: gateway_address(call, flag) for what, flag in (("lan", "address"), ("wan", "wan-address"))}
-    addresses = {what: _address(*value) for what, value in flag_addresses.items() if value is not None and value[0]}
-    host, port = flag_addresses["lan"] or ("", _PORT)
+    flag_addresses = {what: _parse_address(flag, call.flags[flag]) for what, flag in _ADDRESS_FLAGS.items()}
+    addresses = {what: _address(*value) for what, value in flag_addresses.items() if value[0]}
+    host, port = flag_addresses["lan"]
     check = {
         "Name": f"{kind} listening",
-        "TCP": f"[{host}]:{port}" if ":" in host else f"{host or THIS_HOST}:{port}",
+        "TCP": f"[{host}]:{port}" if ":" in host else f"{host or _THIS_HOST}:{port}",
         "Interval": "10s",
         "DeregisterCriticalServiceAfter": call.flags["deregister-after-critical"],
     }
@@ -107,7 +125,9 @@ def _register(call: Call, kind: str, id: str) -> str:
         "Port": port,
         "TaggedAddresses": addresses,
         "Proxy": {"Config": _bind_settings(call, addresses)},
-        "Check": check,
+        # An API gateway listens only at the ports of its config entry.
+        **({} if kind == GATEWAYS["api"] else {"Check": check}),
+        **({"Meta": {"consul-wan-federation": "1"}} if call.flags["expose-servers"] else {}),
     }
     call.client().call(
         "PUT", "/v1/agent/service/register", body=definition, error_prefix=f"Error registering service {name}"
@@ -124,8 +144,8 @@ def _address(host: str, port: int) -> dict[str, str | int]:
 def _bind_settings(call: Call, addresses: dict[str, dict[str, str | int]]) -> dict[str, object]:
     """The settings that say where Envoy listens; by default at the address of the registration."""
     if call.flags["bind-address"]:
-        with failing("-bind-address", ValueError):
-            bind_addresses = {name: _address(*split_address(text)) for name, text in call.flags["bind-address"].items()}
+        texts = call.flags["bind-address"]
+        bind_addresses = {name: _address(*_parse_address("bind-address", text)) for name, text in texts.items()}
         return {"envoy_gateway_no_default_bind": True, "envoy_gateway_bind_addresses": bind_addresses}
     local = {what for what, tagged in addresses.items() if _is_local_address(str(tagged["Address"]))}
     if "lan" in addresses and "lan" not in local:

@@ -1,0 +1,126 @@
+"""C{txconsul troubleshoot}, with a mock of Envoy's admin interface. tests/mesh has tests with real Envoys."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import quote_plus
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.cli.commands.troubleshoot.checks import STATISTICS
+
+VALID = {"valid_from": "2020-01-01T00:00:00Z", "expiration_time": "2999-01-01T00:00:00Z"}
+
+
+def chain(cluster: str, *addresses: str) -> dict[str, Any]:
+    """A filter chain for TCP."""
+    match = {"prefix_ranges": [{"address_prefix": address, "prefix_len": 32} for address in addresses]}
+    return {"filter_chain_match": match, "filters": [{"typed_config": {"@type": "v3.TcpProxy", "cluster": cluster}}]}
+
+
+def listener(name: str, *chains: dict[str, Any], **more: str) -> dict[str, Any]:
+    """An active listener."""
+    return {"name": name, "active_state": {"listener": {"filter_chains": chains, **more}}}
+
+
+LISTENERS = [
+    listener("public_listener:0.0.0.0:21000", chain("local_app")),
+    listener("exposed_path_health:0.0.0.0:21500", traffic_direction="INBOUND"),
+    listener("prepared_query:near:127.0.0.1:1", chain("missing")),
+    {"name": "busy:127.0.0.1:2", "error_state": {}},
+    listener("outbound_listener:127.0.0.1:15001", chain("db", "10.0.0.1", "240.0.0.1"), chain("direct", "10.0.0.2")),
+]
+CLUSTERS = [{"cluster": {"name": "db", "type": "EDS"}}, {"cluster": {"name": "direct", "type": "ORIGINAL_DST"}}]
+
+
+class TroubleshootTests(SynchronousTestCase):
+    """A transparent proxy with further upstreams."""
+
+    def run_command(
+        self,
+        *words: str,
+        certificate: dict[str, str] | None = VALID,
+        warming: tuple[str, ...] = (),
+        rejected: int = 0,
+        health: Mapping[str, object] = {"eds_health_status": "HEALTHY"},
+    ) -> str:
+        """The output of a command that must succeed."""
+        configs = [
+            {"dynamic_listeners": LISTENERS},
+            {"dynamic_active_clusters": CLUSTERS},
+            {"dynamic_warming_secrets": [{"name": name} for name in warming]},
+        ]
+        pages = {
+            "/config_dump": {"configs": configs},
+            "/certs": {"certificates": [{"ca_cert": [VALID], "cert_chain": [certificate]}] * 2 if certificate else []},
+            f"/stats?filter={quote_plus(STATISTICS)}&format=json": {
+                "stats": [{"name": "sds.leaf.update_rejected", "value": rejected}, {"histograms": {}}]
+            },
+            "/clusters?format=json": {
+                "cluster_statuses": [{"name": "db", "host_statuses": [{"health_status": health}]}]
+            },
+        }
+        self.envoy = FakeAgent({f"GET {path}": answer(json.dumps(page)) for path, page in pages.items()})
+        environment = {"CONSUL_HTTP_TOKEN": "secret", "ENVOY_ADMIN_ENDPOINT": "127.0.0.9:1"}
+        outcome = invoke("troubleshoot", *words, agent=self.envoy, environment=environment)
+        self.assertEqual((outcome.status, outcome.err), (0, ""))
+        return outcome.out.decode()
+
+    def test_upstreams(self) -> None:
+        """Inbound listeners are left out, and rejected ones are listed. Envoy does not get the token."""
+        expected = (
+            "==> Upstreams (explicit upstreams only) (2)\n\n  busy\n  prepared_query:near\n"
+            "==> Upstream IPs (transparent proxy only) (2)\n"
+            "IPs                \tVirtual \tCluster Names\n"
+            "10.0.0.1, 240.0.0.1\ttrue    \tdb\n"
+            "10.0.0.2           \tfalse   \tdirect\n"
+        )
+        self.assertEqual(self.run_command("upstreams")[: len(expected)], expected)
+        (request,) = self.envoy.requests
+        self.assertEqual(request.url, "http://127.0.0.9:1/config_dump")
+        self.assertNotIn("secret", repr(request))
+
+    def test_addresses(self) -> None:
+        """An address selects its filter chain."""
+        for address, line in (
+            ("240.0.0.1", ' ✓ Healthy endpoints for cluster "db" for upstream "240.0.0.1" found\n'),
+            ("10.0.0.2", ' ✓ Cluster "direct" is a passthrough cluster'),
+            ("240.0.0.2", ' ! No listener for upstream "240.0.0.2"\n'),
+            ("::1", " ! No clusters found on route or listener\n"),
+        ):
+            output = self.run_command("proxy", f"-upstream-ip={address}")
+            self.assertIn(line, output)
+            self.assertEqual("If you are still experiencing issues" in output, "✓" in line)
+
+    def test_failures(self) -> None:
+        """Each failure is reported once."""
+        for changes, line in (
+            ({"certificate": None}, "No certificates found"),
+            ({"certificate": {**VALID, "expiration_time": "2021-01-01T00:00:00Z"}}, "Certificate chain is expired"),
+            ({"certificate": {**VALID, "valid_from": "2998-01-01T00:00:00Z"}}, "Certificate chain is not valid yet"),
+            ({"warming": ("leaf",)}, 'Certificate "leaf" has not arrived'),
+            ({"rejected": 2}, "Envoy has 2 rejected configurations"),
+            (
+                {"health": {"failed_outlier_check": True}},
+                'No healthy endpoints for cluster "db" for upstream "10.0.0.1"',
+            ),
+        ):
+            output = self.run_command("proxy", "-upstream-ip=10.0.0.1", **changes)
+            self.assertEqual([one for one in output.splitlines() if one.startswith(" !")], [f" ! {line}"])
+        self.assertIn(' ! No listener for upstream "busy"', self.run_command("proxy", "-upstream-envoy-id=busy"))
+        self.assertIn(' ! No cluster "missing"', self.run_command("proxy", "-upstream-envoy-id=prepared_query:near"))
+
+    def test_mistakes(self) -> None:
+        """Wrong flags, and an Envoy that does not respond, are errors."""
+        for words, message in (
+            (["proxy"], "-upstream-envoy-id OR -upstream-ip is required."),
+            (["proxy", "-upstream-ip=db"], "-upstream-ip: 'db' does not appear"),
+            (["proxy", "-upstream-envoy-id=db"], "cannot connect to Envoy"),
+            (["upstreams", "-envoy-admin-endpoint=here"], "Invalid Envoy Admin endpoint: address here: missing port"),
+        ):
+            outcome = invoke("troubleshoot", *words)
+            self.assertEqual((outcome.status, outcome.out), (1, b""))
+            self.assertIn(message, outcome.err)

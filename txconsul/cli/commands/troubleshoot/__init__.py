@@ -1,0 +1,1 @@
+"""C{txconsul troubleshoot}: find out from a running Envoy why it does not reach an upstream."""
