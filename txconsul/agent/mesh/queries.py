@@ -48,7 +48,7 @@ class SharedWatch(BlockingWatch[T]):
 
     def stop(self) -> None:
         super().stop()
-        self._changed = lambda: None  # breaks the reference cycle
+        self._changed, self.error = lambda: None, None  # both refer to this object, the error by its traceback
 
     def _notify(self) -> None:
         self.version += 1
