@@ -7,8 +7,10 @@ Source: Consul's documentation of access logs, for the default format.
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
+from typing import Any
 
-from txconsul.xds.bootstrap.options import BadSetting, BootstrapOptions, Message, typed_config
+from txconsul.xds.bootstrap.options import BadSetting, Message, typed_config
 
 #: Fields of the default format whose values are Envoy's variables of the same names.
 _VARIABLES = (
@@ -41,13 +43,13 @@ _SINKS = {
 }
 
 
-def admin_access_logs(options: BootstrapOptions) -> list[Message]:
+def admin_access_logs(logs: Mapping[str, Any]) -> list[Message]:
     """
     The loggers that the proxy's C{AccessLogs} ask for.
 
+    @param logs: as JSON.
     @raise BadSetting: they are invalid.
     """
-    logs = options.access_logs
     if not logs.get("Enabled"):
         return []
     sink = logs.get("Type") or "stdout"

@@ -57,7 +57,7 @@ def read_parts(options: BootstrapOptions, warn: Callable[[str], object]) -> Part
         _stats_config(options, warn),
         _flush_interval(config.get("envoy_stats_flush_interval"), warn),
         _message(config, "envoy_tracing_json"),
-        admin_access_logs(options),
+        admin_access_logs(options.access_logs),
     )
 
 
