@@ -56,6 +56,7 @@ nav:
           - docs/mesh/index.md
           - docs/mesh/envoy.md
           - docs/mesh/bootstrap.md
+          - docs/mesh/kubernetes.md
           - docs/mesh/intentions.md
           - docs/mesh/traffic.md
           - docs/mesh/gateways.md

@@ -536,6 +536,7 @@ class AgentParts(MultiService, ABC):
                 self._clock,
                 self.context.authorizer,
                 configuration.domain.removesuffix(".").lower(),
+                is_server=configuration.server,
             ),
             grpc_services=self._make_grpc_services,
             server=self.server.context if configuration.server else None,
@@ -549,7 +550,8 @@ class AgentParts(MultiService, ABC):
     def _make_grpc_services(self, dns: DNSServer) -> PublicServices:
         from txconsul.agent.public_grpc import PublicServices
 
-        return PublicServices(self.door, self.context, dns, self.server if self._configuration.server else None)
+        server = self.server if self._configuration.server else None
+        return PublicServices(self._configuration, self.door, self.context, dns, self.routing, server)
 
     def _make_registrations(self) -> Registrations:
         configuration = self._configuration

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
 from txconsul.agent.grpc_services.dataplane import DataplaneService
 from txconsul.agent.grpc_services.dns import dns_methods
 from txconsul.agent.grpc_services.forwarded import forwarded_methods
 from txconsul.agent.grpc_services.server_discovery import ServerDiscoveryService
+from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
+from txconsul.agent.mesh.proxy_registration import RegistrationSource
+from txconsul.agent.requests.routing import Routing
 from txconsul.dns.server import DNSServer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.rate_limits import RateLimiter
@@ -22,14 +28,27 @@ if TYPE_CHECKING:
 class PublicServices:
     """The methods of C{ports.grpc} and C{ports.grpc_tls}. As in Consul, only servers have those for dataplanes."""
 
-    def __init__(self, door: RateLimiter, agent: DoorContext, dns: DNSServer, server: Server | None) -> None:
+    def __init__(
+        self,
+        configuration: Configuration,
+        door: RateLimiter,
+        agent: DoorContext,
+        dns: DNSServer,
+        routing: Routing,
+        server: Server | None,
+    ) -> None:
         """@param server: None in a client agent."""
+        self._node_name = configuration.node_name
+        self._from_catalog: Callable[[str, str, Callable[[], object]], RegistrationSource] | None = None
         internal = GRPCMethods(door).methods
         self._methods = {path: serve for path, serve in internal.items() if ".ConfigEntryService/" in path}
         self._methods |= forwarded_methods(door, agent) | dns_methods(dns)
         self._conversations: dict[str, Converse] = {}
         if server is not None:
             self._add_methods_of_server(door, server)
+            is_balanced = configuration.performance.enable_xds_load_balancing
+            capacity = XDSCapacity(server.context, server.consensus.id, routing, enabled=is_balanced)
+            self._from_catalog = partial(CatalogRegistration, server.store, capacity)
 
     def _add_methods_of_server(self, door: RateLimiter, server: Server) -> None:
         from txconsul.agent.server.cluster_peering_port import serve_secret_exchange
@@ -41,6 +60,12 @@ class PublicServices:
         if server.mesh.peers is not None:
             self._methods[EXCHANGE] = partial(serve_secret_exchange, door)
             self._conversations[STREAM] = server.mesh.peers.accept
+
+    def catalog_registration(self, node: str, id: str, changed: Callable[[], object]) -> RegistrationSource | None:
+        """The source of a proxy's registration if this is a server, and the proxy is on another node; else None."""
+        if self._from_catalog is None or node.lower() in ("", self._node_name.lower()):
+            return None
+        return self._from_catalog(node, id, changed)
 
     def add_to(self, grpc: GRPCServer) -> None:
         """Serve these methods beside those of a gRPC server."""

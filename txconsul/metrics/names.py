@@ -285,6 +285,8 @@ _TABLE = """
     txn.apply | sample | | Transactions, until they are committed
     txn.read | sample | | Transactions that only read
     version | gauge | version pre_release | Always 1; the labels have the version
+    xds.server.idealStreamsMax | gauge | | The limit of proxies without an agent; 0 without load balancing
+    xds.server.streamDrained | counter | | Proxies that were sent to another server because this one has too many
     xds.server.streams | gauge | version | Connected Envoys
     xds.server.streamStart | sample | | From an Envoy's request until it gets its first configuration
     xds.server.streamsUnauthenticated | gauge | | Connected Envoys without a token

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from cryptography import x509
 
 from tests.agent.grpc_services.calling import ROOT, SERVER_PORT, UNKNOWN, GRPCTestCase
@@ -131,6 +133,17 @@ class DataplaneTests(GRPCTestCase):
                 ("web", "web", "default", "default", "dc1", "pods"),
             )
             self.assertEqual((it.config["a"], [*it.config["b"]["c"]]), ("own", ["d"]))
+
+    def test_accessLogs(self) -> None:
+        """The access log of C{proxy-defaults} is described in Envoy's JSON."""
+        self.start(1, 0)
+        self.http("PUT", "catalog/register", registration("web"))
+        proxy = {"node_name": "pods", "proxy_id": "web-1-proxy"}
+        self.assertEqual([*self.call(self.leader, BOOTSTRAP, ROOT, **proxy).access_logs], [])
+        logs = {"Enabled": True, "Type": "file", "Path": "/logs/envoy"}
+        self.http("PUT", "config", {"Kind": "proxy-defaults", "Name": "global", "AccessLogs": logs})
+        (logger,) = self.call(self.leader, BOOTSTRAP, ROOT, **proxy).access_logs
+        self.assertEqual(json.loads(logger)["typed_config"]["path"], "/logs/envoy")
 
     def test_gateway(self) -> None:
         """A gateway has its own name."""

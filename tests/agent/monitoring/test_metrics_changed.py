@@ -28,6 +28,8 @@ ELSEWHERE = {
     "rpc.follower_read.*": "tests.agent.cluster.test_follower_reads.ReadTests",
     "rpc.rate_limit.*": "tests.door.test_rate_limits",
     "runtime.*": "tests.agent.monitoring.test_telemetry",
+    "xds.server.idealStreamsMax": "tests.agent.grpc_services.test_catalog_proxies.SpreadingTests.test_refused",
+    "xds.server.streamDrained": "tests.agent.grpc_services.test_catalog_proxies.SpreadingTests.test_drained",
     "serf.snapshot.*": "tests.gossip.test_files.MeasuredTests.test_written",
     "snapshot_agent.*": "tests.agent.snapshots.test_schedule.ScheduleTests",
     "version": "tests.agent.monitoring.test_telemetry.TelemetryTests.test_runtime",

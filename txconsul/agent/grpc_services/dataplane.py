@@ -6,13 +6,16 @@ Source: Consul's public protobuf definitions.
 
 from __future__ import annotations
 
+import json
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import Message
 from twisted.internet.task import deferLater
+from twisted.logger import Logger
 
 from txconsul.agent.grpc_services.calls import Request, require_token, resolve_token, unary
+from txconsul.codec.json import to_json
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.door.rate_limits import RateLimiter
 from txconsul.endpoints.catalog.reads import node_services
@@ -21,8 +24,10 @@ from txconsul.errors import BadRequest, NotCaughtUp
 from txconsul.grpc.server import Serve, Status, StatusError
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.nodes import Node
-from txconsul.records.catalog.services import NodeService
+from txconsul.records.catalog.services import AccessLogsConfig, NodeService
 from txconsul.records.query import Context
+from txconsul.xds.bootstrap.access_log import admin_access_logs
+from txconsul.xds.bootstrap.options import BadSetting
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -47,6 +52,17 @@ _FEATURES = {
     "ENVOY_BOOTSTRAP_CONFIGURATION": True,
     "FIPS": False,
 }
+
+_log = Logger("txconsul.agent")
+
+
+def _access_logs(settings: AccessLogsConfig) -> list[str]:
+    """The loggers of Envoy's admin interface, each as JSON. Invalid settings do not keep Envoy from starting."""
+    try:
+        return [json.dumps(logger) for logger in admin_access_logs(to_json(AccessLogsConfig)(settings))]
+    except BadSetting as error:
+        _log.warn("A dataplane gets no access log for Envoy's admin interface: {error}", error=error)
+        return []
 
 
 class DataplaneService:
@@ -88,6 +104,7 @@ class DataplaneService:
             datacenter=server.status.datacenter,
             node_name=node.node,
             config=proxy.config or {},
+            access_logs=_access_logs(proxy.access_logs),
         )
 
     async def _wait_for_proxy(self, request: Request) -> tuple[Node, NodeService]:

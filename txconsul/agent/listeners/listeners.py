@@ -165,14 +165,16 @@ class Listeners:
         from txconsul.grpc.server import Keepalive
 
         config = self._configuration
+        services = self._grpc_services(dns)
         server = XDSServer(
             self._proxies,
             self._network.clock,
             self._metrics,
+            from_catalog=services.catalog_registration,
             updates_per_second=config.xds_updates_per_second,
             keepalive=Keepalive(config.performance.grpc_keepalive_interval, config.performance.grpc_keepalive_timeout),
         )
-        self._grpc_services(dns).add_to(server.grpc)
+        services.add_to(server.grpc)
         return server
 
     async def _serve_envoys_with_tls(self, envoys: XDSServer) -> None:

@@ -27,7 +27,7 @@ class RegistrationSource(Protocol):
     """
     The source of one proxy's registration.
 
-    @ivar missing: for the log, while there is none.
+    @ivar missing: for the log, while there is none; empty if that is no problem.
     """
 
     missing: str

@@ -30,3 +30,4 @@ class ProxySources(NamedTuple):
     clock: IReactorTime
     authorizer: Callable[[str], Authorizer]
     domain: str = "consul"
+    is_server: bool = False

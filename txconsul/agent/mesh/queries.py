@@ -85,9 +85,17 @@ class SharedWatches:
     def send(
         self, token: str, method: Method[Request, ReadResponse[T]], request: Request, index: int
     ) -> Deferred[ReadResponse[T]]:
-        """Send one blocking query with a minimum index."""
+        """
+        Send one blocking query with a minimum index. A server reads its own state, without the agent cache: it may have
+        thousands of proxies, each with a token of its own, and their entries would outlast them.
+        """
+        is_local = self.sources.is_server and request.datacenter in ("", self.sources.datacenter)
         options = QueryOptions(
-            use_cache=True, min_query_index=index, max_query_time=WAIT_SECONDS * SECOND, filter=request.options.filter
+            allow_stale=is_local,
+            use_cache=not is_local,
+            min_query_index=index,
+            max_query_time=WAIT_SECONDS * SECOND,
+            filter=request.options.filter,
         )
         context = Context(token=token, source="proxy")
         return call_method(self.sources.door.call, method, replace(request, options=options), context)

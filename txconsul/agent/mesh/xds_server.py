@@ -15,14 +15,14 @@ from weakref import WeakValueDictionary
 
 from twisted.internet.interfaces import IAddress, IReactorTime
 from twisted.internet.protocol import Factory, Protocol
-from twisted.logger import Logger
+from twisted.logger import Logger, LogLevel
 
 from txconsul.agent.mesh.proxy_registration import LocalRegistration, RegistrationSource
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.mesh.xds_stream import StreamContext, XDSStream
-from txconsul.errors import BadRequest, TxconsulError
+from txconsul.errors import BadRequest, TooManyRequests, TxconsulError
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, Stream
 from txconsul.metrics.metrics import Metrics
@@ -57,9 +57,12 @@ class XDSServer(Factory):
         clock: IReactorTime,
         metrics: Metrics,
         *,
+        from_catalog: Callable[[str, str, Callable[[], object]], RegistrationSource | None],
         updates_per_second: float = inf,
         keepalive: Keepalive = DEFAULT_KEEPALIVE,
     ) -> None:
+        """@param from_catalog: takes the name of a node and a proxy's id. It returns None for proxies of this agent."""
+        self._from_catalog = from_catalog
         self.rate = UpdateRate(updates_per_second, clock)
         self._sources = sources
         watches = SharedWatches(sources)
@@ -86,7 +89,9 @@ class XDSServer(Factory):
 
         @param node: Envoy's C{Node}.
         """
-        return LocalRegistration(self._sources.local, node.id, changed)
+        name = node.metadata.fields.get("node_name")
+        source = None if name is None else self._from_catalog(name.string_value, node.id, changed)
+        return source or LocalRegistration(self._sources.local, node.id, changed)
 
 
 class _XDSMetrics:
@@ -150,7 +155,8 @@ class _Envoy:
         self._stream.wake()
 
     def _refuse(self, error: TxconsulError) -> None:
-        self._log.warn("Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
+        level = LogLevel.info if isinstance(error, TooManyRequests) else LogLevel.warn  # it goes to another server
+        self._log.emit(level, "Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
         self._stream.fail(error)
 
     def _send(self, config: Configuration) -> bool:

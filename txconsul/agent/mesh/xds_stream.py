@@ -18,7 +18,7 @@ from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
-from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.output import Configuration, Output, SharedParts, Steps
 
@@ -170,7 +170,7 @@ class XDSStream:
         return is_changed
 
     def _update_failed(self, reason: Failure) -> None:
-        if isinstance(reason.value, InvalidRequest | PermissionDenied):
+        if isinstance(reason.value, InvalidRequest | PermissionDenied | TooManyRequests):
             self._refused(reason.value)
         elif not reason.check(CancelledError):
             self._log.failure("Cannot compute Envoy's configuration proxy={id}", reason, id=self._id)
@@ -190,7 +190,7 @@ class XDSStream:
         self._authorize(authorizer)
         snapshot = None if self._registration is None else (yield from self._state.snapshot(self._registration))
         self._log_failures()
-        if self._registration is None and not self._queries.was_pending():
+        if self._registration is None and self._source.missing and not self._queries.was_pending():
             self._log_once([(LogLevel.warn, "Envoy waits", self._source.missing)])
         if snapshot is not None:
             yield from self._queries.stop_unused()

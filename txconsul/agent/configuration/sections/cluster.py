@@ -65,7 +65,11 @@ class Performance(Section, frozen=True, kw_only=True):
     grpc_keepalive_timeout: SecondOrMore = setting(
         "Timeout for the response to a keepalive ping. Then the connection is closed.", "GRPCKeepaliveTimeout", "20s"
     )
-    enable_xds_load_balancing: bool = setting("", "EnableXDSLoadBalancing", True)
+    enable_xds_load_balancing: bool = setting(
+        "Servers spread the proxies without an agent among themselves. Turn it off behind a load balancer.",
+        "EnableXDSLoadBalancing",
+        True,
+    )
 
 
 class KVEvents(Section, frozen=True, kw_only=True):

@@ -1,0 +1,271 @@
+"""Proxies without an agent: servers configure them from the catalog, and spread them among themselves."""
+
+from __future__ import annotations
+
+import gc
+from collections import Counter
+from typing import Any
+
+from twisted.internet.protocol import Factory
+from twisted.logger import formatEvent, globalLogPublisher
+from twisted.python.failure import Failure
+
+from tests.agent.cluster.test_proxies import PATH, Calling, hosts
+from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase
+from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS, registration
+from tests.xds.envoy import Envoy
+from txconsul.agent.grpc_services.broadcast import _Subscriber
+from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
+from txconsul.grpc.client import Call
+from txconsul.grpc.framing import CallFailed
+from txconsul.grpc.server import Status
+from txconsul.testing import MemoryAgent
+from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, ROUTE, SECRET, encode_message
+
+
+class Stream:
+    """
+    An Envoy that names its node, as that of a dataplane does.
+
+    @ivar status: with which the server ended the stream.
+    """
+
+    def __init__(self, case: GRPCTestCase, agent: MemoryAgent, id: str, secret: str = ROOT, node: str = "pods") -> None:
+        self.agent = agent
+        self.id = id
+        self.status: Status | None = None
+        calling = Calling(id)
+        first = encode_message(
+            "DeltaDiscoveryRequest", type_url=CLUSTER, node={"id": id, "metadata": {"node_name": node}}
+        )
+        calling._saying[0] = first
+        self.envoy: Envoy = calling.envoy
+        self.call = call = Call(PATH, "agent", calling.begin)
+        http: Any = call.http
+        send_headers = http.send_headers
+        http.send_headers = lambda number, headers: send_headers(
+            number, [*headers, (b"x-consul-token", secret.encode())]
+        )
+        call.ended.addErrback(self._on_end)
+        factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
+        case.cluster.client.connect(f"tcp:{agent.address}:{GRPC_PORT}", factory)
+
+    def _on_end(self, reason: Failure) -> None:
+        if isinstance(reason.value, CallFailed):
+            self.status = Status(reason.value.status)
+
+    @property
+    def is_served(self) -> bool:
+        """Whether it has its configuration, and is still connected."""
+        return bool(self.envoy.has[LISTENER]) and not self.call.ended.called
+
+
+class ConfigurationTests(GRPCTestCase):
+    """C{web} with the upstream C{api}."""
+
+    def register(self, **proxy: Any) -> None:
+        """Register the proxy of C{web}."""
+        upstreams = [{"DestinationName": "api", "LocalBindPort": 9000}]
+        self.http("PUT", "catalog/register", registration("web", Upstreams=upstreams, **proxy))
+
+    def test_changes(self) -> None:
+        """A follower sends the configuration with a certificate, and follows the catalog and the config entries."""
+        self.start(clients=0)
+        self.register()
+        self.http("PUT", "catalog/register", registration("api", "10.9.0.2"))
+        envoy = Stream(self, self.follower, "web-1-proxy", self.token_for("web")["SecretID"]).envoy
+        self.cluster.advance(3)
+        self.assertEqual([*envoy.has[LISTENER]], ["public_listener:10.9.0.1:20000", "api:127.0.0.1:9000"])
+        self.assertEqual(hosts(envoy), ["10.9.0.2"])
+        self.assertIn("BEGIN CERTIFICATE", str(envoy.has[SECRET]["leaf"]))
+        envoy.received.clear()
+        self.http("PUT", "catalog/register", registration("other"))
+        self.cluster.advance(1)
+        self.assertEqual(envoy.received, [])
+        self.register(Config={"bind_port": 20001})
+        self.cluster.advance(1)
+        self.assertIn("public_listener:10.9.0.1:20001", envoy.has[LISTENER])
+        self.http("PUT", "config", {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}})
+        self.cluster.advance(1)
+        self.assertIn("http_connection_manager", str(envoy.has[LISTENER]["public_listener:10.9.0.1:20001"]))
+        self.assertEqual([*envoy.has[ROUTE]], ["api"])
+
+    def test_registeredLater(self) -> None:
+        """Envoy waits for its registration, and the log says so. After a deregistration it still gets intentions."""
+        self.start(1, 0)
+        lines: list[str] = []
+        globalLogPublisher.addObserver(note := lambda event: lines.append(formatEvent(event)))
+        self.addCleanup(globalLogPublisher.removeObserver, note)
+        stream = Stream(self, self.leader, "web-1-proxy")
+        self.cluster.advance(3)
+        self.assertIn('Envoy waits proxy=web-1-proxy: its proxy is not in the catalog of node "pods"', lines)
+        self.register()
+        self.cluster.advance(3)
+        self.assertTrue(stream.is_served)
+        self.http("PUT", "catalog/deregister", {"Node": "pods"})
+        self.cluster.advance(1)
+        stream.envoy.received.clear()
+        self.http("PUT", "connect/intentions/exact?source=api&destination=web", {"Action": "allow"})
+        self.cluster.advance(1)
+        self.assertEqual(stream.envoy.received, [LISTENER])
+
+    def test_permissions(self) -> None:
+        """The token must write the proxy's service, for as long as the stream lasts."""
+        self.start(clients=0)
+        self.register()
+        token = self.token_for("web")
+        secrets = ("", self.token_for("api")["SecretID"], token["SecretID"])
+        *others, own = [Stream(self, self.follower, "web-1-proxy", secret) for secret in secrets]
+        self.cluster.advance(3)
+        self.assertEqual([(one.status, one.envoy.received) for one in others], [(Status.PERMISSION_DENIED, [])] * 2)
+        self.assertTrue(own.is_served)
+        self.http("DELETE", f"acl/token/{token['AccessorID']}")
+        self.cluster.advance(6)
+        self.assertEqual(own.status, Status.PERMISSION_DENIED)
+
+    def test_ownState(self) -> None:
+        """A follower needs the leader only for the certificate, and no query outlasts the stream."""
+        self.start(clients=0)
+        self.register()
+        follower, leader = self.follower.agent, self.leader.agent
+        assert follower is not None and leader is not None
+        stream = Stream(self, self.follower, "web-1-proxy", self.token_for("web")["SecretID"])
+        self.cluster.advance(3)
+        self.assertEqual((stream.is_served, leader.context.blocking), (True, 0))
+        stream.call.ended.cancel()
+        self.cluster.advance(1)
+        self.assertEqual(follower.context.blocking, 1)  # the roots, for all leaf certificates
+
+    def test_localProxies(self) -> None:
+        """A server's own proxies come from its agent, and so do all those at a client agent."""
+        self.start(1)
+        self.register()
+        service = {"Name": "local", "Port": 80, "Connect": {"SidecarService": {}}}
+        self.cluster["client1"].ask("PUT", "/v1/agent/service/register", service, {"X-Consul-Token": ROOT})
+        self.http("PUT", "agent/service/register", service)
+        streams = [
+            Stream(self, self.leader, "local-sidecar-proxy", node="server1"),
+            Stream(self, self.cluster["client1"], "local-sidecar-proxy"),
+            Stream(self, self.cluster["client1"], "web-1-proxy"),
+        ]
+        self.cluster.advance(3)
+        self.assertEqual([stream.is_served for stream in streams], [True, True, False])
+
+    def test_freed(self) -> None:
+        """The objects of ended streams are freed, although the cycle collector has frozen them."""
+
+        def count() -> int:
+            return sum(type(instance) in (CatalogRegistration, _Subscriber) for instance in gc.get_objects())
+
+        self.start(1, 0)
+        self.register()
+        self.addCleanup(gc.enable)
+        gc.disable()
+        before = count()
+        stream = Stream(self, self.leader, "web-1-proxy")
+        calls = [self.open(self.leader, method, ROOT) for method in (WATCH_ROOTS, WATCH_SERVERS)]
+        self.cluster.advance(3)
+        self.assertEqual(count(), before + 3)
+        gc.freeze()
+        self.addCleanup(gc.unfreeze)
+        stream.call.ended.cancel()
+        for call in calls:
+            call.call.cancel()
+        self.cluster.advance(3)
+        gc.collect()
+        gc.unfreeze()
+        self.assertEqual(count(), before)
+
+
+class SpreadingTests(GRPCTestCase):
+    """Twelve proxies. Each of three servers accepts five, and each of two seven."""
+
+    def begin(self, servers: int = 3, **more: Any) -> None:
+        """Start the servers, and register the proxies."""
+        self.start(servers, 0, telemetry={"prometheus_retention_time": "1m", "disable_hostname": True}, **more)
+        self.ids = [f"web{number}-1-proxy" for number in range(12)]
+        for number in range(12):
+            self.http("PUT", "catalog/register", registration(f"web{number}"))
+        self.cluster.advance(1)
+
+    def connect(self, agent: MemoryAgent, ids: list[str], seconds: float = 3) -> list[Stream]:
+        """Connect proxies to a server."""
+        streams = [Stream(self, agent, id) for id in ids]
+        self.cluster.advance(seconds)
+        return streams
+
+    def outcomes(self, streams: list[Stream]) -> dict[object, int]:
+        """How many streams are served, and how many have ended with each status."""
+        return dict(Counter("served" if stream.is_served else stream.status for stream in streams))
+
+    def metric(self, agent: MemoryAgent, name: str) -> float:
+        """The value of a metric of the xDS server."""
+        assert agent.agent is not None
+        metrics = agent.agent._introspection.exposed_metrics()
+        return next(metric.value for metric in metrics if metric.name == f"consul.xds.server.{name}")
+
+    def test_refused(self) -> None:
+        """A server refuses streams above its share. One that ends makes room."""
+        self.begin()
+        streams = self.connect(self.follower, self.ids)
+        self.assertEqual(self.outcomes(streams), {"served": 5, Status.RESOURCE_EXHAUSTED: 7})
+        self.assertEqual([stream.envoy.received for stream in streams if stream.status], [[]] * 7)
+        self.assertEqual(self.metric(self.follower, "idealStreamsMax"), 5)
+        next(stream for stream in streams if stream.is_served).call.ended.cancel()
+        self.cluster.advance(1)
+        streams = self.connect(self.follower, self.ids[-2:])
+        self.assertEqual(self.outcomes(streams), {"served": 1, Status.RESOURCE_EXHAUSTED: 1})
+
+    def test_notCounted(self) -> None:
+        """Streams without permission or registration take no room."""
+        self.begin()
+        for id in self.ids:
+            Stream(self, self.leader, id, secret="")
+            Stream(self, self.leader, f"unknown-{id}")
+        self.cluster.advance(1)
+        self.assertEqual(self.outcomes(self.connect(self.leader, self.ids[:5])), {"served": 5})
+        for id in self.ids[:2]:
+            self.http("PUT", "catalog/deregister", {"Node": "pods", "ServiceID": id})
+        self.cluster.advance(1)  # the share of ten proxies is four
+        streams = self.connect(self.leader, self.ids[5:7])
+        self.assertEqual(self.outcomes(streams), {"served": 1, Status.RESOURCE_EXHAUSTED: 1})
+
+    def check_failure(self, *, silent: bool) -> None:
+        """The proxies of a failed server are accepted before gossip has noticed the failure, and are not drained."""
+        self.begin()
+        self.follower.kill(silent)
+        streams = self.connect(self.leader, self.ids[:7], seconds=2.9)
+        self.assertEqual(self.metric(self.leader, "idealStreamsMax"), 5)
+        self.assertEqual(self.outcomes(streams), {"served": 7})
+        self.cluster.advance(60)
+        self.assertEqual((self.outcomes(streams), self.metric(self.leader, "idealStreamsMax")), ({"served": 7}, 7))
+
+    def test_processKilled(self) -> None:
+        """See L{check_failure}: its host refuses connections."""
+        self.check_failure(silent=False)
+
+    def test_powerLost(self) -> None:
+        """See L{check_failure}: its host does not respond."""
+        self.check_failure(silent=True)
+
+    def test_drained(self) -> None:
+        """When servers join, the streams above the new share end, one each second."""
+        self.begin(1)
+        server = self.leader
+        streams = self.connect(server, [*self.ids, *self.ids[:4]])
+        self.assertEqual(self.outcomes(streams), {"served": 16})  # there is no other server
+        for _ in range(2):
+            self.cluster.add().start()
+        served = []
+        for _ in range(40):
+            self.cluster.advance(1)
+            served.append(self.outcomes(streams)["served"])
+        self.assertEqual(sorted(set(served) - {16}), [*range(5, 16)])
+        self.assertEqual(self.outcomes(streams), {"served": 5, Status.RESOURCE_EXHAUSTED: 11})
+        self.assertEqual(self.metric(server, "streamDrained"), 11)
+
+    def test_disabled(self) -> None:
+        """Without load balancing there is no limit."""
+        self.begin(performance={"enable_xds_load_balancing": False})
+        self.assertEqual(self.outcomes(self.connect(self.leader, self.ids, seconds=20)), {"served": 12})
+        self.assertEqual(self.metric(self.leader, "idealStreamsMax"), 0)

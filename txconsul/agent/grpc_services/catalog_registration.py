@@ -1,0 +1,100 @@
+"""The registration of a proxy that has no agent and connects to a server, as Consul Dataplane does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+
+from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
+from txconsul.agent.mesh.proxy_registration import Registration
+from txconsul.agent.mesh.proxy_state import service_name_of
+from txconsul.agent.mesh.queries import Queries
+from txconsul.errors import TooManyRequests
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.services import NodeService
+from txconsul.state.db.watches import Wait, node_services
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+
+class ServerFull(TooManyRequests):
+    """Its gRPC status makes a dataplane choose another server."""
+
+    text = "this server has too many xDS streams open, please try another"
+
+
+class _Admission(Enum):
+    NOT_REQUESTED = auto()
+    REQUESTED = auto()
+    ADMITTED = auto()
+    REJECTED = auto()
+
+
+class CatalogRegistration:
+    """
+    A service in this server's catalog; see L{txconsul.agent.mesh.proxy_registration.RegistrationSource}.
+
+    Its stream counts for the server's capacity only while the proxy is registered, and the token may configure it.
+    """
+
+    def __init__(self, store: Store, capacity: XDSCapacity, node: str, id: str, changed: Callable[[], object]) -> None:
+        """@param changed: called at each change of the service, and of its admission."""
+        self.missing = ""
+        self._store = store
+        self._capacity = capacity
+        self._node = node
+        self._id = id
+        self._changed = changed
+        self._admission = _Admission.NOT_REQUESTED
+        self._is_getting = False
+        self._service = self._read_and_watch()
+
+    def get(self, queries: Queries) -> Registration | None:
+        """
+        See L{txconsul.agent.mesh.proxy_registration.RegistrationSource}.
+
+        @raise ServerFull: the proxy must use another server.
+        """
+        service = self._service
+        if self._admission is not _Admission.REJECTED and service is None:
+            self._capacity.remove(self)
+            self._admission = _Admission.NOT_REQUESTED
+        elif self._admission is _Admission.NOT_REQUESTED and service is not None:
+            queries.authorizer.require("write", "service", service_name_of(service))
+            self._admission, self._is_getting = _Admission.REQUESTED, True
+            self._capacity.add(self)
+            self._is_getting = False
+        if self._admission is _Admission.REJECTED:
+            raise ServerFull()
+        self.missing = "" if service else f"its proxy is not in the catalog of node {quote(self._node)}"
+        return (
+            Registration(service, needs_defaults=True) if service and self._admission is _Admission.ADMITTED else None
+        )
+
+    def stop(self) -> None:
+        """The proxy has disconnected."""
+        self._store.watches.cancel(self._wait)
+        self._capacity.remove(self)
+        del self._wait  # it refers to this object
+
+    def admitted(self) -> None:
+        """See L{txconsul.agent.grpc_services.xds_capacity.Session}."""
+        self._admission = _Admission.ADMITTED
+        if not self._is_getting:
+            self._changed()
+
+    def rejected(self) -> None:
+        """See L{txconsul.agent.grpc_services.xds_capacity.Session}."""
+        self._admission = _Admission.REJECTED
+        self._changed()
+
+    def _read_and_watch(self) -> NodeService | None:
+        self._wait: Wait = self._store.watches.wait([node_services(self._node)], self._on_node_changed)
+        return self._store.catalog.service(self._node, self._id)
+
+    def _on_node_changed(self) -> None:
+        before, self._service = self._service, self._read_and_watch()
+        if self._service != before:
+            self._changed()
