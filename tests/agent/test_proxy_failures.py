@@ -162,7 +162,7 @@ class FailedQueryTests(MeshTestCase):
     def test_sidecar(self) -> None:
         """Only the upstream without a discovery chain is missing, until its query works again."""
         self.broken["DiscoveryChain.Get", "db"] = self.unavailable
-        self.broken["Health.ServiceNodes", "api"] = self.broken["Peering.Trusted", ""] = Deferred
+        self.broken["Health.ServiceNodes", "api"] = self.broken["Peering.TrustBundleListByService", "web"] = Deferred
         self.sidecar("db", "api")
         envoy, _ = self.connect()
         self.deny("shop")

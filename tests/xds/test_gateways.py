@@ -309,10 +309,7 @@ class PeerTests(SynchronousTestCase):
         Services of peers have certificates of their own trust domain, and are accepted if the service is exported to
         them.
         """
-        peers = (
-            PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",), services=("web",)),
-            PeerTrust(name="two", trust_domain="farther", root_pems=("OTHER",), services=("db",)),
-        )
+        peers = (PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",)),)
         there = generated(replace(known(), peers=peers))
         (secret,) = found(there[LISTENER], "validation_context_sds_secret_config")
         self.assertNotIn(secret["name"], generated(known())[SECRET])  # without the peer, its connections are drained
@@ -323,19 +320,10 @@ class PeerTests(SynchronousTestCase):
 
     def test_pretenders(self) -> None:
         """A peer's certificate for this cluster's trust domain, or for that of another peer, is refused."""
-        one = PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",), services=("web",))
+        one = PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",))
         pretenders = (
             replace(one, name="two", trust_domain="t.consul"),
             replace(one, name="three", root_pems=("OTHER",)),
         )
         for peers, wanted in (((one,), ["one"]), ((one, pretenders[0]), ["one"]), ((one, pretenders[1]), [])):
             self.assertEqual([peer.name for peer in trusted_peers(TRUST, peers)], wanted)
-
-    def test_gateway(self) -> None:
-        """A mesh gateway has the names by which peers connect to exported services."""
-        peers = (PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",), services=("db",)),)
-        there = generated(replace(MeshTests().gateway(), peers=peers))
-        _, chain, _ = there[LISTENER]["default:10.0.0.9:8443"]["filter_chains"]
-        self.assertEqual(chain["filter_chain_match"]["server_names"], ["db.default.default.one.external.t.consul"])
-        self.assertEqual(found(chain, "cluster"), [f"exported~{DB}"])
-        self.assertEqual(found(there[ENDPOINT][f"exported~{DB}"], "port_value"), [21000])

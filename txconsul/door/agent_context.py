@@ -247,6 +247,11 @@ class Leaves(Protocol):
         @return: the response says whether it was cached. It fails if no certificate can be signed.
         """
 
+    def of_mesh_gateway(
+        self, token: str, min_index: int, seconds: float
+    ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
+        """The same for a mesh gateway."""
+
 
 class Examiner(Protocol):
     """Collects reports for a diagnosis; L{txconsul.agent.introspection.operator_doctor.Examiner} implements it."""

@@ -11,8 +11,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, maybeDeferred
-from twisted.python.failure import Failure
+from twisted.internet.defer import maybeDeferred
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peering import coder
@@ -20,8 +19,9 @@ from txconsul.codec.protobuf import Coder, declare_messages, writer
 from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints import peering as peering_methods
 from txconsul.endpoints.mesh import config_entries
-from txconsul.errors import BadRequest, Unavailable
+from txconsul.errors import BadRequest
 from txconsul.grpc.server import Serve, Stream
+from txconsul.grpc.unary import UnaryResponse
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import BadDuration, format_duration, parse_duration
 from txconsul.records.base import Record
@@ -160,32 +160,3 @@ def _metadata_headers(response: ReadResponse) -> tuple[tuple[str, str], ...]:
         ("backend", "blocking-query"),
         ("resultsfilteredbyacls", str(response.hidden).lower()),
     )
-
-
-class UnaryResponse:
-    """A call with one response; see L{txconsul.grpc.server.ResponseSource}."""
-
-    def __init__(self, stream: Stream, response: Deferred[bytes]) -> None:
-        """@param response: cancelled when the call ends."""
-        self._stream = stream
-        self._response = response
-        self._message: bytes | None = None
-        self._is_sent = False
-        response.addCallbacks(self._on_response, self._on_failure)
-
-    def _on_response(self, message: bytes) -> None:
-        self._message = message
-        self._stream.wake()
-
-    def _on_failure(self, reason: Failure) -> None:
-        self._stream.fail(reason.value or Unavailable())
-
-    def next(self) -> bytes | None:
-        if self._is_sent:
-            self._stream.end_after_messages()
-        message, self._message = self._message, None
-        self._is_sent = message is not None
-        return message
-
-    def stop(self) -> None:
-        self._response.cancel()

@@ -56,6 +56,20 @@ class TwoClusters(SynchronousTestCase):
         return found["State"], found["StreamStatus"]["ImportedServices"], found["StreamStatus"]["ExportedServices"]
 
 
+class SlowDiskTests(TwoClusters):
+    def test_activeWhenUsable(self) -> None:
+        """A peering is not active before the peer's roots are stored."""
+        for server in self.cluster.servers:
+            server.disk.sync_seconds = lambda: 0.1
+        token = self.ask("server2", "POST", "peering/token", {"PeerName": "two"})["PeeringToken"]
+        self.ask("dc2-server3", "POST", "peering/establish", {"PeerName": "one", "PeeringToken": token})
+        for _ in range(200):
+            if (peering := self.ask("server1", "GET", "peering/two"))["State"] == "ACTIVE":
+                break
+            self.cluster.advance(0.01)
+        self.assertEqual((peering["State"], len(peering.get("PeerCAPems", ()))), ("ACTIVE", 1))
+
+
 class PeeringTests(TwoClusters):
     """The servers connect directly."""
 

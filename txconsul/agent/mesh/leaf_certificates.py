@@ -33,7 +33,7 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
 from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
-from txconsul.connect.spiffe import AgentID, ServiceID, SpiffeID
+from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
 from txconsul.door.method_registry import CacheStatus, ReadResponse, call_method
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
@@ -79,7 +79,7 @@ class SigningContext(NamedTuple):
 
 class Subject(NamedTuple):
     """
-    The subject of a certificate: a service, or if that is empty, the agent of C{node}.
+    The subject of a certificate: a service, a mesh gateway, or else the agent of C{node}.
 
     @ivar names: additional DNS names; C{addresses}: additional IP addresses.
     @ivar token: for the request.
@@ -90,11 +90,14 @@ class Subject(NamedTuple):
     names: tuple[str, ...] = ()
     addresses: tuple[IPv4Address | IPv6Address, ...] = ()
     token: str = ""
+    is_mesh_gateway: bool = False
 
     def id(self, trust: str, datacenter: str) -> SpiffeID:
         """Return its SPIFFE ID in a trust domain."""
         if self.service:
             return ServiceID(trust, datacenter, self.service)
+        if self.is_mesh_gateway:
+            return GatewayID(trust, datacenter)
         return AgentID(trust, datacenter, self.node)
 
 
@@ -207,6 +210,12 @@ class LeafCertificates(Service):
     ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
         """Return the certificate of a service, as L{get} does."""
         return self.get(Subject(service=name, token=token), min_index, seconds)
+
+    def of_mesh_gateway(
+        self, token: str, min_index: int, seconds: float
+    ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
+        """Return the certificate of the datacenter's mesh gateways, as L{get} does."""
+        return self.get(Subject(is_mesh_gateway=True, token=token), min_index, seconds)
 
     def adopt(
         self, subject: Subject, issued: IssuedCert, changed: Callable[[IssuedCert, IndexedCARoots], object]

@@ -6,15 +6,12 @@ from collections.abc import Sequence
 from typing import TypeVar
 
 from msgspec.structs import replace
-from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries, federation, gateways
 from txconsul.endpoints.mesh.intentions import match as match_intentions
-from txconsul.endpoints.peering import PeeringDisabled, trust_bundles
-from txconsul.errors import TxconsulError
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.config_entry.base import ConfigEntry
@@ -23,15 +20,11 @@ from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, S
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention, IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
-from txconsul.records.peering import PeerTrust
 from txconsul.records.query import QueryOptions
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 
 Entry = TypeVar("Entry", bound=ConfigEntry)
-
-#: The start of a server's error for an unknown method.
-_UNKNOWN = "rpc: can't find"
 
 
 def leaf_certificate(queries: Queries, name: str, *, required: bool = False) -> IssuedCert | None:
@@ -65,26 +58,6 @@ def config_entry(queries: Queries, type_: type[Entry], name: str, *, required: b
     return queries.result(f"the {type_.KIND} entry {name}", query, required=required)
 
 
-def cluster_peers(queries: Queries) -> Sequence[PeerTrust]:
-    """All peers. There are none if peering is disabled, or if the server is Consul's, which lacks this query."""
-    send = queries.blocking(trust_bundles, DCSpecificRequest(datacenter=queries.datacenter))
-    clock, is_unsupported = queries.sources.clock, False
-
-    async def query(index: int) -> ReadResponse[list[PeerTrust]]:
-        nonlocal is_unsupported
-        if is_unsupported:  # Consul's servers log an error for each such request
-            await deferLater(clock, WAIT_SECONDS)
-        try:
-            return await send(index)
-        except TxconsulError as error:
-            if _UNKNOWN in str(error) or PeeringDisabled.text in str(error):
-                is_unsupported = True
-                return ReadResponse(0, [])
-            raise
-
-    return queries.result("the cluster peers", query) or ()
-
-
 def mesh_gateways(queries: Queries) -> dict[str, list[CheckServiceNode]]:
     """The mesh gateways of all datacenters, by datacenter."""
     request = DCSpecificRequest(datacenter=queries.datacenter)
@@ -105,10 +78,19 @@ def service_instances(
 
     @param connect: whether to return those in the mesh, such as its proxies.
     """
+    return known_instances(queries, name, subset, datacenter, connect=connect) or Instances()
+
+
+def known_instances(
+    queries: Queries, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
+) -> Instances | None:
+    """Like L{service_instances}, but None while they are unknown."""
     options = QueryOptions(filter=subset.filter)
     request = ServiceSpecificRequest(datacenter=datacenter, service_name=name, connect=connect, options=options)
     nodes = queries.read(f"the instances of {name} in {datacenter}", reads.health_service_nodes, request)
-    return Instances(nodes=nodes or (), use_wan=datacenter != queries.datacenter, only_passing=subset.only_passing)
+    if nodes is None:
+        return None
+    return Instances(nodes=nodes, use_wan=datacenter != queries.datacenter, only_passing=subset.only_passing)
 
 
 def service_subsets(

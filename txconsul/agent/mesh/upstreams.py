@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from txconsul.agent.mesh.peer_queries import imported_instances, peer_trust
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import cluster_peers, mesh_gateways, service_instances
-from txconsul.endpoints.catalog import reads
+from txconsul.agent.mesh.service_queries import known_instances, mesh_gateways, service_instances
 from txconsul.endpoints.mesh import discovery_chain
-from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
 from txconsul.records.peering import PeerTrust
@@ -78,23 +77,30 @@ def _peer_chain(queries: Queries, upstream: Upstream, settings: UpstreamSettings
 
 def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str) -> Target:
     """A target, with the instances to which a proxy connects: the service's own, or the gateways on the way."""
-    if target.peer:
-        return peer_target(target, *_imported_service(queries, target))
     here, mode = queries.datacenter, target.mesh_gateway.mode
+    if target.peer:
+        trust, meta, instances = _imported_service(queries, target)
+        return peer_target(target, trust, meta, _gateways(queries, here, instances) if mode == "local" else instances)
     if target.datacenter == here or mode not in ("local", "remote"):
         instances = service_instances(queries, target.service, target.subset, target.datacenter)
     else:
-        gateways = mesh_gateways(queries).get(here if mode == "local" else target.datacenter, ())
-        instances = Instances(nodes=gateways, use_wan=mode == "remote")
+        behind = known_instances(queries, target.service, target.subset, target.datacenter)
+        instances = _gateways(queries, here if mode == "local" else target.datacenter, behind)
     return service_target(trust_domain, target, instances)
+
+
+def _gateways(queries: Queries, datacenter: str, behind: Instances | None) -> Instances:
+    """The mesh gateways of a datacenter, with the health of what is behind them. If that is unknown, they are tried."""
+    return Instances(
+        nodes=mesh_gateways(queries).get(datacenter, ()),
+        use_wan=datacenter != queries.datacenter,
+        lead_nowhere=behind is not None and not behind.has_healthy,
+    )
 
 
 def _imported_service(
     queries: Queries, target: DiscoveryTarget
 ) -> tuple[PeerTrust, PeeringServiceMeta | None, Instances]:
     """The peer of a target, what it says about the service, and its gateways."""
-    name, peer = target.service, target.peer
-    request = ServiceSpecificRequest(datacenter=queries.datacenter, service_name=name, peer_name=peer, connect=True)
-    nodes = queries.read(f"the instances of {name} of the peer {peer}", reads.health_service_nodes, request) or ()
-    trust = next((known for known in cluster_peers(queries) if known.name.lower() == peer.lower()), PeerTrust())
+    trust, nodes = peer_trust(queries, target.peer), imported_instances(queries, target.service, target.peer)
     return trust, peer_metadata(trust, nodes), Instances(nodes=nodes, use_wan=True)

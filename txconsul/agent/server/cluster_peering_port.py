@@ -29,6 +29,7 @@ from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.client import Call
 from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
 from txconsul.grpc.server import GRPCServer, Keepalive, Stream
+from txconsul.grpc.unary import UnaryResponse
 from txconsul.interfaces import ICaller, INetwork
 from txconsul.language.host_port import split_address
 from txconsul.leader.peering.connections import STREAM, Peers
@@ -42,7 +43,6 @@ from txconsul.process import CannotStart
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import Peering
 from txconsul.records.query import Context
-from txconsul.rpc_api.grpc_methods import UnaryResponse
 from txconsul.state.db.watches import table
 from txconsul.state.mesh.ca import ROOTS
 

@@ -132,7 +132,8 @@ class Peers(StateWatcher):
         link = self._links.get(digits(peering.id))
         if link is None or not peering.is_active:
             return replace(peering, stream_status=StreamStatus())
-        state = ACTIVE if link.exchange is not None else FAILING if link.error else peering.state
+        is_usable = link.exchange is not None and link.exchange.is_usable
+        state = ACTIVE if is_usable else FAILING if link.error else peering.state
         return replace(peering, state=state, stream_status=link.status)
 
     def is_connected(self, peering: Peering) -> bool:

@@ -60,6 +60,8 @@ HEARTBEAT_SECONDS = 15.0
 SILENCE_SECONDS = 120.0
 #: How long the peer may take, in seconds, to close a terminated stream.
 PARTING_SECONDS = 5.0
+#: Seconds after which a stream counts as usable without a trust bundle. A Consul cluster without a mesh sends none.
+BUNDLE_SECONDS = 10.0
 #: The size limit of a message, as in Consul's servers: a service with about ten thousand instances.
 MESSAGE_BYTES_MAX = 8 << 20
 #: gRPC status codes for refused resources.
@@ -134,17 +136,24 @@ class PeerStream:
         self._nonce = 0
         self._is_over = False
         self._close_timer: IDelayedCall | None = None
-        self._received_at = clock.seconds()
+        self._opened_at = self._received_at = clock.seconds()
+        self._has_received = False
         self._heartbeat_loop = LoopingCall(self._heartbeat)
         self._heartbeat_loop.clock = clock
         self._heartbeat_loop.start(HEARTBEAT_SECONDS, now=False)
-        link.exchange, link.error = self, ""
+        link.exchange = self
         kinds = [SERVICE, SERVICES, BUNDLE, *([ADDRESSES] if peering.dials else ())]
         for kind in kinds:
             request = Request(resource_url=kind, peer_id=peering.peer_id)
             self._queue.append(encode(ReplicationMessage(request=request)))
 
     # ---- the stream ----
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether the peer has accepted the stream, and its trust bundle is stored."""
+        has_bundle = self._store.peerings.trust_bundle(self._peering.name) is not None
+        return self._has_received and (has_bundle or self._clock.seconds() - self._opened_at > BUNDLE_SECONDS)
 
     def send_first(self, message: bytes) -> None:
         """Queue a message before all others."""
@@ -275,6 +284,7 @@ class PeerStream:
         self._link.received += 1
         if self._is_over:
             return None
+        self._has_received, self._link.error = True, ""
         try:
             message = decode(ReplicationMessage, data)
         except BadMessage as error:

@@ -35,12 +35,19 @@ class Instances(Record, frozen=True):
     @ivar use_wan: whether they are reached at their WAN addresses.
     @ivar only_passing: whether those with a warning count as unhealthy.
     @ivar resolves_all_names: whether Envoy resolves all host names, not only that of one healthy instance.
+    @ivar lead_nowhere: whether they are gateways with no healthy instance behind them. Then all count as unhealthy.
     """
 
     nodes: Sequence[CheckServiceNode] = ()
     use_wan: bool = False
     only_passing: bool = False
     resolves_all_names: bool = False
+    lead_nowhere: bool = False
+
+    @property
+    def has_healthy(self) -> bool:
+        """Whether any of them gets traffic."""
+        return any(health_and_weight(instance, only_passing=self.only_passing)[0] for instance in self.nodes)
 
 
 def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Message]:
@@ -55,7 +62,7 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
     for count, instance in enumerate(instances.nodes, 1):
         host, port = host_and_port(instance, use_wan=instances.use_wan)
         if host and 0 <= port <= PORT_MAX:
-            endpoint = _endpoint(instance, host, port, only_passing=instances.only_passing)
+            endpoint = _endpoint(instance, host, port, instances)
             (by_ip if is_ip(host) else by_name).append(prebuilt("LbEndpoint", endpoint))
         if not count % _INSTANCES_PER_STEP:
             yield
@@ -117,11 +124,11 @@ def health_and_weight(instance: CheckServiceNode, *, only_passing: bool) -> tupl
     return is_healthy and weight > 0, min(max(1, weight), _WEIGHT_MAX)
 
 
-def _endpoint(instance: CheckServiceNode, host: str, port: int, *, only_passing: bool) -> Message:
+def _endpoint(instance: CheckServiceNode, host: str, port: int, group: Instances) -> Message:
     """Envoy's C{LbEndpoint}. Unhealthy instances are included, so that their open connections continue."""
-    is_healthy, weight = health_and_weight(instance, only_passing=only_passing)
+    is_healthy, weight = health_and_weight(instance, only_passing=group.only_passing)
     return {
         "endpoint": {"address": address(host, port)},
-        "health_status": "HEALTHY" if is_healthy else "UNHEALTHY",
+        "health_status": "HEALTHY" if is_healthy and not group.lead_nowhere else "UNHEALTHY",
         "load_balancing_weight": weight,
     }

@@ -14,6 +14,7 @@ from txconsul.records.config_entry.mesh import MeshHTTPConfig, RequestNormalizat
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, tcp_proxy
+from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
 from txconsul.xds.builders.rbac import denial_reason, rbac_rules
 from txconsul.xds.builders.secrets import downstream_tls
 from txconsul.xds.envoy_protobuf import Message
@@ -72,6 +73,7 @@ def inbound_filter_chain(
         default_allow=options.default_allow,
         is_http=is_http,
         peers=inbound.peers,
+        datacenter=options.datacenter,
     )
     if is_http:
         filters = [_http_filter(out, inbound, rules, stat_prefix, routes)]
@@ -89,13 +91,15 @@ def _http_filter(out: Output, inbound: Inbound, rules: Message, stat_prefix: str
     filters = [envoy_filter("http.rbac", "HttpRBAC", rules=rules)]
     if forwards and inbound.identity_metadata:
         filters.append(_identity_metadata_filter())
+    if inbound.peers and not forwards:  # the intentions need the header, which names the callers from peers
+        filters.append(REMOVE_HEADER)
     return http_connection_manager(
         out,
         stat_prefix,
         inbound.protocol,
         routes,
         http_filters=filters,
-        client_certificate="APPEND_FORWARD" if forwards else "",
+        client_certificate="APPEND_FORWARD" if forwards or inbound.peers else "",
         normalization=(mesh.incoming and mesh.incoming.request_normalization) or RequestNormalizationMeshConfig(),
     )
 

@@ -63,6 +63,19 @@ def add_roots(out: Output, roots: IndexedCARoots, peers: Sequence[PeerTrust] = (
     return name
 
 
+def add_caller_roots(out: Output, peers: Sequence[PeerTrust]) -> str:
+    """
+    Add the secret with which a mesh gateway accepts only services of these peers, and only with an ID that it can
+    repeat unambiguously in C{x-forwarded-client-cert}.
+
+    @return: its name; see L{add_roots}.
+    """
+    bundles = {peer.trust_domain: [*peer.root_pems] for peer in peers}
+    name = "+".join(["callers", *sorted(bundles)])
+    out.part(_add_trust_domains, f"secret {name}", name, bundles, '^spiffe://[^;,"]+/svc/[^;,"]+$')
+    return name
+
+
 def peer_roots_name(peer: PeerTrust) -> str:
     """The name of the secret of L{add_peer_roots}."""
     return f"peer-roots:{peer.name}"
@@ -77,14 +90,16 @@ def _add_trusted(out: Output, name: str, roots: Sequence[str]) -> None:
     out.add(SECRET, {"name": name, "validation_context": {"trusted_ca": _bundle(roots)}})
 
 
-def _add_trust_domains(out: Output, name: str, bundles: dict[str, list[str]]) -> None:
+def _add_trust_domains(out: Output, name: str, bundles: dict[str, list[str]], id_regex: str = "") -> None:
     """Each trust domain is only verified with its own roots."""
     domains = [{"name": domain, "trust_bundle": _bundle(roots)} for domain, roots in bundles.items()]
     validator = {
         "name": "envoy.tls.cert_validator.spiffe",
         "typed_config": typed("SpiffeValidator", trust_domains=domains),
     }
-    out.add(SECRET, {"name": name, "validation_context": {"custom_validator_config": validator}})
+    ids = [{"san_type": "URI", "matcher": {"safe_regex": {"regex": id_regex}}}] if id_regex else None
+    context = {"custom_validator_config": validator, "match_typed_subject_alt_names": ids}
+    out.add(SECRET, {"name": name, "validation_context": context})
 
 
 def _bundle(roots: Iterable[str]) -> Message:

@@ -6,7 +6,9 @@ Source: Consul's documentation of the discovery chain and of cluster peering; En
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
 
 from txconsul.connect.spiffe import ServiceID
 from txconsul.records.base import Record
@@ -32,7 +34,7 @@ from txconsul.xds.builders.routes import Routing, add_route_configuration, any_h
 from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.output import Output, Steps
-from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings
+from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings, upstream_settings
 
 
 class Target(Record, frozen=True):
@@ -113,14 +115,30 @@ def resolved_upstream(
     """Give an upstream and its clusters the names that they have in Consul. A customized chain has its own clusters."""
     if upstream.destination_peer:
         stat_prefix = f"upstream_peered.{upstream.destination_name}.default.{upstream.destination_peer}"
-        # The instances are the peer's gateways, all of which may be ejected.
-        settings = settings._replace(ejection_counts={"max_ejection_percent": 100, **settings.ejection_counts})
     else:
         stat_prefix = f"upstream.{chain.service_name}.{chain.namespace}.{chain.partition}.{chain.datacenter}"
     prefix = f"{chain.customization_hash}~" if chain.customization_hash else ""
     clusters = {id: prefix + target.cluster for id, target in targets.items()}
     routing = Routing(name=upstream_name(upstream), stat_prefix=stat_prefix, chain=chain, clusters=clusters)
     return ResolvedUpstream(upstream=upstream, settings=settings, routing=routing, targets=targets)
+
+
+def exported_upstream(
+    trust_domain: str, chain: CompiledDiscoveryChain, instances: Mapping[str, Instances], limits: dict[str, int]
+) -> ResolvedUpstream:
+    """
+    The chain of an exported service, as an upstream of a mesh gateway. For TCP, the peer's TLS passes through.
+
+    @param instances: by the ids of the targets; the others have none.
+    """
+    targets = {}
+    for id, target in (chain.targets or {}).items():
+        tls = service_target(trust_domain, target, Instances()).tls if chain.protocol in HTTP_LIKE else None
+        targets[id] = Target(cluster=f"exported~{target.name or id}", tls=tls, instances=instances.get(id, Instances()))
+    settings = upstream_settings(None)._replace(limits=limits)
+    resolved = resolved_upstream(Upstream(destination_name=chain.service_name), settings, chain, targets)
+    stat_prefix = f"mesh_gateway_local_peered.{chain.service_name}.default.default.{chain.datacenter}"
+    return replace(resolved, routing=replace(resolved.routing, stat_prefix=stat_prefix))
 
 
 # ---- to resources ----
@@ -146,13 +164,15 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, [*members]))
         for member, id in members.items():
             target = upstream.targets[id]
+            # A peer may know nothing of the health behind its gateways. Then failures must be able to eject them all.
+            ejection = {} if target.peer is None else {"max_ejection_percent": 100}
             cluster = Cluster(
                 name=member,
                 protocol=routing.chain.protocol,
                 connect_timeout=resolver.connect_timeout,
                 tls=target.tls,
                 limits=settings.limits,
-                outlier_detection=outlier_detection(settings),
+                outlier_detection=ejection | outlier_detection(settings),
                 load_balancer=node.load_balancer,
                 is_target=True,
             )
@@ -162,16 +182,19 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             yield
 
 
-def upstream_filter(out: Output, routing: Routing) -> Message:
+def upstream_filter(out: Output, routing: Routing, client_certificate: str = "") -> Message:
     """
     The last filter of a filter chain to an upstream. For HTTP, this adds its routes.
 
+    @param client_certificate: see L{http_connection_manager}.
     @raise ValueError: the chain has a router or splitter, but its protocol has no requests.
     """
     chain = routing.chain
     if chain.protocol in HTTP_LIKE:
         out.part(add_upstream_routes, f"routes {routing.name}", routing)
-        return http_connection_manager(out, routing.stat_prefix, chain.protocol, routing.name)
+        return http_connection_manager(
+            out, routing.stat_prefix, chain.protocol, routing.name, client_certificate=client_certificate
+        )
     resolver = (chain.nodes or {})[chain.start_node].resolver
     if resolver is None:
         raise ValueError(f"the protocol {chain.protocol} cannot be routed or split")

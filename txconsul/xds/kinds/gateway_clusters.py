@@ -14,6 +14,8 @@ from txconsul.records.base import Record
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.xds.builders.clusters import Cluster, add_cluster_with_instances
 from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.filters import tcp_proxy
+from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import GatewaySettings
 
@@ -47,3 +49,8 @@ def add_gateway_cluster(
     yield from add_cluster_with_instances(
         out, cluster, replace(instances, resolves_all_names=settings.resolves_all_names)
     )
+
+
+def sni_chain(out: Output, server_name: str, stat_prefix: str, cluster: str) -> Message:
+    """Envoy's C{FilterChain} that forwards the connections with a server name to a cluster."""
+    return {"filter_chain_match": {"server_names": [server_name]}, "filters": [tcp_proxy(out, stat_prefix, cluster)]}

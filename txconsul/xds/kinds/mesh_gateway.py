@@ -9,23 +9,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from txconsul.connect.sni import exported_name, internal_server_name
+from txconsul.connect.sni import internal_server_name
 from txconsul.records.catalog.nodes import CheckServiceNode
-from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.clusters import Cluster
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.filters import envoy_filter, tcp_proxy
-from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener, usable_server_names
+from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.envoy_protobuf import Message, prebuilt
-from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
+from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster, sni_chain
+from txconsul.xds.kinds.mesh_gateway_peering import GatewayPeering, add_peering, own_servers_chain
 from txconsul.xds.kinds.wan_federation import ExposedServers, ServerRoute, add_server_clusters
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import GatewaySettings, HostPort
-
-#: The prefix of the clusters to which peers connect.
-EXPORTED = "exported~"
 
 
 class MeshGateway(ConfigSnapshot, frozen=True):
@@ -34,40 +31,36 @@ class MeshGateway(ConfigSnapshot, frozen=True):
 
     @ivar services: those of its datacenter that have instances in the mesh.
     @ivar gateways: the mesh gateways of all datacenters, by datacenter.
-    @ivar peers: all peers, and the services that are exported to them.
     @ivar limits: the thresholds of circuit breakers for all clusters, by Envoy's names.
     @ivar exposed: the servers of its datacenter; None unless it carries WAN federation.
     """
 
     services: Sequence[ServiceSubsets] = ()
     gateways: Mapping[str, Sequence[CheckServiceNode]] = {}
-    peers: Sequence[PeerTrust] = ()
+    peering: GatewayPeering = GatewayPeering()
     limits: dict[str, int] = {}
     exposed: ExposedServers | None = None
 
     def build(self, out: Output) -> Steps[None]:
         settings = self.proxy.settings.gateway
-        exported = {service for peer in self.peers for service in peer.services}
         for service in self.services:
             yield
-            prefixes = ("", EXPORTED) if service.name in exported else ("",)
-            yield from out.part_in_steps(
-                _add_service, f"service {service.name}", service, prefixes, settings, self.limits
-            )
+            yield from out.part_in_steps(_add_service, f"service {service.name}", service, settings, self.limits)
         datacenters = sorted(self.gateways.keys() - {out.options.datacenter})
         for datacenter in datacenters:
             yield
             cluster = Cluster(name=_remote_cluster_name(out, datacenter), limits=self.limits)
             instances = Instances(nodes=self.gateways[datacenter], use_wan=True)
             yield from add_gateway_cluster(out, settings, cluster, instances, is_remote=True)
-        chains = (yield from out.part_in_steps(_exported_chains, "exported services", self.peers)) or []
+        chains = yield from add_peering(out, self.peering, self.proxy.roots, settings, self.limits)
         routes = self.exposed and (
             yield from out.part_in_steps(
                 add_server_clusters, "servers", self.exposed, self.gateways, settings, self.limits
             )
         )
         for name, host_port in gateway_addresses(out, self.proxy).items():
-            out.part(_add_listener, f"listener {name}", name, host_port, datacenters, routes or [], chains)
+            servers = [] if self.peering.own_servers is None else [own_servers_chain(out, name)]
+            out.part(_add_listener, f"listener {name}", name, host_port, datacenters, routes or [], chains + servers)
 
 
 def _remote_cluster_name(out: Output, datacenter: str) -> str:
@@ -75,41 +68,19 @@ def _remote_cluster_name(out: Output, datacenter: str) -> str:
 
 
 def _add_service(
-    out: Output, service: ServiceSubsets, prefixes: Sequence[str], settings: GatewaySettings, limits: dict[str, int]
+    out: Output, service: ServiceSubsets, settings: GatewaySettings, limits: dict[str, int]
 ) -> Steps[None]:
     """The gateway cannot see requests, so it cannot balance by their hash."""
     balancer = service.resolver.load_balancer
     for subset, instances in service.subsets:
         name = internal_server_name(out.options.trust_domain, out.options.datacenter, service.name, subset)
-        for prefix in ("",) if subset else prefixes:
-            cluster = Cluster(
-                name=prefix + name,
-                connect_timeout=service.resolver.connect_timeout,
-                load_balancer=None if balancer is None or balancer.is_by_hash else balancer,
-                limits=limits,
-            )
-            yield from add_gateway_cluster(out, settings, cluster, instances, is_remote=False)
-
-
-def _exported_chains(out: Output, peers: Sequence[PeerTrust]) -> Steps[list[Message]]:
-    """The filter chains for the server names by which peers connect to exported services."""
-    trust, datacenter = out.options.trust_domain, out.options.datacenter
-    exported = {exported_name(trust, peer.name, service): service for peer in peers for service in peer.services}
-    chains: list[Message] = []
-    for server_name in usable_server_names(exported):
-        yield
-        service = exported[server_name]
-        cluster = EXPORTED + internal_server_name(trust, datacenter, service)
-        chain = sni_chain(
-            out, server_name, f"mesh_gateway_local_peered.{service}.default.default.{datacenter}", cluster
+        cluster = Cluster(
+            name=name,
+            connect_timeout=service.resolver.connect_timeout,
+            load_balancer=None if balancer is None or balancer.is_by_hash else balancer,
+            limits=limits,
         )
-        chains.append(prebuilt("FilterChain", chain))
-    return chains
-
-
-def sni_chain(out: Output, server_name: str, stat_prefix: str, cluster: str) -> Message:
-    """Envoy's C{FilterChain} that forwards the connections with a server name to a cluster."""
-    return {"filter_chain_match": {"server_names": [server_name]}, "filters": [tcp_proxy(out, stat_prefix, cluster)]}
+        yield from add_gateway_cluster(out, settings, cluster, instances, is_remote=False)
 
 
 def _add_listener(

@@ -36,7 +36,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
 
     @ivar leaf: the certificate of its service; C{intentions}: those for it, by precedence.
     @ivar upstreams: those whose discovery chains are known.
-    @ivar peers: all peers, and the services that are exported to them.
+    @ivar peers: those that can reach its service.
     """
 
     leaf: IssuedCert
@@ -66,9 +66,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
 
     def _inbound(self, out: Output) -> Inbound:
         proxy = self.proxy
-        peers = [
-            peer for peer in trusted_peers(proxy.roots.trust_domain, self.peers) if self.leaf.service in peer.services
-        ]
+        peers = trusted_peers(proxy.roots.trust_domain, self.peers)
         return Inbound(
             protocol=proxy.settings.protocol,
             intentions=self.intentions,

@@ -9,16 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from txconsul.connect.sni import internal_server_name
+from txconsul.connect.sni import exported_name, internal_server_name
 from txconsul.records.base import Record
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
-from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention
+from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.clusters import Cluster
 from txconsul.xds.builders.filters import tcp_proxy
-from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain
+from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener, usable_server_names
 from txconsul.xds.builders.routes import (
     ANY_PATH,
@@ -27,7 +28,7 @@ from txconsul.xds.builders.routes import (
     balancer_problems,
     hash_policy_fields,
 )
-from txconsul.xds.builders.secrets import LEAF, ROOTS, add_leaf, add_roots
+from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, duration, prebuilt, typed
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
@@ -42,6 +43,7 @@ class LinkedService(Record, frozen=True):
 
     @ivar link: its settings in the gateway's entry.
     @ivar leaf: the service's certificate, which the gateway presents.
+    @ivar peers: those that can reach the service.
     """
 
     link: GatewayService
@@ -49,6 +51,7 @@ class LinkedService(Record, frozen=True):
     intentions: Sequence[Intention]
     protocol: str
     service: ServiceSubsets
+    peers: Sequence[PeerTrust] = ()
 
 
 class TerminatingGateway(ConfigSnapshot, frozen=True):
@@ -68,7 +71,9 @@ class TerminatingGateway(ConfigSnapshot, frozen=True):
         for linked in self.linked:
             yield
             by_name |= (
-                yield from out.part_in_steps(_add_service, f"service {linked.service.name}", linked, settings)
+                yield from out.part_in_steps(
+                    _add_service, f"service {linked.service.name}", linked, self.proxy.roots, settings
+                )
             ) or {}
         usable = usable_server_names(by_name)
         for name in sorted(by_name.keys() - usable):
@@ -85,11 +90,18 @@ def _add_listener(out: Output, name: str, host_port: HostPort, chains: list[Mess
     add_listener(out, name, address(*host_port), chains, INBOUND, listener_filters=[TLS_INSPECTOR], authorizes=True)
 
 
-def _add_service(out: Output, linked: LinkedService, settings: GatewaySettings) -> Steps[dict[str, Message]]:
+def _add_service(
+    out: Output, linked: LinkedService, roots: IndexedCARoots, settings: GatewaySettings
+) -> Steps[dict[str, Message]]:
     """Add the resources for a service and its subsets, and return their filter chains by server name."""
     service, resolver = linked.service, linked.service.resolver
+    peers = trusted_peers(roots.trust_domain, linked.peers)
     inbound = Inbound(
-        protocol=linked.protocol, intentions=linked.intentions, leaf=f"{LEAF}:{service.name}", roots=ROOTS
+        protocol=linked.protocol,
+        intentions=linked.intentions,
+        leaf=f"{LEAF}:{service.name}",
+        roots=add_roots(out, roots, peers),
+        peers={peer.name: peer.trust_domain for peer in peers},
     )
     add_leaf(out, linked.leaf, inbound.leaf)
     chains = {}
@@ -125,7 +137,10 @@ def _filter_chain(
         add_route_configuration(out, name, [any_host(name, [{"match": ANY_PATH, "route": action}])])
     stat_prefix = f"upstream.{link.service.name}.default.default.{out.options.datacenter}"
     chain = inbound_filter_chain(out, inbound, stat_prefix, name, name)
-    return prebuilt("FilterChain", {**chain, "filter_chain_match": {"server_names": [name]}})
+    trust, service, names = out.options.trust_domain, link.service.name, [name]
+    if name == internal_server_name(trust, out.options.datacenter, service):  # mesh gateways pass a peer's TLS through
+        names += usable_server_names([exported_name(trust, peer, service) for peer in inbound.peers])
+    return prebuilt("FilterChain", {**chain, "filter_chain_match": {"server_names": names}})
 
 
 def _tls_to_service(link: GatewayService) -> Message | None:

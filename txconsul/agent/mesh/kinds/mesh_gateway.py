@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
+from txconsul.agent.mesh.kinds.mesh_gateway_peering import collect_peering
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import (
-    cluster_peers,
     config_entry,
     mesh_gateways,
     service_instances,
@@ -40,12 +40,13 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[MeshGateway]:
         service = queries.cached(_service, name, name, resolvers.get(name, _NO_RESOLVER))
         if service.subsets:
             services.append(service)
+    limits = _limits(queries, proxy.service.service)
     return MeshGateway(
         proxy=proxy,
         services=services,
         gateways=mesh_gateways(queries),
-        peers=cluster_peers(queries),
-        limits=_limits(queries, proxy.service.service),
+        peering=(yield from collect_peering(queries, proxy, limits)),
+        limits=limits,
         exposed=_servers(queries) if exposes_servers(proxy.service) else None,
     )
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from txconsul.agent.mesh.peer_queries import peers_of_service
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import cluster_peers, intentions_for, leaf_certificate
+from txconsul.agent.mesh.service_queries import intentions_for, leaf_certificate
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.door.long_reads import Steps
 from txconsul.xds.config_snapshot import Proxy
@@ -15,7 +16,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
     config = proxy.service.proxy
     leaf = leaf_certificate(queries, config.destination_service_name, required=True)
     intentions = intentions_for(queries, config.destination_service_name, required=True)
-    peers = cluster_peers(queries)
+    peers = peers_of_service(queries, config.destination_service_name)
     upstreams = []
     for upstream in filter(is_served, config.upstreams or ()):
         yield

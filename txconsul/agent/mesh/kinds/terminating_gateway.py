@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from txconsul.agent.mesh.peer_queries import peers_of_service
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import (
     config_entry,
@@ -39,7 +40,10 @@ def _linked_service(queries: Queries, link: GatewayService) -> LinkedService | N
     leaf, intentions = leaf_certificate(queries, name), intentions_for(queries, name)
     chain = compiled_chain(queries, Upstream(destination_name=name))
     resolver = config_entry(queries, ServiceResolverConfigEntry, name)
+    peers = peers_of_service(queries, name)
     if leaf is None or intentions is None or chain is None or resolver is None:
         return None
     service = service_subsets(queries, name, resolver, connect=False)
-    return LinkedService(link=link, leaf=leaf, intentions=intentions, protocol=chain.protocol, service=service)
+    return LinkedService(
+        link=link, leaf=leaf, intentions=intentions, protocol=chain.protocol, service=service, peers=peers
+    )

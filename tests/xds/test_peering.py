@@ -1,0 +1,176 @@
+"""Mesh gateways and intentions for cluster peers."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from hypothesis import given
+from hypothesis import strategies as st
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated, instance, proxy_of
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.peering import PeerTrust
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.rbac import rbac_rules
+from txconsul.xds.builders.upstreams import exported_upstream
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
+from txconsul.xds.kinds.mesh_gateway import MeshGateway
+from txconsul.xds.kinds.mesh_gateway_peering import ExportedChain, GatewayPeering
+
+PEERS = [PeerTrust(name=name, trust_domain=f"{name}.consul", root_pems=(name.upper(),)) for name in ("one", "two")]
+GATEWAY = f"spiffe://{TRUST}/gateway/mesh/dc/dc1"
+
+
+def gateway(**peering: Any) -> MeshGateway:
+    service = NodeService(kind="mesh-gateway", service="mesh", address="10.0.0.9", port=8443)
+    return MeshGateway(proxy=proxy_of(service), peering=GatewayPeering(**{"peers": PEERS, **peering}))
+
+
+def exported(*entries: dict[str, Any]) -> list[ExportedChain]:
+    """C{db}, exported to the peer C{one}."""
+    chain = compiled("db", *entries)
+    local = [id for id, target in (chain.targets or {}).items() if not target.peer]
+    instances = dict.fromkeys(local, Instances(nodes=[instance("10.0.0.1")]))
+    return [ExportedChain(peers=["one"], upstream=exported_upstream(TRUST, chain, instances, {}))]
+
+
+def filter_chains(there: dict[str, dict[str, Any]]) -> dict[str, Any]:
+    """The filter chains by server name."""
+    chains = there[LISTENER]["default:10.0.0.9:8443"]["filter_chains"]
+    return {name: chain for chain in chains for names in found(chain, "server_names") for name in names}
+
+
+class GatewayTests(SynchronousTestCase):
+    def test_tcp(self) -> None:
+        """TLS passes through, to the service or its failover in this cluster, but never on to a peer."""
+        failover = {"*": {"Targets": [{"Service": "spare"}, {"Peer": "two"}]}}
+        there = generated(gateway(exported=exported({"Kind": "service-resolver", "Name": "db", "Failover": failover})))
+        chain = filter_chains(there)["db.default.default.one.external.t.consul"]
+        self.assertEqual(found(chain, "cluster"), [f"exported~{DB}"])
+        self.assertEqual(found(chain, "stat_prefix"), ["mesh_gateway_local_peered.db.default.default.dc1"])
+        self.assertEqual(found(there, "transport_socket"), [])
+        (members,) = found(there[CLUSTER][f"exported~{DB}"], "clusters")
+        self.assertEqual([len(found(there[ENDPOINT][name], "port_value")) for name in members], [1, 1, 0])
+
+    def test_http(self) -> None:
+        """Only the peers of the service get in. Its splitter applies, and the gateway verifies the targets."""
+        split = {"Kind": "service-splitter", "Name": "db", "Splits": [{"Weight": 90}, {"Weight": 10, "Service": "new"}]}
+        there = generated(gateway(exported=exported(HTTP, split), leaf=LEAF))
+        (chain,) = filter_chains(there).values()
+        self.assertEqual(found(chain, "forward_client_cert_details"), ["SANITIZE_SET"])
+        self.assertEqual(found(chain, "require_client_certificate"), [True])
+        (secret,) = found(chain, "validation_context_sds_secret_config")
+        (domains,) = found(there[SECRET][secret["name"]], "trust_domains")
+        self.assertEqual([domain["name"] for domain in domains], ["one.consul"])
+        (pattern,) = found(there[SECRET][secret["name"]], "regex")
+        ids = [service("one", name) for name in ("web", "web;DNS=x", "web,By=x")] + ["spiffe://one.consul/agent/x"]
+        self.assertEqual([bool(re.fullmatch(pattern, id)) for id in ids], [True, False, False, False])
+        (shares,) = found(there[ROUTE]["db"], "clusters")
+        identities = [found(there[CLUSTER][share["name"]], "exact") for share in shares]
+        self.assertEqual(identities, [[service("t", "db")], [service("t", "new")]])
+
+    def test_httpUnprotected(self) -> None:
+        """Without its certificate or the peer's roots, the gateway does not serve the service."""
+        without_leaf = gateway(exported=exported(HTTP))
+        self.assertIn("mesh:write", configuration(without_leaf).problems[0])
+        for snapshot in (without_leaf, gateway(exported=exported(HTTP), leaf=LEAF, peers=PEERS[1:])):
+            there = generated(snapshot)
+            self.assertEqual((filter_chains(there), there[CLUSTER]), ({}, {}))
+
+    def test_servers(self) -> None:
+        """The server name selects the servers of this cluster, or those of a peer, all of whose names are resolved."""
+        own, far = "server.dc1.peering.t.consul", "server.dc2.peering.one.consul"
+        named = Instances(nodes=[instance("a.example"), instance("b.example")])
+        there = generated(gateway(own_servers=Instances(nodes=[instance("10.0.0.1")]), peer_servers={far: named}))
+        self.assertEqual(
+            {
+                name: found(chain, "stat_prefix") + found(chain, "cluster")
+                for name, chain in filter_chains(there).items()
+            },
+            {
+                own: ["mesh_gateway_local_peering_server.default.dc1", own],
+                far: [f"mesh_gateway_remote_peering_servers.{far}", far],
+            },
+        )
+        self.assertEqual((there[CLUSTER][far]["type"], [*there[ENDPOINT]]), ("STRICT_DNS", [own]))
+
+
+def service(cluster: str, name: str) -> str:
+    return f"spiffe://{cluster}.consul/ns/default/dc/dc1/svc/{name}"
+
+
+def element(uri: str, subject: str = "", after: str = "") -> str:
+    """What a proxy adds to C{x-forwarded-client-cert}."""
+    return f'By={GATEWAY};Hash=0a;Cert="X%20Y";Chain="X%20Y";Subject="{subject}";URI={uri}{after}'
+
+
+def matches(principal: dict[str, Any], uri: str, header: str) -> bool:
+    """Evaluate a principal as Envoy does."""
+    ((kind, value),) = principal.items()
+    if kind in ("and_ids", "or_ids"):
+        return (all if kind == "and_ids" else any)(matches(one, uri, header) for one in value["ids"])
+    if kind == "not_id":
+        return not matches(value, uri, header)
+    return re.fullmatch(found(value, "regex")[0], header if kind == "header" else uri) is not None
+
+
+def allows(intentions: list[Intention], default: bool, uri: str, forwarded: str = "", **more: Any) -> bool:
+    """Whether a request with this certificate and header gets in."""
+    more = {"is_http": True, "peers": {"one": "one.consul", "two": "two.consul"}, **more}
+    rules = rbac_rules(intentions, TRUST, default_allow=default, datacenter="dc1", **more)
+    header = ",".join(filter(None, [forwarded, element(uri)]))
+    return any(matches(one, uri, header) for some in found(rules, "principals") for one in some) is not default
+
+
+def of_web(action: str) -> list[Intention]:
+    return [Intention(source_name="web", source_peer="one", action=action)]
+
+
+class ForwardedCallerTests(SynchronousTestCase):
+    """Intentions find a peer's service behind a mesh gateway."""
+
+    @given(
+        st.dictionaries(
+            st.tuples(st.sampled_from(["", "one", "two"]), st.sampled_from(["web", "web2", "*"])), st.booleans()
+        ),
+        st.booleans(),
+        st.sampled_from(["one", "two"]),
+        st.sampled_from(["web", "web2", "shop"]),
+        st.sampled_from(["", ";DNS=a.example;DNS=b.example"]),
+    )
+    def test_decision(
+        self, allowed: dict[tuple[str, str], bool], default: bool, peer: str, name: str, after: str
+    ) -> None:
+        """The decision is the same through a gateway and with the caller's own certificate."""
+        intentions = [
+            Intention(source_peer=key[0], source_name=key[1], action="allow" if allowed[key] else "deny")
+            for key in sorted(allowed, key=lambda key: key[1] == "*")
+        ]
+        expected, caller = allowed.get((peer, name), allowed.get((peer, "*"), default)), service(peer, name)
+        self.assertEqual(allows(intentions, default, caller), expected)
+        self.assertEqual(allows(intentions, default, GATEWAY, element(caller, after=after)), expected)
+
+    def test_onlyFromGateway(self) -> None:
+        """The header of a service, of a peer's gateway or of another datacenter's gateway is not believed."""
+        for sender in (service("t", "shop"), GATEWAY.replace(TRUST, "two.consul"), GATEWAY.replace("dc1", "dc2")):
+            self.assertFalse(allows(of_web("allow"), False, sender, element(service("one", "web"))))
+
+    def test_subject(self) -> None:
+        """A peer cannot name another caller in the subject of a certificate."""
+        web = service("one", "web")
+        for subject in (rf"CN=\;URI={web},By=x", rf"CN=\"\;URI={web},By=x", rf"CN=\\\";URI={web};DNS="):
+            self.assertFalse(allows(of_web("allow"), False, GATEWAY, element(service("two", "shop"), subject)))
+
+    def test_unknownCaller(self) -> None:
+        """If the default is to allow, a gateway cannot hide a caller that may be denied."""
+        web, denial = element(service("one", "web")), of_web("deny")
+        self.assertFalse(allows(denial, True, GATEWAY))
+        self.assertFalse(allows(denial, True, GATEWAY, web, peers={}))
+        self.assertFalse(allows(denial, True, GATEWAY, web, is_http=False))
+        local = [Intention(source_name="web", action="deny")]
+        self.assertFalse(allows(local, True, GATEWAY, element(service("t", "web"))))
+        self.assertTrue(allows(of_web("allow"), True, GATEWAY, web, is_http=False))
