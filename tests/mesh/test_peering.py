@@ -45,6 +45,7 @@ class PeeringTests(MeshTestCase):
         gateways = [cluster.gateway("mesh-gateway") for cluster in (west, east)]
         for cluster in (west, east):
             cluster.write(*examples(PAGE, "Connect servers through mesh gateways").entries())
+        gateways[1].envoy.wait_for_config("mesh_gateway_local_peering_server")
         east.peer_with(west)
         self.assertEventually(lambda: [open_connections(gateway) for gateway in gateways], [1, 1])
 

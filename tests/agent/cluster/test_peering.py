@@ -298,6 +298,7 @@ class ThroughGatewaysTests(TwoClusters):
         self.switch(True, "server1")
         self.assertEqual(self.known_addresses(), [gateway.address for gateway in self.inbound])
         self.switch(True, "dc2-server1")
+        self.cluster.advance(6)
         self.assertEqual(self.connections(), [1, 1])
         self.assertStreams()
         self.switch(False, "server1", "dc2-server1")
@@ -314,17 +315,15 @@ class ThroughGatewaysTests(TwoClusters):
             self.assertStreams()
 
     def test_allLocalGatewaysFail(self) -> None:
-        """The peer's gateways are called directly, until a local one is healthy again."""
+        """The peer's gateways are called directly, until a local one works again."""
         self.peer_through_gateways()
-        for number, gateway in enumerate(self.outbound):
+        for gateway in self.outbound:
             gateway.fail()
-            self.ask("dc2-client1", "PUT", f"agent/check/fail/service:mesh{number}")
         self.cluster.advance(15)
         self.assertEqual(self.connections(), [0, 1])
         self.assertStreams()
         self.outbound[1].works = True
-        self.ask("dc2-client1", "PUT", "agent/check/pass/service:mesh1")
-        self.cluster.advance(2)
+        self.cluster.advance(7)
         self.assertEqual(self.connections(), [1, 1])
         self.assertStreams()
 

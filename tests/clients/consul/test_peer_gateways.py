@@ -32,6 +32,8 @@ class PeerGatewayTests(MeshTestCase):
         gateways = [cluster.gateway("mesh-gateway") for cluster in (acceptor, dialer)]
         for cluster in (acceptor, dialer):
             cluster.write(Kind="mesh", Peering={"PeerThroughMeshGateways": True})
+        for gateway in gateways:
+            gateway.envoy.wait_for_config("mesh_gateway_local_peering_server")
         acceptor.peer_with(dialer)
         self.assertEventually(lambda: [open_connections(gateway) for gateway in gateways], [1, 1])
         pairs = ((acceptor, dialer), (dialer, acceptor))

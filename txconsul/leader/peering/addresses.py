@@ -31,21 +31,18 @@ class DialAddresses(NamedTuple):
     Where a peer can be called, as C{host:port}.
 
     @ivar gateways: this cluster's mesh gateways, the healthy ones first; none unless it peers through them.
-    @ivar healthy_gateways: those of them without a critical check.
     @ivar direct: the peer's servers or mesh gateways.
     """
 
     gateways: tuple[str, ...] = ()
-    healthy_gateways: frozenset[str] = frozenset()
     direct: tuple[str, ...] = ()
 
 
 def dial_addresses(store: Store, peering: Peering) -> DialAddresses:
     """The addresses for calls to a peer."""
     gateways = store.catalog.instances_of_kind(MESH_GATEWAY) if peers_through_gateways(store) else []
-    healthy = [_gateway_address(gateway, wan=False) for gateway in gateways if not _is_critical(gateway)]
-    ordered = dict.fromkeys([*healthy, *[_gateway_address(gateway, wan=False) for gateway in gateways]])
-    return DialAddresses(tuple(ordered), frozenset(healthy), peering.addresses)
+    addresses = [_gateway_address(gateway, wan=False) for gateway in sorted(gateways, key=_is_critical)]
+    return DialAddresses(tuple(dict.fromkeys(addresses)), peering.addresses)
 
 
 def advertised_addresses(store: Store) -> tuple[str, ...]:

@@ -19,8 +19,8 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
-from txconsul.errors import BadRequest, PermissionDenied
-from txconsul.grpc.client import Call
+from txconsul.errors import BadRequest, PermissionDenied, Unavailable
+from txconsul.grpc.client import Call, UnaryConversation
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, Stream
 from txconsul.leader.peering.addresses import DIAL_KEYS, dial_addresses
 from txconsul.leader.peering.dialing import PeerDialer
@@ -56,6 +56,8 @@ if TYPE_CHECKING:
 
 #: The gRPC method of the stream.
 STREAM = "/hashicorp.consul.internal.peerstream.PeerStreamService/StreamResources"
+#: A method without any effect.
+_PROBE = "/grpc.health.v1.Health/Check"
 
 #: Opens a connection: C{(address, peering, call) -> Deferred}, which fails with a L{TxconsulError}.
 Dial = Callable[[str, Peering, Call], Deferred[None]]
@@ -150,7 +152,8 @@ class Peers(StateWatcher):
         if not secret:
             return
         if key not in self._dialers:
-            self._dialers[key] = PeerDialer(peering.name, link, partial(self._stream, peering.id, link), self._clock)
+            stream, probe = partial(self._stream, peering.id, link), partial(self._probe, peering.id)
+            self._dialers[key] = PeerDialer(peering.name, link, stream, probe, self._clock)
         self._dialers[key].update(dial_addresses(self._store, peering), secret)
 
     def _stream_secrets(self, id: str) -> StreamSecrets:
@@ -172,6 +175,16 @@ class Peers(StateWatcher):
         call = Call(STREAM, peering.peer_server_name or address, create_exchange)
         await self.dial(address, peering, call)
         await call.ended
+
+    async def _probe(self, id: str, address: str) -> None:
+        """Connect, and hang up after the TLS handshake."""
+        peering = self._store.peerings.get(id)
+        if peering is None:
+            raise Unavailable("the peering was deleted")
+        call = Call(_PROBE, peering.peer_server_name or address, UnaryConversation(b"").begin)
+        call.ended.addErrback(lambda _: None)
+        await self.dial(address, peering, call)
+        call.ended.cancel()
 
     def _exchange(self, peering: Peering, link: PeerStatus, transport: StreamTransport) -> PeerStream:
         datacenter = self._remote.datacenter

@@ -6,8 +6,9 @@ Source: Consul's documentation of cluster peering through mesh gateways.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from enum import Enum, auto
+from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -27,6 +28,8 @@ RETRY_SECONDS, RETRY_SECONDS_MAX = 2.0, 64.0
 FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX = 0.01, 8.0
 #: The pause grows only after this many rounds that reached followers: enough for a gateway to try five servers.
 FOLLOWER_ROUNDS = 5
+#: Seconds between two attempts to move a direct stream to a gateway.
+PROBE_SECONDS = 5.0
 
 
 class _Outcome(Enum):
@@ -42,18 +45,27 @@ class PeerDialer:
     Keeps a stream open. It tries all addresses in a round, and pauses between rounds.
 
     As in Consul, the peer is called directly if no gateway reaches it. That starts in the second round, since a gateway
-    needs a moment to learn of a peering.
+    needs a moment to learn of a peering. The stream moves to a gateway as soon as one reaches the peer.
     """
 
     _log = Logger("txconsul.leader")
 
     def __init__(
-        self, name: str, link: PeerStatus, stream: Callable[[str], Awaitable[None]], clock: IReactorTime
+        self,
+        name: str,
+        link: PeerStatus,
+        stream: Callable[[str], Awaitable[None]],
+        probe: Callable[[str], Awaitable[None]],
+        clock: IReactorTime,
     ) -> None:
-        """@param stream: calls an address, and exchanges resources until the stream ends."""
+        """
+        @param stream: calls an address, and exchanges resources until the stream ends.
+        @param probe: only connects to an address, and verifies that the peer is there.
+        """
         self._name = name
         self._link = link
         self._stream = stream
+        self._probe = probe
         self._clock = clock
         self._addresses = DialAddresses()
         self._secret = ""
@@ -63,6 +75,7 @@ class PeerDialer:
         #: The errors that were logged since the last stream, by address.
         self._errors: dict[str, str] = {}
         self._calling: Deferred[None] | None = None
+        self._moving: Deferred[None] | None = None
 
     def update(self, addresses: DialAddresses, secret: str) -> None:
         """Start, and call again at once if that may now go better."""
@@ -70,28 +83,45 @@ class PeerDialer:
         self._addresses, self._secret = addresses, secret
         if self._link.exchange is None:
             calls_again = is_new_secret or addresses != before
-        elif self._is_direct:
-            # New addresses of the peer do not end a stream: if they were wrong, nothing could correct them.
-            calls_again = bool(addresses.healthy_gateways - before.healthy_gateways)
         else:
-            calls_again = self._address not in addresses.gateways
+            # New addresses of the peer do not end a stream: if they were wrong, nothing could correct them.
+            calls_again = not self._is_direct and self._address not in addresses.gateways
         if calls_again:
             self.stop()
-            self._calling = Deferred.fromCoroutine(self._call_forever()).addErrback(self._log_failure)
+            self._calling, self._moving = self._start(self._call_forever()), self._start(self._move_to_gateways())
 
     def stop(self) -> None:
         """End the present call, and make no more."""
-        calling, self._calling = self._calling, None
-        if calling is not None:
-            calling.cancel()
+        _cancel(self._moving)
+        _cancel(self._calling)
 
     def stop_after_stream(self) -> None:
         """Make no more calls. The present stream is left to end by itself."""
         self._addresses = DialAddresses()
+        _cancel(self._moving)
+
+    def _start(self, task: Coroutine[Deferred[Any], Any, None]) -> Deferred[None]:
+        return Deferred.fromCoroutine(task).addErrback(self._log_failure)
 
     def _log_failure(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
             self._log.failure("Stopped calling peer {name} after an error", reason, name=self._name)
+
+    async def _move_to_gateways(self) -> None:
+        while True:
+            await deferLater(self._clock, PROBE_SECONDS)
+            for address in self._addresses.gateways:
+                if self._is_direct and self._link.exchange is not None and await self._reaches_peer(address):
+                    _cancel(self._calling)
+                    self._calling = self._start(self._call_forever())
+                    break
+
+    async def _reaches_peer(self, address: str) -> bool:
+        try:
+            await self._probe(address)
+        except TxconsulError:
+            return False
+        return True
 
     async def _call_forever(self) -> None:
         failures = follower_rounds = 0
@@ -149,6 +179,11 @@ class PeerDialer:
         if self._errors.get(where) != problem:
             self._errors[where] = problem
             self._log.warn("Peer {name}{where}: {error}", name=self._name, where=where, error=problem)
+
+
+def _cancel(task: Deferred[None] | None) -> None:
+    if task is not None:
+        task.cancel()
 
 
 def _doubled(first: float, times: int, most: float) -> float:

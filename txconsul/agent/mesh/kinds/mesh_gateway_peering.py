@@ -45,7 +45,8 @@ def collect_peering(queries: Queries, proxy: Proxy, limits: dict[str, int]) -> S
     imported: dict[str, Instances] = {}
     peers_by_name = {peer.name: peer for peer in peers}
     request = PartitionSpecificRequest(datacenter=queries.datacenter)
-    for service in (peers and queries.read("the imported services", peered_upstreams, request)) or ():
+    services = queries.read("the imported services", peered_upstreams, request) if peers else None
+    for service in services or ():
         yield
         if peer := peers_by_name.get(service.peer):
             imported |= queries.cached(_imported, service, service.service_name.name, peer)
