@@ -23,6 +23,7 @@ from txconsul.driver import finish
 from txconsul.endpoints import peering
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import snapshot
+from txconsul.endpoints.operator.cluster import transfer_leader
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
@@ -47,12 +48,12 @@ LONG_BYTES = 1 << 16
 _NO_CONNECTION = "rpc error getting client: "
 #: Looking up an enum member in its class is slow.
 _SERVER = Destination.SERVER
-#: Consul's servers have these methods only in their gRPC service.
+#: Consul's servers have these methods only in their gRPC services.
 _BY_GRPC = frozenset(
     method.name
     for method in (
         *(peering.list_, peering.generate_token, peering.establish, peering.delete),
-        *(peering.trust_bundle, peering.trust_bundles_of_service),
+        *(peering.trust_bundle, peering.trust_bundles_of_service, transfer_leader),
     )
 )
 

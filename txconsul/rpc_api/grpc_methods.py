@@ -44,6 +44,7 @@ PeeringQuery: 1 Name
 PeeringGenerateTokenRequest: 1 PeerName, 2 Partition, 5 Meta map, 6 ServerExternalAddresses *
 PeeringEstablishRequest: 1 PeerName, 2 PeeringToken, 3 Partition, 4 Meta map
 TrustBundleListByServiceRequest: 1 ServiceName, 4 Kind
+TransferLeaderRequest: 1 ID
 DCSpecificRequest
 Text: 1 Text
 Encoded: 1 Items bytes*

@@ -1,5 +1,5 @@
 """
-Calls the methods for cluster peering at Consul's servers, which offer them only by gRPC.
+Calls the methods that Consul's servers offer only by gRPC: those for cluster peering, and leadership transfer.
 
 This module imports protobuf and hpack, which takes long. So it is imported in a thread, for the first call.
 
@@ -21,6 +21,7 @@ from txconsul.codec.peering import coder
 from txconsul.codec.protobuf import Coder, parse_message
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints import peering as methods
+from txconsul.endpoints.operator.cluster import transfer_leader
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, Unreachable
 from txconsul.grpc.channel import Channel, StreamingCall
 from txconsul.grpc.framing import CallFailed
@@ -28,6 +29,7 @@ from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.grpc.server import Status
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record
+from txconsul.records.operator.raft import TransferLeaderResponse
 from txconsul.records.peering import Peering, PeeringQuery, PeeringTrustBundle
 from txconsul.records.query import ReadRequest
 from txconsul.rpc.dialer import Dialer, Peer
@@ -44,6 +46,7 @@ class _Row(NamedTuple):
     name: str
     read: Callable[[bytes], object]
     has_index: bool = False
+    service: str = PEERING_SERVICE
 
 
 def _peerings(data: bytes) -> list[Record]:
@@ -62,6 +65,11 @@ _ROWS = {
     methods.generate_token.name: _Row("GenerateToken", lambda data: parse_message(MESSAGES["Text"], data).Text),
     methods.establish.name: _Row("Establish", lambda data: None),
     methods.delete.name: _Row("PeeringDelete", lambda data: None),
+    transfer_leader.name: _Row(
+        "TransferLeader",
+        lambda data: TransferLeaderResponse(success=True),  # a failure has an error status
+        service="/hashicorp.consul.internal.operator.OperatorService/",
+    ),
 }
 
 
@@ -89,7 +97,7 @@ class PeeringCalls:
             row = _READ_ONE
         message = Coder(MESSAGES[type(request).__name__], type(request)).encode(request)
         response = _Response(row)
-        path = PEERING_SERVICE + row.name
+        path = row.service + row.name
         response.call = self._channel(peer).call(path, peer.address, message, response, _metadata(request, token))
         return response.result.addTimeout(timeout, self._clock, _raise_timed_out)
 

@@ -101,7 +101,8 @@ class MixedTests(EncryptedTestCase):
         for wanted in (*agents[:2], agents[0]):
             leader = next(one for one in agents if f"{one.host}:8300" == one.ask("GET", "status/leader")[1])
             if leader is not wanted:
-                moved = leader.ask("POST", f"operator/raft/transfer-leader?id={ids[wanted.host]}")
+                other_program = agents[1] if leader is agents[0] else agents[0]  # it forwards the request by gRPC
+                moved = other_program.ask("POST", f"operator/raft/transfer-leader?id={ids[wanted.host]}")
                 self.assertEqual(moved, (200, {"Success": True}))
             for one in agents:
                 self.comes(lambda one=one: one.ask("GET", "status/leader"), (200, f"{wanted.host}:8300"))
