@@ -59,6 +59,7 @@ nav:
           - docs/mesh/kubernetes.md
           - docs/mesh/intentions.md
           - docs/mesh/traffic.md
+          - docs/mesh/transparent-proxy.md
           - docs/mesh/gateways.md
           - docs/mesh/certificates.md
           - docs/mesh/vault.md

@@ -333,8 +333,8 @@ class ResourcesTests(SynchronousTestCase):
         """Features without an effect are reported."""
         query = Upstream(destination_type="prepared_query", destination_name="q")
         self.assertEqual(
-            configuration(known(mode="transparent", upstreams=(query,))).missing,
-            ["Mode is not supported", "upstream q: prepared_query is not supported"],
+            configuration(known(upstreams=(query,))).missing,
+            ["upstream q: prepared_query is not supported"],
         )
 
 

@@ -60,7 +60,6 @@ class ConfigSnapshot(Record, frozen=True):
         """Add the resources, and name the settings that have no effect."""
         proxy = self.proxy.service.proxy
         features = {
-            "Mode": proxy.mode not in ("", "direct"),
             "Expose.Checks": proxy.expose.checks,
             "EnvoyExtensions": bool(proxy.envoy_extensions),
             "AccessLogs": proxy.access_logs.enabled,

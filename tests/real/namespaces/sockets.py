@@ -37,6 +37,7 @@ def socket_in(namespace: Namespace, kind: int = socket.SOCK_STREAM, uid: int = 0
 def bound_in(namespace: Namespace, address: str, port: int, kind: int = socket.SOCK_STREAM) -> socket.socket:
     """A listening socket, which is closed with the namespace's site."""
     listener = namespace.site.enter_context(socket_in(namespace, kind))
+    listener.settimeout(None)
     listener.bind((address, port))
     if kind == socket.SOCK_STREAM:
         listener.listen()

@@ -22,6 +22,8 @@ from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clust
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy
 from txconsul.xds.envoy_protobuf import duration
 from txconsul.xds.kinds.local_service import LOCAL, add_exposed_paths, add_local_cluster
+from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, permissive_chains
+from txconsul.xds.kinds.transparent_proxy import Outbound, add_outbound
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import HTTP_LIKE, Invalid
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND, sidecar_closed_reason
@@ -37,12 +39,14 @@ class Sidecar(ConfigSnapshot, frozen=True):
     @ivar leaf: the certificate of its service; C{intentions}: those for it, by precedence.
     @ivar upstreams: those whose discovery chains are known.
     @ivar peers: those that can reach its service.
+    @ivar outbound: None unless it is a transparent proxy.
     """
 
     leaf: IssuedCert
     intentions: Sequence[Intention]
     upstreams: Sequence[ResolvedUpstream] = ()
     peers: Sequence[PeerTrust] = ()
+    outbound: Outbound | None = None
 
     def build(self, out: Output) -> Steps[None]:
         proxy, config = self.proxy, self.proxy.service.proxy
@@ -55,6 +59,8 @@ class Sidecar(ConfigSnapshot, frozen=True):
         closed = {
             is_http: sidecar_closed_reason(config, OUTBOUND, "http" if is_http else "tcp") for is_http in (False, True)
         }
+        if self.outbound is not None:
+            yield from add_outbound(out, self.outbound, closed[True])
         for upstream in self.upstreams:
             yield
             why = closed[upstream.routing.chain.protocol in HTTP_LIKE]
@@ -102,7 +108,17 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
         limit = {"stat_prefix": "inbound_connection_limit", "max_connections": settings.max_inbound_connections}
         first.append(envoy_filter("network.connection_limit", "ConnectionLimit", **limit))
     chain = inbound_filter_chain(out, inbound, PUBLIC, LOCAL, routes, *first)
-    add_listener(out, PUBLIC, bind_address, [chain], INBOUND, exact_balance=settings.exact_balance, authorizes=True)
+    without_tls = permissive_chains(out, proxy.service.proxy, settings.bind_port or proxy.service.port, LOCAL)
+    add_listener(
+        out,
+        PUBLIC,
+        bind_address,
+        [chain, *without_tls],
+        INBOUND,
+        listener_filters=[ORIGINAL_DESTINATION] if without_tls else (),
+        exact_balance=settings.exact_balance,
+        authorizes=True,
+    )
 
 
 def _add_upstream(out: Output, upstream: ResolvedUpstream, closed_reason: str) -> Steps[None]:

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from txconsul.connect.sni import exported_name, internal_server_name
 from txconsul.records.base import Record
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.config_entry.service_defaults import DestinationConfig
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.addresses import address, gateway_addresses
-from txconsul.xds.builders.clusters import Cluster
+from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.filters import tcp_proxy
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener, usable_server_names
@@ -31,6 +34,7 @@ from txconsul.xds.builders.routes import (
 from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, duration, prebuilt, typed
+from txconsul.xds.kinds.destinations import external_clusters
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import HTTP_LIKE, GatewaySettings, HostPort
@@ -44,6 +48,7 @@ class LinkedService(Record, frozen=True):
     @ivar link: its settings in the gateway's entry.
     @ivar leaf: the service's certificate, which the gateway presents.
     @ivar peers: those that can reach the service.
+    @ivar destination: its addresses, if its config entry has them in the place of instances.
     """
 
     link: GatewayService
@@ -52,6 +57,7 @@ class LinkedService(Record, frozen=True):
     protocol: str
     service: ServiceSubsets
     peers: Sequence[PeerTrust] = ()
+    destination: DestinationConfig | None = None
 
 
 class TerminatingGateway(ConfigSnapshot, frozen=True):
@@ -104,6 +110,8 @@ def _add_service(
         peers={peer.name: peer.trust_domain for peer in peers},
     )
     add_leaf(out, linked.leaf, inbound.leaf)
+    if linked.destination is not None:
+        return (yield from _add_destination(out, linked, linked.destination, inbound, settings))
     chains = {}
     for subset, instances in service.subsets:
         name = internal_server_name(out.options.trust_domain, out.options.datacenter, service.name, subset)
@@ -116,6 +124,27 @@ def _add_service(
         )
         yield from add_gateway_cluster(out, settings, cluster, instances, is_remote=True)
         if chain := out.part(_filter_chain, f"filter chain {name}", name, inbound, linked.link, resolver):
+            chains[name] = chain
+        yield
+    return chains
+
+
+def _add_destination(
+    out: Output, linked: LinkedService, destination: DestinationConfig, inbound: Inbound, settings: GatewaySettings
+) -> Steps[dict[str, Message]]:
+    """Likewise for the addresses of a destination. Requests keep their Host header, which has selected the address."""
+    link, resolver, chains = replace(linked.link, auto_host_rewrite=False), linked.service.resolver, {}
+    for name, discovery in external_clusters(out, linked.service.name, destination).items():
+        cluster = Cluster(
+            name=name,
+            protocol=linked.protocol,
+            connect_timeout=settings.connect_timeout,
+            tls=_tls_to_service(link),
+            outlier_detection={},
+            keepalive=settings.keepalive,
+        )
+        add_cluster(out, cluster, discovery)
+        if chain := out.part(_filter_chain, f"filter chain {name}", name, inbound, link, resolver):
             chains[name] = chain
         yield
     return chains

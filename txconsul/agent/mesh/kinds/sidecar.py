@@ -5,6 +5,7 @@ from __future__ import annotations
 from txconsul.agent.mesh.peer_queries import peers_of_service
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import intentions_for, leaf_certificate
+from txconsul.agent.mesh.transparent_proxy import collect_outbound
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.door.long_reads import Steps
 from txconsul.xds.config_snapshot import Proxy
@@ -20,8 +21,11 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
     upstreams = []
     for upstream in filter(is_served, config.upstreams or ()):
         yield
+        if upstream.centrally_configured:  # only settings for a transparent proxy
+            continue
         if resolved := resolve_upstream(queries, upstream, proxy.roots.trust_domain, config.mesh_gateway):
             upstreams.append(resolved)
+    outbound = yield from collect_outbound(queries, proxy)
     if leaf is None or intentions is None:
         return None
-    return Sidecar(proxy=proxy, leaf=leaf, intentions=intentions, upstreams=upstreams, peers=peers)
+    return Sidecar(proxy=proxy, leaf=leaf, intentions=intentions, upstreams=upstreams, peers=peers, outbound=outbound)

@@ -15,6 +15,7 @@ from txconsul.agent.mesh.upstreams import compiled_chain
 from txconsul.door.long_reads import Steps
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.terminating_gateway import LinkedService, TerminatingGateway
@@ -44,6 +45,14 @@ def _linked_service(queries: Queries, link: GatewayService) -> LinkedService | N
     if leaf is None or intentions is None or chain is None or resolver is None:
         return None
     service = service_subsets(queries, name, resolver, connect=False)
+    defaults = config_entry(queries, ServiceConfigEntry, name) if link.service_kind == "destination" else None
+    destination = None if defaults is None else defaults.destination
     return LinkedService(
-        link=link, leaf=leaf, intentions=intentions, protocol=chain.protocol, service=service, peers=peers
+        link=link,
+        leaf=leaf,
+        intentions=intentions,
+        protocol=chain.protocol,
+        service=service,
+        peers=peers,
+        destination=destination,
     )

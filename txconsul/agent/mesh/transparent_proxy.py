@@ -1,0 +1,102 @@
+"""The queries of a transparent proxy: the services and destinations that intentions let it reach, and imported ones."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from txconsul.agent.mesh.peer_queries import imported_instances
+from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.service_queries import config_entry, service_instances
+from txconsul.agent.mesh.upstreams import resolve_upstream
+from txconsul.door.long_reads import Steps
+from txconsul.endpoints.mesh import gateways, implicit_upstreams
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.catalog.services import MeshGatewayConfig, Upstream
+from txconsul.records.config_entry.resolver import ServiceResolverSubset
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
+from txconsul.records.mesh.intentions import ANY
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.config_snapshot import Proxy
+from txconsul.xds.kinds.destinations import Destination
+from txconsul.xds.kinds.original_destination import TRANSPARENT
+from txconsul.xds.kinds.transparent_proxy import Outbound
+from txconsul.xds.kinds.upstream_addresses import ImplicitUpstream
+from txconsul.xds.proxy_config import upstream_settings
+
+
+def collect_outbound(queries: Queries, proxy: Proxy) -> Steps[Outbound | None]:
+    """Return what the proxy's application may reach; None unless the proxy is transparent."""
+    config, datacenter = proxy.service.proxy, queries.datacenter
+    if config.mode != TRANSPARENT:
+        return None
+    source = config.destination_service_name
+    request = IntentionUpstreamsRequest(datacenter=datacenter, service_name=source)
+    services = queries.read(f"the upstreams of {source}", implicit_upstreams.intention_upstreams, request)
+    outside = queries.read(f"the destinations of {source}", implicit_upstreams.intention_destinations, request)
+    everything = PartitionSpecificRequest(datacenter=datacenter)
+    imported = queries.read("the imported services", implicit_upstreams.peered_upstreams, everything)
+
+    configured = _configured_upstreams(config.upstreams or (), datacenter)
+    defaults = configured.get(("", ANY))
+    # Sorted, because Consul's servers use any order, and a change of the order would rebuild the listener.
+    names = sorted(
+        [("", service.name) for service in services or ()]
+        + [(service.peer, service.service_name.name) for service in imported or ()]
+    )
+    upstreams, destinations = [], []
+    for key in names:
+        yield
+        settings = configured.get(key, defaults)
+        if settings is not None and not settings.centrally_configured:  # as in Consul, it has only its own listener
+            continue
+        if upstream := queries.cached(_upstream, key, *key, settings, proxy.roots.trust_domain, config.mesh_gateway):
+            upstreams.append(upstream)
+    for name in sorted([destination.name for destination in outside or ()]):
+        yield
+        if destination := queries.cached(_destination, name, name, configured.get(("", name), defaults)):
+            destinations.append(destination)
+    port = config.transparent_proxy.outbound_listener_port
+    return Outbound(port=port, upstreams=upstreams, destinations=destinations)
+
+
+def _configured_upstreams(upstreams: Sequence[Upstream], datacenter: str) -> dict[tuple[str, str], Upstream]:
+    """The upstreams in the registration and in config entries, including the wildcard, by peer and name."""
+    return {
+        (upstream.destination_peer, upstream.destination_name): upstream
+        for upstream in upstreams
+        if upstream.destination_type in ("", "service") and upstream.datacenter in ("", datacenter)
+    }
+
+
+def _upstream(
+    queries: Queries, peer: str, name: str, configured: Upstream | None, trust_domain: str, gateway: MeshGatewayConfig
+) -> ImplicitUpstream | None:
+    upstream = replace(configured or Upstream(), destination_peer=peer, destination_name=name)
+    resolved = resolve_upstream(queries, upstream, trust_domain, gateway)
+    if resolved is None:
+        return None
+    if peer:
+        nodes = imported_instances(queries, name, peer)
+    else:
+        nodes = service_instances(queries, name, ServiceResolverSubset(), queries.datacenter).nodes
+    return ImplicitUpstream(resolved=resolved, instances=nodes)
+
+
+def _destination(queries: Queries, name: str, configured: Upstream | None) -> Destination | None:
+    defaults = config_entry(queries, ServiceConfigEntry, name)
+    linked = ServiceSpecificRequest(
+        datacenter=queries.datacenter, service_name=name, service_kind="terminating-gateway"
+    )
+    nodes = queries.read(f"the gateways of {name}", gateways.service_gateways, linked)
+    if defaults is None or defaults.destination is None:
+        return None
+    return Destination(
+        name=name,
+        config=defaults.destination,
+        protocol=defaults.protocol or "tcp",
+        settings=upstream_settings(None if configured is None else configured.config),
+        gateways=Instances(nodes=nodes or ()),
+    )

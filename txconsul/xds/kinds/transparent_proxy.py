@@ -1,0 +1,163 @@
+"""
+The outbound listener of a transparent proxy. The firewall sends it all connections of the application, and their
+original address selects the filter chain: an upstream, an instance that is dialed directly, a destination, or none.
+
+Source: Consul's documentation of transparent proxy; Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from txconsul.connect.sni import internal_server_name
+from txconsul.connect.spiffe import ServiceID
+from txconsul.records.base import Record
+from txconsul.xds.builders.addresses import THIS_HOST, address
+from txconsul.xds.builders.clusters import Cluster, add_cluster
+from txconsul.xds.builders.filters import tcp_proxy
+from txconsul.xds.builders.listeners import add_listener
+from txconsul.xds.builders.routes import Routing
+from txconsul.xds.builders.secrets import UpstreamTLS
+from txconsul.xds.builders.upstreams import add_upstream_clusters, upstream_filter
+from txconsul.xds.envoy_protobuf import Message, prebuilt
+from txconsul.xds.kinds.destinations import (
+    Destination,
+    Egress,
+    add_destination_clusters,
+    destination_chains,
+    tls_inspectors,
+    unique_egresses,
+)
+from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, TO_ORIGINAL_DESTINATION, prefix_ranges
+from txconsul.xds.kinds.upstream_addresses import Claim, ImplicitUpstream, assign_addresses, claims_of
+from txconsul.xds.output import Output, Steps
+from txconsul.xds.unsupported_listeners import OUTBOUND
+
+#: The prefix of the listener's name, and its default port.
+LISTENER, DEFAULT_PORT = "outbound_listener", 15001
+#: The cluster for addresses outside the mesh.
+PASSTHROUGH = "original-destination"
+#: The most addresses of upstreams that are repeated for the ports of destinations.
+REPEATED_ADDRESSES_MAX = 10_000
+_RANGES_PER_STEP = 500
+
+
+class Outbound(Record, frozen=True):
+    """What the application of a transparent proxy may reach. @ivar port: of the listener; 0 for the default."""
+
+    port: int = 0
+    upstreams: Sequence[ImplicitUpstream] = ()
+    destinations: Sequence[Destination] = ()
+
+
+class _Reachable(NamedTuple):
+    """
+    What the listener needs of an upstream. It does not change with the health of the instances.
+
+    @ivar connect_timeouts: of the targets in ns, by the names of their services.
+    """
+
+    routing: Routing
+    claims: dict[str, Claim]
+    connect_timeouts: dict[str, int]
+
+
+def add_outbound(out: Output, outbound: Outbound, closed_reason: str = "") -> Steps[None]:
+    """Add the outbound listener with its clusters and routes."""
+    upstreams: list[_Reachable] = []
+    egresses: list[Egress] = []
+    for upstream in outbound.upstreams:
+        yield
+        name = f"upstream {upstream.resolved.routing.name}"
+        if reachable := (yield from out.part_in_steps(_add_upstream, name, upstream)):
+            upstreams.append(reachable)
+    for destination in outbound.destinations:
+        yield
+        name = f"destination {destination.name}"
+        egresses += (yield from out.part_in_steps(add_destination_clusters, name, destination)) or ()
+    if closed_reason:
+        out.closed(LISTENER, closed_reason)
+    else:
+        yield from out.part_in_steps(_add_listener, LISTENER, outbound.port or DEFAULT_PORT, upstreams, egresses)
+
+
+def _add_upstream(out: Output, upstream: ImplicitUpstream) -> Steps[_Reachable]:
+    routing = upstream.resolved.routing
+    yield from add_upstream_clusters(out, upstream.resolved)
+    timeouts = {target.service: target.connect_timeout for target in (routing.chain.targets or {}).values()}
+    return _Reachable(routing, (yield from claims_of(upstream)), timeouts)
+
+
+def _add_listener(out: Output, port: int, upstreams: Sequence[_Reachable], egresses: Sequence[Egress]) -> Steps[None]:
+    owned = yield from assign_addresses(out, [upstream.claims for upstream in upstreams])
+    in_mesh = {address for addresses in owned.values() for address in addresses}
+    egresses = yield from unique_egresses(out, egresses, in_mesh)
+    ports = _ports_to_repeat(out, egresses, len(in_mesh))
+    routings = {upstream.routing.name: upstream.routing for upstream in upstreams}
+    timeouts = {name: time for upstream in upstreams for name, time in upstream.connect_timeouts.items()}
+    chains: list[Message] = []
+    for (is_direct, name), addresses in sorted(owned.items()):
+        yield
+        if is_direct:
+            last_filter = out.part(_direct_filter, f"instances of {name}", name, timeouts.get(name, 0))
+        else:
+            last_filter = out.part(_upstream_filter, f"upstream {name}", routings[name])
+        if last_filter:
+            label = f"addresses of {'the instances of ' if is_direct else ''}{name}"
+            chains += (yield from out.part_in_steps(_chains, label, last_filter, sorted(addresses), ports)) or ()
+
+    default_chain = None
+    if not out.options.mesh.transparent_proxy.mesh_destinations_only:
+        add_cluster(out, Cluster(name=PASSTHROUGH), TO_ORIGINAL_DESTINATION)
+        default_chain = {"filters": [tcp_proxy(out, f"upstream.{PASSTHROUGH}", PASSTHROUGH)]}
+    chains += yield from destination_chains(out, egresses, PASSTHROUGH if default_chain else "")
+    if chains or default_chain:  # Envoy needs one
+        filters = [ORIGINAL_DESTINATION, *tls_inspectors(egresses)]
+        bind_address = address(THIS_HOST, port)
+        add_listener(
+            out, LISTENER, bind_address, chains, OUTBOUND, listener_filters=filters, default_chain=default_chain
+        )
+
+
+def _ports_to_repeat(out: Output, egresses: Sequence[Egress], addresses: int) -> list[int]:
+    """
+    Envoy first compares the port. If any filter chain names it, those without a port do not count. So the addresses of
+    upstreams need further filter chains for each port of a destination.
+    """
+    ports = sorted({egress.port for egress in egresses})
+    count = max(1, REPEATED_ADDRESSES_MAX // max(1, addresses))
+    if ports[count:]:
+        out.problem(
+            f"upstreams cannot be reached at the ports {', '.join(map(str, ports[count:]))} of destinations: "
+            f"their {addresses} addresses times the number of ports must be at most {REPEATED_ADDRESSES_MAX}"
+        )
+    return ports[:count]
+
+
+def _upstream_filter(out: Output, routing: Routing) -> Message:
+    return prebuilt("Filter", upstream_filter(out, routing))
+
+
+def _direct_filter(out: Output, service: str, connect_timeout: int) -> Message:
+    """The connection goes to the dialed instance, with mutual TLS, but without routes or load balancing."""
+    trust_domain, datacenter = out.options.trust_domain, out.options.datacenter
+    sni = internal_server_name(trust_domain, datacenter, service, "")
+    tls = UpstreamTLS(sni=sni, identities=(str(ServiceID(trust_domain, datacenter, service)),))
+    cluster = Cluster(name=f"passthrough~{sni}", connect_timeout=connect_timeout, tls=tls)
+    add_cluster(out, cluster, TO_ORIGINAL_DESTINATION)
+    return prebuilt("Filter", tcp_proxy(out, f"upstream.{service}.default.default.{datacenter}", cluster.name))
+
+
+def _chains(out: Output, last_filter: Message, addresses: Sequence[str], ports: Sequence[int]) -> Steps[list[Message]]:
+    """The filter chains for some addresses: for any port, and for each of these."""
+    ranges: list[Message] = []
+    for start in range(0, len(addresses), _RANGES_PER_STEP):
+        ranges += [prebuilt("CidrRange", cidr) for cidr in prefix_ranges(addresses[start : start + _RANGES_PER_STEP])]
+        yield
+    chains: list[Message] = []
+    for port in (None, *ports):
+        match = {"destination_port": port, "prefix_ranges": ranges}
+        chains.append(prebuilt("FilterChain", {"filter_chain_match": match, "filters": [last_filter]}))
+        yield
+    return chains
