@@ -1,6 +1,6 @@
 """
-The certificate authority (CA) of the service mesh, on the leader: it signs certificates, initializes the CA of a new
-cluster, and rotates roots.
+The certificate authority (CA) of the service mesh, on the leader: it initializes the CA of a new cluster, rotates
+roots, and renews intermediate certificates. L{LeafSigner} signs the certificates of services and agents.
 
 All lasting data is in the replicated state, in the form of Consul's leaders, so any server can continue. Only requests
 for certificates wait for the CA of a new cluster.
@@ -14,26 +14,25 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from cryptography import x509
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.connect import signing
 from txconsul.connect.ca_settings import INTERMEDIATE_TTL, AuthoritySettings, changes_key, with_api_names
-from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, read_request, root_record
+from txconsul.connect.certificate_parsing import read_certificate, root_record
 from txconsul.connect.intermediate_certificates import read_intermediate_request
-from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
-from txconsul.connect.spiffe import SpiffeID, trust_domain
-from txconsul.endpoints.mesh.ca import NotInitialized, StateReadOnly
+from txconsul.connect.leaf_signing_requests import LeafSubject
+from txconsul.connect.spiffe import SpiffeID
+from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND, format_duration
-from txconsul.leader.mesh import leaf_signing, root_records
-from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
+from txconsul.leader.mesh import root_records
+from txconsul.leader.mesh.ca_state import CAState, propose_change
+from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
 from txconsul.leader.proposals import Propose
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
@@ -41,11 +40,8 @@ from txconsul.providers.ca_context import CAUnavailable
 from txconsul.providers.ca_providers import CAPlugins, CAProviders
 from txconsul.providers.plugin_calls import PluginTimedOut
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
-from txconsul.records.command import Command
-from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
+from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
-from txconsul.state.commands import encode_command
-from txconsul.state.mesh.ca import ROOTS
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
@@ -57,8 +53,6 @@ RETRY_SECONDS = 5.0
 CHECK_SECONDS = 3600.0
 #: Seconds before a failed check is repeated.
 CHECK_RETRY_SECONDS = 60.0
-#: Leaf certificates that are signed at the same time.
-SIGNING_MAX = 16
 
 
 class CertificateAuthority(Service):
@@ -92,34 +86,34 @@ class CertificateAuthority(Service):
         @param new_id: returns a random UUID as a string.
         @param now: the time of day, in seconds since 1970.
         """
-        self._store = store
-        self._propose = propose
-        self._datacenter = datacenter
-        self._domain = domain
         self._first = first
-        self._worker = worker
-        self._entropy = entropy
         self._new_id = new_id
         self._now = now
         self._clock = clock
-        self._providers = CAProviders(
+        providers = CAProviders(
             plugins,
             datacenter=datacenter,
             is_primary=self._is_primary,
             rows=lambda: store.tables.ca_builtin.rows,
-            change=self._propose_change,
+            change=partial(propose_change, propose),
             worker=worker,
             entropy=entropy,
             now=now,
         )
-        #: Held during each change of the CA.
-        self._changing = DeferredLock()
+        self._state = CAState(store, propose, providers)
+        self._signer = LeafSigner(
+            self._state,
+            datacenter=datacenter,
+            domain=domain,
+            worker=worker,
+            entropy=entropy,
+            now=now,
+            clock=clock,
+            check_provider=partial(self._check_within, RETRY_SECONDS),
+        )
         self.is_configuring = False
         self._timer: IDelayedCall | None = None
-        self._maintenance = ProviderMaintenance(self._provider)
-        self._rate_limit = leaf_signing.SigningRateLimit(clock)
-        self._parsing = ConcurrencyLimit(SIGNING_MAX, clock)
-        self._signing = ConcurrencyLimit(SIGNING_MAX, clock)
+        self._maintenance = ProviderMaintenance(self._state.provider)
 
     # ---- start and stop ----
 
@@ -140,11 +134,11 @@ class CertificateAuthority(Service):
 
     def _check(self) -> None:
         self._timer = None
-        checked = self._changing.run(self._bring_up_to_date)
+        checked = self._state.changing.run(self._bring_up_to_date)
         checked.addCallbacks(lambda _: self._check_within(CHECK_SECONDS), self._on_check_failure)
 
     def _on_check_failure(self, reason: Failure) -> None:
-        if self._active_root() is None:
+        if self._state.active_root() is None:
             problem, seconds = "Cannot initialize the certificate authority", RETRY_SECONDS
         else:
             problem, seconds = "Cannot check and renew the certificate authority", CHECK_RETRY_SECONDS
@@ -159,13 +153,13 @@ class CertificateAuthority(Service):
             self._timer.reset(seconds)
 
     async def _bring_up_to_date(self) -> None:
-        active = self._active_root()
+        active = self._state.active_root()
         await self._initialize()
         if not self.running or active is None:
             return
         await self._remove_old_roots()
         try:
-            await self._provider(self._require_configuration())
+            await self._state.provider(self._state.configuration())
         except TxconsulError as error:  # not only those who ask for a certificate should learn of a missing plugin
             self._log.warn("This leader cannot sign certificates: {error}", error=error)
             self._check_within(CHECK_RETRY_SECONDS)
@@ -179,20 +173,20 @@ class CertificateAuthority(Service):
             await self._ensure_root()
 
     async def _ensure_configuration(self) -> None:
-        configuration = self._configuration()
+        configuration = self._state.stored_configuration()
         try:
             if configuration is None:
-                await self._propose_change(CARequest(op="set-config", config=self._first_configuration()))
+                await self._state.change(CARequest(op="set-config", config=self._first_configuration()))
             elif "IntermediateCertTTL" not in (configuration.config or {}):
                 settings = {**(configuration.config or {}), "IntermediateCertTTL": format_duration(INTERMEDIATE_TTL)}
-                await self._propose_change(CARequest(op="set-config", config=replace(configuration, config=settings)))
+                await self._state.change(CARequest(op="set-config", config=replace(configuration, config=settings)))
         finally:
             self.is_configuring = False
         self._maintain_provider()
 
     def _maintain_provider(self) -> None:
         if self.running:
-            self._maintenance.follow(self._require_configuration())
+            self._maintenance.follow(self._state.configuration())
 
     def _first_configuration(self) -> CAConfiguration:
         first = replace(self._first, cluster_id=self._first.cluster_id or self._new_id())
@@ -200,47 +194,15 @@ class CertificateAuthority(Service):
 
     async def _ensure_root(self) -> None:
         """Create a root certificate if there is no active one."""
-        if self._active_root() is None:
-            configuration = self._require_configuration()
-            root = await self._new_root(await self._provider(configuration), configuration)
+        if self._state.active_root() is None:
+            configuration = self._state.configuration()
+            root = await self._new_root(await self._state.provider(configuration), configuration)
             await self._activate(await self._with_signer(root, configuration), configuration, configuration)
-            self._log.info("Initialized the certificate authority trust_domain={domain}", domain=self._trust_domain())
-
-    # ---- present state ----
-
-    def _configuration(self) -> CAConfiguration | None:
-        return self._store.tables.ca_config.rows.get("")
-
-    def _require_configuration(self) -> CAConfiguration:
-        """@raise InvalidRequest: the CA is not initialized."""
-        configuration = self._configuration()
-        if configuration is None:
-            raise NotInitialized()
-        return configuration
-
-    def _roots(self) -> tuple[CARoot, ...]:
-        return tuple(self._store.tables.ca_roots.rows.values())
-
-    def _active_root(self) -> CARoot | None:
-        return next((root for root in self._roots() if root.active), None)
-
-    def _trust_domain(self) -> str:
-        return trust_domain(self._require_configuration().cluster_id)
-
-    async def _provider(self, configuration: CAConfiguration, root: CARoot | None = None) -> ICAProvider:
-        """
-        Return the provider for a configuration.
-
-        @param root: under which it must issue certificates; by default the active one.
-        @raise InvalidRequest: there is none, or its settings are invalid.
-        """
-        root, is_stored = root or self._active_root(), configuration.provider == self._require_configuration().provider
-        return await self._providers.create(configuration, root.root_cert if root else "", is_stored=is_stored)
+            self._log.info(
+                "Initialized the certificate authority trust_domain={domain}", domain=self._state.trust_domain()
+            )
 
     # ---- changes ----
-
-    def _propose_change(self, request: CARequest) -> Deferred[object]:
-        return self._propose(encode_command(Command.CONNECT_CA, request), request)
 
     async def _activate(self, root: CARoot, configuration: CAConfiguration, present: CAConfiguration) -> None:
         """
@@ -249,23 +211,23 @@ class CertificateAuthority(Service):
         @raise Unavailable: the stored configuration is not C{present} any more: another leader has changed it while
             this one waited for a provider.
         """
-        if self._require_configuration() != present:
+        if self._state.configuration() != present:
             raise Unavailable("the configuration of the CA was changed in the meantime")
-        if root != self._active_root():
-            await self._propose_change(
+        if root != self._state.active_root():
+            await self._state.change(
                 CARequest(
                     op="set-roots-config",
-                    index=self._store.tables.index(ROOTS),
-                    roots=root_records.with_active(self._roots(), root, self._now()),
+                    index=self._state.roots_index(),
+                    roots=root_records.with_active(self._state.roots(), root, self._now()),
                     config=replace(configuration, modify_index=present.modify_index),
                 )
             )
         elif not _has_same_settings(configuration, present):
-            await self._propose_change(CARequest(op="set-config", config=configuration))
+            await self._state.change(CARequest(op="set-config", config=configuration))
         self._maintain_provider()
 
     def configure(self, requested: CAConfiguration) -> Deferred[None]:
-        return self._changing.run(self._configure, requested)
+        return self._state.changing.run(self._configure, requested)
 
     async def _configure(self, requested: CAConfiguration) -> None:
         requested = replace(requested, config=with_api_names(requested.provider, requested.config))
@@ -273,16 +235,16 @@ class CertificateAuthority(Service):
             await self._initialize()
         except (InvalidRequest, Unavailable):
             # The first configuration does not work. The operator must be able to replace it.
-            if _has_same_settings(requested, self._require_configuration()):
+            if _has_same_settings(requested, self._state.configuration()):
                 raise
-        present, active = self._require_configuration(), self._active_root()
+        present, active = self._state.configuration(), self._state.active_root()
         if requested.state and requested.state != present.state:
             raise StateReadOnly()
         if _has_same_settings(requested, present):
             return
         state = present.state if requested.provider == present.provider else None
         requested = replace(requested, cluster_id=present.cluster_id, state=state, create_index=0, modify_index=0)
-        provider = await self._provider(requested)
+        provider = await self._state.provider(requested)
         requested = replace(requested, state=provider_state(requested))
         try:
             await self._switch_provider(provider, requested, present, active)
@@ -332,7 +294,7 @@ class CertificateAuthority(Service):
     async def _cross_sign(self, present: CAConfiguration, root: CARoot) -> str:
         """Have a new root signed by the present provider."""
         try:
-            pem: str = await (await self._provider(present)).cross_sign(read_certificate(root.root_cert))
+            pem: str = await (await self._state.provider(present)).cross_sign(read_certificate(root.root_cert))
         except (InvalidRequest, CAUnavailable, PluginTimedOut) as error:
             raise InvalidRequest(
                 f"error having the old CA cross-sign the new root: {error} (ForceWithoutCrossSigning skips this)"
@@ -342,7 +304,7 @@ class CertificateAuthority(Service):
     async def _forget(self, configuration: CAConfiguration) -> None:
         """Let the provider of an unused configuration delete its data. Nothing depends on that, so it may fail."""
         try:
-            provider, active = await self._provider(configuration), self._active_root()
+            provider, active = await self._state.provider(configuration), self._state.active_root()
             if isinstance(provider, VerifiedExternalCA):
                 pem = await current_intermediate(provider)
                 if not pem or active is None or read_certificate(pem) == root_records.intermediate_of(active):
@@ -353,19 +315,17 @@ class CertificateAuthority(Service):
 
     async def _remove_old_roots(self) -> None:
         """Remove old roots when all of their leaf certificates have expired."""
-        lifetime = AuthoritySettings.read(self._require_configuration().config).leaf_cert_ttl / SECOND
-        remaining = root_records.without_old(self._roots(), self._now() - 2 * lifetime)
-        if len(remaining) < len(self._roots()):
-            await self._propose_change(
-                CARequest(op="set-roots", index=self._store.tables.index(ROOTS), roots=remaining)
-            )
+        lifetime = AuthoritySettings.read(self._state.configuration().config).leaf_cert_ttl / SECOND
+        remaining = root_records.without_old(self._state.roots(), self._now() - 2 * lifetime)
+        if len(remaining) < len(self._state.roots()):
+            await self._state.change(CARequest(op="set-roots", index=self._state.roots_index(), roots=remaining))
 
     # ---- the intermediate certificate ----
 
     async def _update_intermediate(self) -> None:
         """Renew the intermediate certificate of an external provider, and follow changes that others made there."""
-        configuration, active = self._require_configuration(), self._active_root()
-        provider = await self._provider(configuration)
+        configuration, active = self._state.configuration(), self._state.active_root()
+        provider = await self._state.provider(configuration)
         if active is None or not isinstance(provider, VerifiedExternalCA):
             return
         root = await self._new_root(provider, configuration)
@@ -380,7 +340,7 @@ class CertificateAuthority(Service):
 
     async def _with_signer(self, root: CARoot, configuration: CAConfiguration, *, renew: bool = False) -> CARoot:
         """Return the record of a root, with the key that signs leaf certificates in the primary datacenter."""
-        provider = await self._provider(configuration, root)
+        provider = await self._state.provider(configuration, root)
         if not isinstance(provider, VerifiedExternalCA):
             own = root_record(root.root_cert, configuration.provider, configuration.cluster_id)
             return replace(root, signing_key_id=own.signing_key_id)
@@ -403,80 +363,21 @@ class CertificateAuthority(Service):
 
     # ---- signing ----
 
-    async def _wait_until_initialized(self) -> None:
-        """
-        Wait until the CA is initialized.
-
-        @raise NotInitialized: that is not possible yet.
-        """
-        if self._active_root() is None:
-            await self._changing.run(lambda: None)
-            if self._active_root() is None:
-                raise NotInitialized()
-
     async def parse_request(self, csr: str) -> LeafSubject:
-        """Validate the signing request for a leaf certificate, and return its subject."""
-        await self._wait_until_initialized()
-        async with self._parsing:
-            return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, self._trust_domain())
+        return await self._signer.parse_request(csr)
 
     async def sign(self, subject: LeafSubject) -> IssuedCert:
-        """Sign a leaf certificate, within the rate limit."""
-        await self._rate_limit.wait(AuthoritySettings.read(self._require_configuration().config).csr_max_per_second)
-        async with self._signing:
-            root = self._active_root()
-            try:
-                pem = await self._sign_leaf(subject.request, subject.names)
-            except InvalidRequest:
-                # A change of the CA may have replaced the provider's key, or deleted it.
-                await self._changing.run(lambda: None)
-                if self._active_root() == root:
-                    raise
-                pem = await self._sign_leaf(subject.request, subject.names)
-            request = CALeafRequest(op="increment-index", datacenter=self._datacenter)
-            index = await self._propose(encode_command(Command.CONNECT_CA_LEAF, request, ignorable=True), request)
-        assert isinstance(index, int)
-        return leaf_signing.issued_certificate(pem, subject, index)
-
-    async def _sign_leaf(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
-        configuration, root = self._require_configuration(), self._active_root()
-        if root is None:
-            raise NotInitialized()
-        leaf_signing.check_not_expired(root, self._now())
-        provider, pem = await self._provider(configuration), ""
-        try:
-            pem = await provider.sign(request, names)
-        finally:
-            if isinstance(provider, VerifiedExternalCA) and not self._changing.locked:
-                signer = pem and authority_key_id(read_certificate(pem))
-                if signer != root.signing_key_id:  # others may have changed the certificates in its service
-                    self._check_within(RETRY_SECONDS)
-        return leaf_signing.with_chain(pem, root)
+        return await self._signer.sign(subject)
 
     async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
-        """
-        Make a certificate and a key for this server itself, as PEM. This does not change the state, so a follower can
-        do it, too.
-        """
-        configuration, root = self._require_configuration(), self._active_root()
-        if root is None:
-            raise NotInitialized()
-        key, key_pem = await self._worker.run(signing.new_key, "ec", 256, self._entropy)
-        names = x509.SubjectAlternativeName([x509.DNSName(name), x509.UniformResourceIdentifier(str(id))])
-        provider = await self._provider(configuration)
-        if isinstance(provider, VerifiedExternalCA):
-            request = await self._worker.run(signing.new_request, id, key, [name], ())
-            pem = await provider.sign(read_request(request), names)
-        else:
-            pem = await provider.vouch(key.public_key(), names)
-        return leaf_signing.with_chain(pem, root), key_pem
+        return await self._signer.vouch(id, name)
 
     async def sign_intermediate(self, csr: str) -> str:
-        await self._wait_until_initialized()
-        return await self._sign_intermediate(await self._provider(self._require_configuration()), csr)
+        await self._state.wait_until_initialized()
+        return await self._sign_intermediate(await self._state.provider(self._state.configuration()), csr)
 
     async def _sign_intermediate(self, provider: ICAProvider, csr: str) -> str:
-        pem: str = await provider.sign_intermediate(*read_intermediate_request(csr, self._trust_domain()))
+        pem: str = await provider.sign_intermediate(*read_intermediate_request(csr, self._state.trust_domain()))
         return pem
 
 

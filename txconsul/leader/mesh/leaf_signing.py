@@ -1,5 +1,5 @@
 """
-The parts of signing a leaf certificate that are the same for all providers: the rate limit, the chain, the response.
+Signs leaf certificates with the present provider: the limits, the chain, the response.
 
 Source: Consul's documentation of its certificate authority.
 """
@@ -7,24 +7,122 @@ Source: Consul's documentation of its certificate authority.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
+from cryptography import x509
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.connect.certificate_parsing import hex_text, nanoseconds, read_certificate
-from txconsul.connect.leaf_signing_requests import LeafSubject
-from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID
-from txconsul.endpoints.mesh.ca import SigningTooOften
+from txconsul.connect import signing
+from txconsul.connect.ca_settings import AuthoritySettings
+from txconsul.connect.certificate_parsing import authority_key_id, hex_text, nanoseconds, read_certificate, read_request
+from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
+from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
+from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import format_time, pack_time, unpack_time
+from txconsul.leader.mesh.ca_state import CAState
+from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
 from txconsul.leader.mesh.root_records import intermediate_of
+from txconsul.providers.verified_ca import VerifiedExternalCA
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.storage.disk_thread import Worker
 
+#: Leaf certificates that are signed at the same time.
+SIGNING_MAX = 16
 #: The longest time in seconds that a request waits because of the signing rate limit.
 TURN_SECONDS_MAX = 0.5
 _CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----")
+
+
+class LeafSigner:
+    """Signs the certificates of services and agents."""
+
+    def __init__(
+        self,
+        state: CAState,
+        *,
+        datacenter: str,
+        domain: str,
+        worker: Worker,
+        entropy: Callable[[int], bytes],
+        now: Callable[[], float],
+        clock: IReactorTime,
+        check_provider: Callable[[], object],
+    ) -> None:
+        """
+        See L{CertificateAuthority<txconsul.leader.mesh.ca.CertificateAuthority>} for the parameters.
+
+        @param check_provider: called when an external provider has failed, or has signed with an unknown key.
+        """
+        self._state = state
+        self._datacenter = datacenter
+        self._domain = domain
+        self._worker = worker
+        self._entropy = entropy
+        self._now = now
+        self._check_provider = check_provider
+        self._rate_limit = SigningRateLimit(clock)
+        self._parsing = ConcurrencyLimit(SIGNING_MAX, clock)
+        self._signing = ConcurrencyLimit(SIGNING_MAX, clock)
+
+    async def parse_request(self, csr: str) -> LeafSubject:
+        """Validate the signing request for a leaf certificate, and return its subject."""
+        await self._state.wait_until_initialized()
+        async with self._parsing:
+            trust_domain = self._state.trust_domain()
+            return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, trust_domain)
+
+    async def sign(self, subject: LeafSubject) -> IssuedCert:
+        """Sign a leaf certificate, within the rate limit."""
+        await self._rate_limit.wait(AuthoritySettings.read(self._state.configuration().config).csr_max_per_second)
+        async with self._signing:
+            root = self._state.active_root()
+            try:
+                pem = await self._sign_leaf(subject.request, subject.names)
+            except InvalidRequest:
+                # A change of the CA may have replaced the provider's key, or deleted it.
+                await self._state.wait_for_changes()
+                if self._state.active_root() == root:
+                    raise
+                pem = await self._sign_leaf(subject.request, subject.names)
+            index = await self._state.next_leaf_index(self._datacenter)
+        return issued_certificate(pem, subject, index)
+
+    async def _sign_leaf(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
+        configuration, root = self._state.configuration(), self._state.active_root()
+        if root is None:
+            raise NotInitialized()
+        check_not_expired(root, self._now())
+        provider, pem = await self._state.provider(configuration), ""
+        try:
+            pem = await provider.sign(request, names)
+        finally:
+            if isinstance(provider, VerifiedExternalCA) and not self._state.changing.locked:
+                signer = pem and authority_key_id(read_certificate(pem))
+                if signer != root.signing_key_id:  # others may have changed the certificates in its service
+                    self._check_provider()
+        return with_chain(pem, root)
+
+    async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
+        """
+        Make a certificate and a key for this server itself, as PEM. This does not change the state, so a follower can
+        do it, too.
+        """
+        configuration, root = self._state.configuration(), self._state.active_root()
+        if root is None:
+            raise NotInitialized()
+        key, key_pem = await self._worker.run(signing.new_key, "ec", 256, self._entropy)
+        names = x509.SubjectAlternativeName([x509.DNSName(name), x509.UniformResourceIdentifier(str(id))])
+        provider = await self._state.provider(configuration)
+        if isinstance(provider, VerifiedExternalCA):
+            request = await self._worker.run(signing.new_request, id, key, [name], ())
+            pem = await provider.sign(read_request(request), names)
+        else:
+            pem = await provider.vouch(key.public_key(), names)
+        return with_chain(pem, root), key_pem
 
 
 class SigningRateLimit:

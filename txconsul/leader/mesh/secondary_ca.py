@@ -98,7 +98,7 @@ class SecondaryAuthority(CertificateAuthority):
                 request = DCSpecificRequest(datacenter=self._primary, options=options)
                 response = await call_method(self._ask, ca.roots, request, Context())
                 self._primary_root = next((root for root in response.value.roots if root.active), None)
-                await self._changing.run(self._update_intermediate)
+                await self._state.changing.run(self._update_intermediate)
             except TxconsulError as error:
                 self._log.warn(
                     "Cannot get an intermediate certificate from the primary datacenter yet: {error}", error=error
@@ -115,16 +115,16 @@ class SecondaryAuthority(CertificateAuthority):
         return self._first  # the cluster id comes from the primary datacenter
 
     async def _ensure_root(self) -> None:
-        if self._active_root() is None and self._primary_root is not None:
-            await self._use(self._require_configuration())
+        if self._state.active_root() is None and self._primary_root is not None:
+            await self._use(self._state.configuration())
 
     async def _update_intermediate(self) -> None:
         """Get an intermediate certificate for the primary's active root, if there is none or it is due."""
         if self.running and self._primary_root is not None:
             await self._ensure_configuration()
-            await self._use(self._require_configuration())
-            if (active := self._active_root()) is not None and is_due(active, self._now()):
-                await self._use(self._require_configuration(), renew=True)
+            await self._use(self._state.configuration())
+            if (active := self._state.active_root()) is not None and is_due(active, self._now()):
+                await self._use(self._state.configuration(), renew=True)
 
     async def _use(self, requested: CAConfiguration, renew: bool = False) -> None:
         """
@@ -133,14 +133,14 @@ class SecondaryAuthority(CertificateAuthority):
         @param renew: get a new certificate even if the present one is still good.
         @raise TxconsulError: this failed; nothing has changed.
         """
-        primary_root, present = self._primary_root, self._require_configuration()
+        primary_root, present = self._primary_root, self._state.configuration()
         if primary_root is None:
             raise InvalidRequest("primary datacenter does not have an active root CA for Connect")
         requested = replace(requested, cluster_id=primary_root.external_trust_domain, state=provider_state(requested))
-        root, active = primary_root, self._active_root()
+        root, active = primary_root, self._state.active_root()
         if active is not None and active.id == primary_root.id:
             root = replace(active, root_cert=primary_root.root_cert)
-        provider = await self._provider(requested, root)
+        provider = await self._state.provider(requested, root)
         root = await self._with_intermediate(provider, root, self._request_signature, renew=renew)
         await self._activate(root, requested, present)
 
@@ -159,5 +159,5 @@ class SecondaryAuthority(CertificateAuthority):
         except TxconsulError as error:
             raise InvalidRequest(f"Error updating secondary datacenter CA config: {error}") from None
         with suppress(TxconsulError):  # the old provider may be missing or broken
-            if await current_intermediate(await self._provider(present)) != await current_intermediate(provider):
+            if await current_intermediate(await self._state.provider(present)) != await current_intermediate(provider):
                 await self._forget(present)

@@ -1,0 +1,98 @@
+"""The replicated state of the certificate authority (CA), and the provider that it names."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from twisted.internet.defer import Deferred, DeferredLock
+
+from txconsul.connect.spiffe import trust_domain
+from txconsul.endpoints.mesh.ca import NotInitialized
+from txconsul.interfaces import ICAProvider
+from txconsul.leader.proposals import Propose
+from txconsul.providers.ca_providers import CAProviders
+from txconsul.records.command import Command
+from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
+from txconsul.state.commands import encode_command
+from txconsul.state.mesh.ca import ROOTS
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+
+def propose_change(propose: Propose, request: CARequest) -> Deferred[object]:
+    """Write a change of the CA to the log."""
+    return propose(encode_command(Command.CONNECT_CA, request), request)
+
+
+class CAState:
+    """
+    Reads and changes it.
+
+    @ivar changing: held during each change of the CA.
+    """
+
+    def __init__(self, store: Store, propose: Propose, providers: CAProviders) -> None:
+        self._store = store
+        self._propose = propose
+        self._providers = providers
+        self.changing = DeferredLock()
+
+    def stored_configuration(self) -> CAConfiguration | None:
+        """The configuration; None in a new cluster."""
+        return self._store.tables.ca_config.rows.get("")
+
+    def configuration(self) -> CAConfiguration:
+        """@raise NotInitialized: there is none yet."""
+        configuration = self.stored_configuration()
+        if configuration is None:
+            raise NotInitialized()
+        return configuration
+
+    def roots(self) -> tuple[CARoot, ...]:
+        """All trusted roots."""
+        return tuple(self._store.tables.ca_roots.rows.values())
+
+    def roots_index(self) -> int:
+        """The index of their last change."""
+        return self._store.tables.index(ROOTS)
+
+    def active_root(self) -> CARoot | None:
+        """The root of new certificates; None in a new cluster."""
+        return next((root for root in self.roots() if root.active), None)
+
+    def trust_domain(self) -> str:
+        """That of this cluster."""
+        return trust_domain(self.configuration().cluster_id)
+
+    async def provider(self, configuration: CAConfiguration, root: CARoot | None = None) -> ICAProvider:
+        """
+        Return the provider for a configuration.
+
+        @param root: under which it must issue certificates; by default the active one.
+        @raise InvalidRequest: there is none, or its settings are invalid.
+        """
+        root, is_stored = root or self.active_root(), configuration.provider == self.configuration().provider
+        return await self._providers.create(configuration, root.root_cert if root else "", is_stored=is_stored)
+
+    def change(self, request: CARequest) -> Deferred[object]:
+        """Write a change to the log."""
+        return propose_change(self._propose, request)
+
+    async def next_leaf_index(self, datacenter: str) -> int:
+        """The index for a new leaf certificate."""
+        request = CALeafRequest(op="increment-index", datacenter=datacenter)
+        index = await self._propose(encode_command(Command.CONNECT_CA_LEAF, request, ignorable=True), request)
+        assert isinstance(index, int)
+        return index
+
+    async def wait_for_changes(self) -> None:
+        """Wait for the changes that have begun."""
+        await self.changing.run(lambda: None)
+
+    async def wait_until_initialized(self) -> None:
+        """@raise NotInitialized: the attempt to initialize the CA has failed, or has not begun."""
+        if self.active_root() is None:
+            await self.wait_for_changes()
+            if self.active_root() is None:
+                raise NotInitialized()
