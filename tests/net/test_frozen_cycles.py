@@ -12,8 +12,12 @@ from txconsul.net.dialing import TLSHandshake
 from txconsul.net.http.http2_state import HTTP2State
 from txconsul.net.tls.client import ClientTLS
 from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.frame_link import FrameLink, _ClientConnection
+from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc.stream_link import StreamLink
 from txconsul.testing import MemoryCluster
+from txconsul.yamux.connection import Multiplex
 
 
 def count(kind: type) -> int:
@@ -60,3 +64,19 @@ class ConnectionTests(Files):
         gc.collect()
         gc.unfreeze()
         self.assertEqual(count(Unused), 0)
+
+    def test_failedLink(self) -> None:
+        """The connections of the pool to a server that refuses them, if they were frozen while they waited."""
+        kinds = FrameLink, _ClientConnection, StreamLink, Multiplex
+        before = [*map(count, kinds)]
+        pool = ConnectionPool(self.cluster.clock, Dialer(self.cluster.client))
+        peer = Peer("server1", f"{self.server.address}:1")
+        calls = [pool.call(peer, "Status.Ping", b"", framed=framed) for framed in (False, True)]
+        self.addCleanup(gc.unfreeze)
+        gc.freeze()
+        self.cluster.advance(1.0)
+        while calls:
+            self.failureResultOf(calls.pop(), Unreachable)
+        gc.collect()
+        gc.unfreeze()
+        self.assertEqual([*map(count, kinds)], before)

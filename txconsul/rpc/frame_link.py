@@ -43,6 +43,9 @@ class FrameLink(Link):
     def _disconnect(self) -> None:
         self._connection.close()
 
+    def _discard_protocol(self) -> None:
+        self._connection.discard()
+
     def abandon(self, pending_call: PendingCall) -> bool:
         """See L{CallHolder<txconsul.rpc.link.CallHolder>}."""
         if self._calls.pop(pending_call.sequence, None) is not None:
@@ -125,9 +128,14 @@ class _ClientConnection(FrameConnection):
         self._keepalive.start(KEEPALIVE_INTERVAL)
 
     def on_closed(self, why: str) -> None:
+        closed = self._closed
+        self.discard()
+        closed(why)
+
+    def discard(self) -> None:
+        """End the reference cycles: frozen ones are never freed."""
         self._keepalive.close()
-        self._closed(why)
-        del self.on_frame, self._closed  # a cycle that the garbage collector has frozen is never freed
+        del self.on_frame, self._closed
 
     def _on_keepalive(self) -> None:
         if self._pinged_at is None:

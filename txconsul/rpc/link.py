@@ -122,8 +122,8 @@ class Link(ABC):
         self._waiting = _WaitingCalls()
         self._idle_alarm = Alarm(pool.clock, self._check_idle)
         self._connecting: Deferred[None] | None = None
-        #: The reason why there is no connection.
-        self._problem = Unreachable()
+        #: Why there is no connection. An exception would refer to this link through its traceback.
+        self._problem = ""
 
     @abstractmethod
     def connect(self) -> None:
@@ -137,12 +137,16 @@ class Link(ABC):
     def _disconnect(self) -> None:
         """Close the open connection, and call L{_on_closed}."""
 
+    @abstractmethod
+    def _discard_protocol(self) -> None:
+        """The dial has failed. End the reference cycles of the protocol: frozen ones are never freed."""
+
     def send(self, pending_call: PendingCall) -> None:
         """Send a call as soon as there is a connection."""
         if self._is_ready:
             self._transmit(pending_call)
         elif self._over:
-            pending_call.fail(self._problem)
+            pending_call.fail(Unreachable(self._problem))
         else:
             self._waiting.add(pending_call)
 
@@ -173,11 +177,12 @@ class Link(ABC):
         self._connecting = None
 
     def _on_connect_failed(self, failure: Failure) -> None:
-        error = failure.value
-        if not isinstance(error, Unreachable):
+        problem = failure.getErrorMessage()
+        if not failure.check(Unreachable):
             _log.failure("no connection to {peer}", failure, peer=self.peer.address)
-            error = Unreachable(f"failed to get conn: {failure.getErrorMessage()}")
-        self._end(error)
+            problem = f"failed to get conn: {problem}"
+        self._discard_protocol()
+        self._end(problem)
 
     def _on_ready(self) -> None:
         if self._over:
@@ -207,16 +212,16 @@ class Link(ABC):
     def _on_closed(self, why: str) -> None:
         if why and why != "connection lost":
             _log.warn("connection to {peer} ended: {why}", peer=self.peer.address, why=why)
-        self._end(Unreachable(f"failed to get conn: {why or 'the connection is closed'}"))
+        self._end(f"failed to get conn: {why or 'the connection is closed'}")
 
-    def _end(self, error: Unreachable) -> None:
+    def _end(self, problem: str) -> None:
         self._over = True
-        self._problem = error
+        self._problem = problem
         self._is_ready = False
         self._idle_alarm.close()
         self._pool.remove(self)
         for pending_call in self._waiting.take():
-            pending_call.fail(error)
+            pending_call.fail(Unreachable(problem))
 
 
 class _WaitingCalls:

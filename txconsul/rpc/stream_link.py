@@ -42,6 +42,9 @@ class StreamLink(Link):
     def _disconnect(self) -> None:
         self._multiplex.close()
 
+    def _discard_protocol(self) -> None:
+        self._multiplex.discard()
+
     def retire(self) -> None:
         idle, self._idle = self._idle, []
         for stream in idle:

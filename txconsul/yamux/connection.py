@@ -123,6 +123,11 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self.session.close(why)
         self.schedule_drain()
 
+    def discard(self) -> None:
+        """End the reference cycles of a protocol that is closed or was never connected: frozen ones are never freed."""
+        self._alarm.close()
+        del self._accept, self._gone_away, self._closed
+
     def schedule_drain(self) -> None:
         """The core had input: handle its outputs at the end of this turn."""
         if self._soon is None and not self._draining and not self._lost:
@@ -262,8 +267,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
                 if not self.is_congested:
                     self.setTimeout(WRITE_TIMEOUT)
         self._closed(why)
-        # These refer to the owner of this object. A cycle that the garbage collector has frozen is never freed.
-        del self._accept, self._gone_away, self._closed
+        self.discard()
 
     def timeoutConnection(self) -> None:
         """See L{TimeoutMixin}: the other side does not read."""
