@@ -169,6 +169,7 @@ class AgentParts(MultiService, ABC):
             links.rpc,
             self.tls.outgoing,
             bind_address=configuration.rpc_source_address,
+            # The limits are for listeners only, and their wrapper would hide that a network is an IServerNetwork.
             network_to=lambda datacenter: (
                 links.rpc if datacenter in ("", configuration.datacenter) else unlimited.wan_calls
             ),
