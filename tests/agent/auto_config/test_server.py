@@ -8,6 +8,8 @@ from base64 import b64encode
 
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.web.resource import Resource
 from twisted.web.server import Site
 from twisted.web.static import Data
 
@@ -15,6 +17,7 @@ from tests.agent.auto_config.datacenter import ROOT, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import KEY, authorization, intro_token
 from tests.agent.certificates.test_auto_encrypt import BEHIND
 from txconsul.agent.auto_config.messages import Request, Response, decode_response, encode_request
+from txconsul.agent.auto_config.server import FORWARDED_MAX
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.connect import signing
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN, AgentID, ServiceID, SpiffeID
@@ -30,12 +33,14 @@ def csr(id: SpiffeID, *names: str) -> str:
 
 
 class ServerTests(DatacenterTestCase):
-    def send(self, body: bytes) -> Response:
-        """Call the first server, without a certificate."""
+    def start_call(self, host: str, body: bytes) -> Deferred[bytes]:
+        """Call a server, without a certificate."""
         dialer = Dialer(self.cluster.client, InternalTLS(self.client._load_configuration()).outgoing)
-        peer = Peer("server1", "10.0.0.1:8300", "dc1")
-        call = one_shot_call(dialer, self.cluster.clock, peer, AUTO_CONFIG, body, 10)
-        return decode_response(self.cluster.result(call))
+        return one_shot_call(dialer, self.cluster.clock, Peer(host, f"{host}:8300", "dc1"), AUTO_CONFIG, body, 10)
+
+    def send(self, body: bytes) -> Response:
+        """Call the first server."""
+        return decode_response(self.cluster.result(self.start_call(self.server.address, body)))
 
     def ask(self, node: str = "web", **fields: str) -> Response:
         """Request the configuration of a node, by default with a JWT for it."""
@@ -120,6 +125,37 @@ class ServerTests(DatacenterTestCase):
             if algorithm == "RS256":
                 self.assertIn("failed to verify id token signature", self.refusal())
         self.assertEqual(self.ask().settings["node_name"], "web")
+
+    def test_oidcDiscovery(self) -> None:
+        """The keys can come from an OpenID provider, which must then be the issuer."""
+        url = "http://10.255.0.1:8080"
+        root, well_known = Resource(), Resource()
+        keys = {"keys": [json.loads(ECAlgorithm.to_jwk(KEY.public_key()))]}
+        metadata = {"issuer": url, "jwks_uri": f"{url}/keys", "id_token_signing_alg_values_supported": ["ES256"]}
+        root.putChild(b"keys", Data(json.dumps(keys).encode(), "application/json"))
+        root.putChild(b".well-known", well_known)
+        well_known.putChild(b"openid-configuration", Data(json.dumps(metadata).encode(), "application/json"))
+        self.create(auto_config=authorization(jwt_validation_pub_keys=[], bound_issuer="", oidc_discovery_url=url))
+        self.start_servers()
+        self.assertIn("connection refused", self.refusal(jwt=intro_token("web", iss=url)))
+        self.cluster.result(self.cluster.client.listen("tcp:8080", Site(root, reactor=self.cluster.clock)))
+        self.settings["intro_token"] = intro_token("client1", iss=url)
+        self.cluster.advance(60)
+        self.start_client()
+        self.assert_registers()
+        self.assertIn("Failed JWT authorization", self.refusal(jwt=intro_token("web", iss="other")))
+
+    def test_manyAtFollower(self) -> None:
+        """A follower forwards only some requests at a time: the leader limits the connections of each address."""
+        self.create(3)
+        leader = self.start_servers()
+        follower = next(server for server in self.cluster.servers if server is not leader)
+        body = encode_request(Request(node="web", jwt=intro_token("web")))
+        for _ in range(2):
+            calls = [self.start_call(follower.address, body) for _ in range(FORWARDED_MAX + 5)]
+            results = self.cluster.result(DeferredList(calls, consumeErrors=True))
+            errors = [result.getErrorMessage() for is_success, result in results if not is_success]
+            self.assertEqual(errors, [f"this server forwards {FORWARDED_MAX} requests for auto_config already"] * 5)
 
     def test_onlyOwnTokenIsKept(self) -> None:
         """A request gets its token back only if that was made for this node."""

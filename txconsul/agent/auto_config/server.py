@@ -27,7 +27,7 @@ from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl.token_preparation import fresh_token_id
 from txconsul.endpoints.acl.tokens import propose
 from txconsul.endpoints.mesh import ca
-from txconsul.errors import InvalidRequest, NoLeader, TxconsulError
+from txconsul.errors import InvalidRequest, NoLeader, TxconsulError, Unavailable
 from txconsul.gossip.addresses import format_address
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, format_duration
@@ -45,6 +45,10 @@ from txconsul.rpc.one_shot_call import one_shot_call
 from txconsul.rpc.router import Router
 from txconsul.rpc_api.methods import AUTO_CONFIG
 from txconsul.state.acl.hashes import token_hash
+
+#: The requests that a follower forwards at the same time. Each has a connection, and needs no permission. They must not
+#: use up the follower's C{limits.rpc_max_conns_per_client} at the leader, which its other connections need.
+FORWARDED_MAX = 32
 
 
 class AutoConfigServer:
@@ -78,6 +82,7 @@ class AutoConfigServer:
         self._dialer = Dialer(rpc_network, tls.to_server, bind_address=configuration.rpc_source_address)
         self._pools = pools
         self._router = router
+        self._forwarded = 0
         self._refusals = ThrottledLog(server.clock, "txconsul.agent")
 
     def serve(self, body: bytes, source: str) -> Deferred[Body]:
@@ -103,7 +108,13 @@ class AutoConfigServer:
         return Deferred.fromCoroutine(self._forward(Peer(leader, leader, datacenter), body))
 
     async def _forward(self, leader: Peer, body: bytes) -> Body:
-        return await one_shot_call(self._dialer, self._server.clock, leader, AUTO_CONFIG, body, RESPONSE_SECONDS)
+        if self._forwarded >= FORWARDED_MAX:
+            raise Unavailable(f"this server forwards {FORWARDED_MAX} requests for auto_config already")
+        self._forwarded += 1
+        try:
+            return await one_shot_call(self._dialer, self._server.clock, leader, AUTO_CONFIG, body, RESPONSE_SECONDS)
+        finally:
+            self._forwarded -= 1
 
     async def _respond(self, request: Request, source: str) -> Body:
         try:
