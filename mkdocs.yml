@@ -61,6 +61,7 @@ nav:
           - docs/mesh/traffic.md
           - docs/mesh/transparent-proxy.md
           - docs/mesh/gateways.md
+          - docs/mesh/api-gateway.md
           - docs/mesh/certificates.md
           - docs/mesh/vault.md
           - docs/mesh/datacenters.md

@@ -184,6 +184,23 @@ class BindingTests(SynchronousTestCase):
         self.state.delete("tcp-route", "a")
         self.assertEqual(self.state.said("api-gateway", "gw")["Conflicted gw/raw"], "NoConflict")
 
+    def test_sharedPort(self) -> None:
+        """Listeners of one port conflict if they have two routes for connections together, or differ in TLS."""
+        secure = WEB | {"Name": "secure", "TLS": {"MinVersion": "TLSv1_3"}}
+        self.state.write(gateway(WEB, secure, RAW, RAW | {"Name": "too"}), tcp_route("a", "gw"))
+        said = self.state.said("api-gateway", "gw")
+        self.assertEqual((said["Conflicted gw/web"], said["Conflicted gw/raw"]), ("ProtocolConflict", "NoConflict"))
+        self.state.write(tcp_route("a", "gw/raw"), tcp_route("b", "gw/too"))
+        self.assertEqual(self.state.said("api-gateway", "gw")["Conflicted gw/raw"], "RouteConflict")
+
+    def test_someListeners(self) -> None:
+        """A route is bound if one listener has its host. A wildcard stands for whole labels, in any letter case."""
+        other = {"Name": "other", "Port": 82, "Protocol": "http", "Hostname": "a.test"}
+        self.state.write(gateway(WEB, other), http_route("r", "gw", Hostnames=["A.Example"]))
+        self.assertEqual(self.state.message("r"), "successfully bound route")
+        self.state.write(http_route("bad", "gw", Hostnames=["badexample"]))
+        self.assertEqual((self.state.routes("web"), self.state.routes("other")), (["r"], None))
+
     def test_certificates(self) -> None:
         """A gateway with a missing certificate has no routes until it exists."""
         listener = WEB | {"TLS": {"Certificates": [{"Kind": "file-system-certificate", "Name": "c"}]}}

@@ -111,6 +111,9 @@ class EntryTests(SynchronousTestCase):
             ({"Kind": "service-defaults", "Expose": {"Paths": [{"ListenerPort": 70000}]}}, "ListenerPort"),
             ({"Kind": "terminating-gateway", "Services": [{"Name": "x", "SNI": "\0"}]}, "SNI"),
             ({"Kind": "http-route", "Rules": [{"Matches": [{"Path": path}]}]}, "Rule[0], Match[0]"),
+            ({"Kind": "http-route", "Hostnames": ["a\nb"]}, "Hostnames[0]"),
+            ({"Kind": "http-route", "Rules": [{"Filters": {"Headers": [{"Set": {"host": "x"}}]}}]}, "Rule[0], Filters"),
+            ({"Kind": "inline-certificate", "Certificate": "x", "PrivateKey": "x"}, "Certificate"),
             (ingress(70000), "Port"),
             (ingress(RequestHeaders={"Set": {"host": "x"}}), "Services[0].RequestHeaders"),
         ):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.test_discovery_chain import HTTP, compiled
-from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated, instance, known, proxy_of, reach
+from tests.xds.snapshots import DB, LEAF, TRUST, found, generated, instance, known, proxy_of, reach
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,
@@ -20,9 +20,6 @@ from txconsul.records.catalog.services import (
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.ingress_gateway import (
-    GatewayServiceTLSConfig,
-    GatewayTLSConfig,
-    GatewayTLSSDSConfig,
     IngressListener,
     IngressService,
 )
@@ -41,7 +38,6 @@ from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
 from txconsul.xds.kinds.mesh_gateway import MeshGateway
 from txconsul.xds.kinds.terminating_gateway import LinkedService, TerminatingGateway
-from txconsul.xds.unsupported_listeners import asks_for_tls
 
 EXT = "ext.default.dc1.internal.t.consul"
 
@@ -58,9 +54,7 @@ class IngressTests(SynchronousTestCase):
         """A port for one service; no other port is open, and there is no local program."""
         reached = reach(compiled("db"), instance("10.0.0.1"), local_bind_address="10.0.0.9", local_bind_port=8081)
         listener = IngressListener(port=8081, protocol="tcp")
-        there = generated(
-            self.gateway(IngressPort(listener=listener, services=((IngressService(), reached),), is_secure=False))
-        )
+        there = generated(self.gateway(IngressPort(listener=listener, services=((IngressService(), reached),))))
         self.assertEqual(([*there[CLUSTER]], [*there[LISTENER]]), ([DB], ["db:10.0.0.9:8081"]))
 
     def test_names(self) -> None:
@@ -72,7 +66,7 @@ class IngressTests(SynchronousTestCase):
             (IngressService(name="two"), two),
         )
         listener = IngressListener(port=8082, protocol="http")
-        there = generated(self.gateway(IngressPort(listener=listener, services=services, is_secure=False)))
+        there = generated(self.gateway(IngressPort(listener=listener, services=services)))
         self.assertEqual([*there[LISTENER]], ["http:10.0.0.9:8082"])
         first, second = there[ROUTE]["8082"]["virtual_hosts"]
         self.assertEqual((first["domains"], second["domains"]), (["*"], ["two.ingress.*", "two.ingress.*:8082"]))
@@ -87,36 +81,12 @@ class IngressTests(SynchronousTestCase):
             (IngressService(name="three", hosts=("a.EXAMPLE", "b.example")), three),
         )
         listener = IngressListener(port=8082, protocol="http")
-        there = generated(self.gateway(IngressPort(listener=listener, services=services, is_secure=False)))
+        there = generated(self.gateway(IngressPort(listener=listener, services=services)))
         hosts = there[ROUTE]["8082"]["virtual_hosts"]
         self.assertEqual([one["name"] for one in hosts], ["api", "three"])
         self.assertEqual(hosts[1]["domains"], ["b.example", "b.example:8082"])
         everything = [name for one in hosts for name in one["domains"]]
         self.assertEqual(len(everything), len({*everything}))
-
-    def test_secure(self) -> None:
-        """A port that needs TLS stays closed without it."""
-        listener = IngressListener(port=8081, protocol="tcp")
-        reached = reach(compiled("db"))
-        inputs = self.gateway(IngressPort(listener=listener, services=((IngressService(), reached),), is_secure=True))
-        self.assertEqual(generated(inputs)[LISTENER], {})
-        self.assertEqual(configuration(inputs).closed, ["port 8081: TLS at ingress gateways is not supported"])
-
-
-class AsksForTLSTests(SynchronousTestCase):
-    """See L{asks_for_tls}."""
-
-    def test_levels(self) -> None:
-        """An entry can require TLS for the gateway, a port, or a service; with the mesh's certificates or others."""
-        sds = GatewayTLSSDSConfig(cluster_name="sds", cert_resource="cert")
-        nothing, plain = GatewayTLSConfig(), IngressListener(port=1, services=(IngressService(name="a"),))
-        own = IngressService(name="a", hosts=("a",), tls=GatewayServiceTLSConfig(sds=sds))
-        self.assertFalse(asks_for_tls(nothing, plain))
-        self.assertFalse(asks_for_tls(nothing, replace(plain, tls=nothing)))
-        for tls in (GatewayTLSConfig(enabled=True), GatewayTLSConfig(sds=sds)):
-            self.assertTrue(asks_for_tls(tls, plain))
-            self.assertTrue(asks_for_tls(nothing, replace(plain, tls=tls)))
-        self.assertTrue(asks_for_tls(nothing, replace(plain, services=(own,))))
 
 
 class TerminatingTests(SynchronousTestCase):

@@ -537,6 +537,7 @@ class AgentParts(MultiService, ABC):
                 self._clock,
                 self.context.authorizer,
                 configuration.domain.removesuffix(".").lower(),
+                alt_domain=configuration.alt_domain.removesuffix(".").lower(),
                 is_server=configuration.server,
             ),
             grpc_services=self._make_grpc_services,

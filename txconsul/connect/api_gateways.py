@@ -12,10 +12,11 @@ of the conditions are Consul's.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from txconsul.connect.api_gateway_rules import common_hosts
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.api_gateway import (
@@ -73,6 +74,31 @@ def binding_changes(entries: Entries, protocol: Callable[[str], str], now: bytes
             yield ConfigEntryRequest(op="delete-cas", entry=entry)
 
 
+class Conflict(NamedTuple):
+    """Why a port stays closed, for the condition C{Conflicted}."""
+
+    reason: str
+    message: str
+
+
+def listeners_by_port(entry: APIGatewayConfigEntry) -> dict[int, list[APIGatewayListener]]:
+    """The listeners of each port, which are one listener in Envoy."""
+    ports: dict[int, list[APIGatewayListener]] = {}
+    for listener in entry.listeners or ():
+        ports.setdefault(listener.port, []).append(listener)
+    return ports
+
+
+def port_conflict(listeners: Sequence[APIGatewayListener], routes: int) -> Conflict | None:
+    """The conflict, if any, among the listeners of one port, which have this many routes together."""
+    if listeners[0].protocol == "tcp" and routes > 1:
+        return Conflict("RouteConflict", "TCP-based listeners currently only support binding a single route")
+    settings = [listener.tls for listener in listeners]
+    if len({(tls.is_enabled, tls.min_version, tls.max_version, tls.cipher_suites or ()) for tls in settings}) > 1:
+        return Conflict("ProtocolConflict", "listeners on the same port have different TLS settings")
+    return None
+
+
 def _new_status(present: Status, conditions: Conditions, now: bytes) -> Status:
     """
     Return the new status, or the present object if nothing changed. A condition that does not change keeps its time.
@@ -116,7 +142,7 @@ class _Gateway:
         """
         Bind a route to the listeners to which its parent refers.
 
-        @return: why a listener refused it; empty if none did.
+        @return: why no listener took it; empty if one did.
         """
         own = ResourceReference(kind=route.KIND, name=route.name)
         problem, bound = "", False
@@ -128,7 +154,7 @@ class _Gateway:
                 problem = failed + "gateway has not been accepted"
             elif not accepted:
                 problem = failed + "route has not been accepted"
-            elif isinstance(route, HTTPRouteConfigEntry) and not _shares_host(listener, route.hostnames):
+            elif isinstance(route, HTTPRouteConfigEntry) and not common_hosts(listener.hostname, route.hostnames):
                 problem = failed + f"listener {listener.name} is does not have any hostnames that match the route"
             elif listener.protocol == _route_protocol(route):
                 bound = True
@@ -139,7 +165,7 @@ class _Gateway:
                     f"failed to bind route {route.name} to gateway {self.entry.name}: "
                     f"listener {listener.name} is not a {_route_protocol(route)} listener"
                 )
-        for service in _route_services(route) if bound else ():
+        for service in route_services(route) if bound else ():
             led = self._services.setdefault(service, [])
             if own not in led:
                 led.append(own)
@@ -147,11 +173,15 @@ class _Gateway:
             problem = (
                 f"failed to bind route {route.name} to gateway {self.entry.name} with listener '{parent.section_name}'"
             )
-        return problem
+        return "" if bound else problem
 
     def conditions(self) -> Conditions:
         """The gateway's conditions, after all routes were bound."""
         conditions: Conditions = {}
+        conflicts = {
+            port: port_conflict(listeners, len({route for one in listeners for route in self._routes[one.name]}))
+            for port, listeners in listeners_by_port(self.entry).items()
+        }
         for listener in self.entry.listeners or ():
             here = ResourceReference(kind="api-gateway", name=self.entry.name, section_name=listener.name)
             missing = self._missing.get(listener.name)
@@ -160,9 +190,8 @@ class _Gateway:
             else:
                 text = f"certificate {quote(missing)} not found"
                 _put(conditions, _false_condition("ResolvedRefs", "InvalidCertificateRef", text, here))
-            if listener.protocol == "tcp" and len(self._routes[listener.name]) > 1:
-                text = "TCP-based listeners currently only support binding a single route"
-                _put(conditions, _true_condition("Conflicted", "RouteConflict", text, here))
+            if conflict := conflicts[listener.port]:
+                _put(conditions, _true_condition("Conflicted", conflict.reason, conflict.message, here))
             else:
                 _put(conditions, _false_condition("Conflicted", "NoConflict", "listener has no route conflicts", here))
         if self._missing:
@@ -218,7 +247,7 @@ def _accepted_condition(route: Route, protocol: Callable[[str], str]) -> Conditi
     condition = _false_condition(
         "Accepted", "NoUpstreamServicesTargeted", "route must target at least one upstream service", _ITSELF
     )
-    for service in _route_services(route):
+    for service in route_services(route):
         problem = ""
         try:
             if protocol(service) != _route_protocol(route):
@@ -232,7 +261,8 @@ def _accepted_condition(route: Route, protocol: Callable[[str], str]) -> Conditi
     return condition
 
 
-def _route_services(route: Route) -> list[str]:
+def route_services(route: Route) -> list[str]:
+    """The names of a route's services."""
     if isinstance(route, TCPRouteConfigEntry):
         return [service.name for service in route.services or ()]
     return [service.name for rule in route.rules or () for service in rule.services or ()]
@@ -240,15 +270,6 @@ def _route_services(route: Route) -> list[str]:
 
 def _route_protocol(route: Route) -> str:
     return "tcp" if isinstance(route, TCPRouteConfigEntry) else "http"
-
-
-def _shares_host(listener: APIGatewayListener, hosts: Sequence[str] | None) -> bool:
-    """Whether a listener and a route have a common host."""
-    hostname = listener.hostname or "*"
-    if not hosts:
-        return True
-    end = hostname.removeprefix("*").removeprefix(".")
-    return any(host.endswith(end) if "*" in hostname else host == end for host in hosts)
 
 
 def _true_condition(type: str, reason: str, message: str, resource: ResourceReference) -> Condition:

@@ -12,15 +12,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from typing import Any
 
+from txconsul.connect.api_gateway_rules import header_modifiers, router_destination, router_match
 from txconsul.connect.envoy_regex import regex_problem
+from txconsul.connect.key_pair_validation import public_key_problem
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
-from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
+from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, HTTPRouteRule
 from txconsul.records.config_entry.balancing import HashPolicy
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.certificates import FileSystemCertificateConfigEntry, InlineCertificateConfigEntry
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry, IngressService
 from txconsul.records.config_entry.intentions import (
@@ -111,6 +113,8 @@ def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
         yield from _defaults_problems(entry)
     elif isinstance(entry, HTTPRouteConfigEntry):
         yield from _http_route_problems(entry)
+    elif isinstance(entry, InlineCertificateConfigEntry):
+        yield certificate_problem(entry)
 
 
 def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator[str]:
@@ -135,13 +139,47 @@ def _resolver_problems(entry: ServiceResolverConfigEntry) -> Iterator[str]:
             yield _prefix(f"LoadBalancer.HashPolicies[{at}].", hash_policy_problem(policy))
 
 
+# ---- API gateways ----
+
+
 def _http_route_problems(entry: HTTPRouteConfigEntry) -> Iterator[str]:
+    for at, host in enumerate(entry.hostnames or ()):
+        yield _prefix(f"Hostnames[{at}] ", header_problem(host))
     for at, rule in enumerate(entry.rules or ()):
-        for place, match in enumerate(rule.matches or ()):
-            conditions: list[Any] = [match.path, *(match.headers or ()), *(match.query or ())]
-            for condition in conditions:
-                if condition.match == "regex":
-                    yield _prefix(f"Rule[{at}], Match[{place}], regex ", regex_problem(condition.value))
+        yield from (_prefix(f"Rule[{at}], ", problem) for problem in _http_rule_problems(rule))
+        yield _prefix(f"Rule[{at}], ", header_filters_problem(rule))
+
+
+def http_rule_problem(rule: HTTPRouteRule) -> str:
+    """The problem with a rule of an C{http-route}, apart from the headers that it changes."""
+    return _first_problem(_http_rule_problems(rule))
+
+
+def _http_rule_problems(rule: HTTPRouteRule) -> Iterator[str]:
+    for at, match in enumerate(rule.matches or ()):
+        route = ServiceRoute(match=router_match(match))
+        yield from (_prefix(f"Match[{at}], ", problem) for problem in _route_problems(route))
+    for at, service in enumerate(rule.services or ()):
+        route = ServiceRoute(destination=router_destination(rule.filters, service.filters))
+        yield _prefix(f"Filters for Services[{at}]: ", route_problem(route))
+
+
+def header_filters_problem(rule: HTTPRouteRule) -> str:
+    """The problem with the header filters of a rule and its services."""
+    for owner in (rule, *(rule.services or ())):
+        for name, filters in (("Filters", owner.filters.headers), ("ResponseFilters", owner.response_filters.headers)):
+            for modifiers in header_modifiers(filters):
+                if problem := _first_problem(_modifier_problems(modifiers)):
+                    return f"{name}: {problem}"
+    return ""
+
+
+def certificate_problem(entry: InlineCertificateConfigEntry | FileSystemCertificateConfigEntry) -> str:
+    """The problem with a certificate of an API gateway. Only Envoy can read the files."""
+    for name, value in (("Certificate", entry.certificate), ("PrivateKey", entry.private_key)):
+        if problem := _string_problem(value) if value else "is empty":
+            return f"{name} {problem}"
+    return public_key_problem(entry.certificate) if isinstance(entry, InlineCertificateConfigEntry) else ""
 
 
 # ---- matching requests ----

@@ -28,6 +28,7 @@ _BLOCK = re.compile(
     r"-----END (?P=kind)-----",
     re.MULTILINE,
 )
+_CURVES = ("secp256r1", "secp384r1", "secp521r1")
 _KEYS = (rsa.RSAPrivateKey, ec.EllipticCurvePrivateKey, ed25519.Ed25519PrivateKey)
 
 
@@ -78,6 +79,19 @@ def check_key_pair(certificate: str, key: str) -> None:
     for host in _host_names(read):
         if not is_domain_name(host):
             raise BadCertificate(f"host {quote(host)} must be a valid DNS hostname")
+
+
+def public_key_problem(certificate: str) -> str:
+    """Why Envoy cannot serve a certificate with this type of key; empty if it can."""
+    leaf = next((block for block in _pem_blocks(certificate) if block.kind == "CERTIFICATE"), _Block("", b""))
+    try:
+        key = x509.load_der_x509_certificate(leaf.data).public_key()
+    except UNREADABLE:
+        return "Certificate cannot be parsed"
+    is_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size >= RSA_BITS_MIN
+    if is_rsa or (isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES):
+        return ""
+    return f"Envoy needs an RSA key of at least {RSA_BITS_MIN} bits, or an ECDSA key with P-256, P-384 or P-521"
 
 
 def _read_certificate(block: _Block) -> x509.Certificate:

@@ -236,7 +236,7 @@ class Leaves(Protocol):
     """Leaf certificates; L{txconsul.agent.mesh.leaf_certificates.LeafCertificates} holds them for an agent."""
 
     def of_service(
-        self, name: str, token: str, min_index: int, seconds: float
+        self, name: str, token: str, min_index: int, seconds: float, dns_names: tuple[str, ...] = ()
     ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
         """
         A service's certificate with its key.
@@ -244,6 +244,7 @@ class Leaves(Protocol):
         @param token: the token of the request.
         @param min_index: wait for a certificate that is newer than this; 0 for the present one.
         @param seconds: how long to wait before the old one is returned; 0 for the default.
+        @param dns_names: further names in the certificate.
         @return: the response says whether it was cached. It fails if no certificate can be signed.
         """
 

@@ -2,13 +2,12 @@
 Decides which listeners stay closed: if the configuration requires a restriction that is not supported, the listener
 must not be open without it.
 
-Source: Consul's documentation of Envoy extensions, of escape hatches and of C{ingress-gateway} entries.
+Source: Consul's documentation of Envoy extensions and of escape hatches.
 """
 
 from __future__ import annotations
 
 from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension
-from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressListener
 from txconsul.xds.proxy_config import HTTP_LIKE, settings
 
 INBOUND, OUTBOUND = "INBOUND", "OUTBOUND"
@@ -42,12 +41,3 @@ def _is_needed(extension: EnvoyExtension, direction: str, protocol: str) -> bool
     arguments = settings(extension.arguments)
     chosen = str(arguments.get("listenertype") or arguments.get("listener") or INBOUND).upper()
     return chosen == direction or chosen not in (INBOUND, OUTBOUND)
-
-
-def asks_for_tls(gateway: GatewayTLSConfig, listener: IngressListener) -> bool:
-    """Whether the gateway's entry requires TLS for the clients of a port."""
-    levels = [gateway, listener.tls or GatewayTLSConfig()]
-    own = [service.tls.sds for service in listener.services or () if service.tls is not None]
-    return any(level.enabled for level in levels) or any(
-        sds is not None for sds in [*(level.sds for level in levels), *own]
-    )

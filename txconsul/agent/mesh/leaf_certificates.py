@@ -206,10 +206,10 @@ class LeafCertificates(Service):
         return done
 
     def of_service(
-        self, name: str, token: str, min_index: int, seconds: float
+        self, name: str, token: str, min_index: int, seconds: float, dns_names: tuple[str, ...] = ()
     ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
         """Return the certificate of a service, as L{get} does."""
-        return self.get(Subject(service=name, token=token), min_index, seconds)
+        return self.get(Subject(service=name, names=dns_names, token=token), min_index, seconds)
 
     def of_mesh_gateway(
         self, token: str, min_index: int, seconds: float

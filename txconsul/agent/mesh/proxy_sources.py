@@ -19,7 +19,7 @@ class ProxySources(NamedTuple):
     @ivar door: handles the queries, with a cache.
     @ivar authorizer: returns the permissions of a token; see L{txconsul.door.authorizer.TokenResolver}.
     @ivar default_allow: whether services may connect to each other if no intention applies.
-    @ivar domain: the end of the names of servers.
+    @ivar domain: the end of the names of servers and ingress gateways; C{alt_domain}: a second one, or empty.
     """
 
     local: LocalServices
@@ -30,4 +30,5 @@ class ProxySources(NamedTuple):
     clock: IReactorTime
     authorizer: Callable[[str], Authorizer]
     domain: str = "consul"
+    alt_domain: str = ""
     is_server: bool = False

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from txconsul.agent.mesh.kinds import ingress_gateway, mesh_gateway, sidecar, terminating_gateway
+from txconsul.agent.mesh.kinds import api_gateway, ingress_gateway, mesh_gateway, sidecar, terminating_gateway
 from txconsul.agent.mesh.proxy_registration import Registration
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry
@@ -27,6 +27,7 @@ from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy, make_proxy
 
 #: The function that collects the data of each kind of proxy. It returns None while required data is missing.
 KINDS: dict[str, Callable[[Queries, Proxy], Steps[ConfigSnapshot | None]]] = {
+    "api-gateway": api_gateway.collect,
     "connect-proxy": sidecar.collect,
     "ingress-gateway": ingress_gateway.collect,
     "mesh-gateway": mesh_gateway.collect,

@@ -27,12 +27,15 @@ from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 Entry = TypeVar("Entry", bound=ConfigEntry)
 
 
-def leaf_certificate(queries: Queries, name: str, *, required: bool = False) -> IssuedCert | None:
+def leaf_certificate(
+    queries: Queries, name: str, dns_names: tuple[str, ...] = (), *, required: bool = False
+) -> IssuedCert | None:
     """The certificate of a service."""
     leaves, token = queries.sources.leaves, queries.token
     return queries.result(
         f"the certificate of {name}",
-        lambda index: leaves.of_service(name, token, index, WAIT_SECONDS),
+        lambda index: leaves.of_service(name, token, index, WAIT_SECONDS, dns_names),
+        dns_names,
         required=required,
     )
 

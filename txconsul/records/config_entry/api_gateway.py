@@ -47,6 +47,11 @@ class APIGatewayTLSConfiguration(Record, frozen=True):
     max_version: str = ""
     min_version: str = ""
 
+    @property
+    def is_enabled(self) -> bool:
+        """Whether clients must use TLS, which any of the settings requires."""
+        return bool(self.certificates or self.cipher_suites or self.max_version or self.min_version)
+
 
 class APIGatewayListener(Record, frozen=True):
     """

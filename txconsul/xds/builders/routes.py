@@ -97,11 +97,11 @@ def balancer_problems(balancer: LoadBalancer | None) -> Iterator[str]:
 
 def _route(routing: Routing, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> Message:
     definition = route.definition
-    match, action = _route_match(definition.match if definition else None), _route_action(routing, next_node)
+    match, action = route_match(definition.match if definition else None), _route_action(routing, next_node)
     fields: Message = {"match": match, "route": action}
     destination = definition and definition.destination
     if destination:
-        action |= _destination_options(destination)
+        action |= destination_options(destination)
         fields |= header_fields(destination.request_headers, destination.response_headers)
     return fields
 
@@ -124,7 +124,7 @@ def _route_action(routing: Routing, node: DiscoveryGraphNode) -> Message:
     return {"weighted_clusters": {"clusters": shares}, **by_hash}
 
 
-def _destination_options(destination: ServiceRouteDestination) -> Message:
+def destination_options(destination: ServiceRouteDestination) -> Message:
     """Timeouts, retries and the rewriting of the path."""
     fields: Message = {}
     if destination.prefix_rewrite:
@@ -166,8 +166,9 @@ def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModif
     return fields
 
 
-def _route_match(route_match: ServiceRouteMatch | None) -> Message:
-    http = route_match and route_match.http
+def route_match(match: ServiceRouteMatch | None) -> Message:
+    """Envoy's C{RouteMatch}."""
+    http = match and match.http
     if not http:
         return ANY_PATH
     fields: Message = (

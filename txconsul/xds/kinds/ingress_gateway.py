@@ -10,16 +10,17 @@ from collections.abc import Sequence
 
 from txconsul.connect.envoy_validation import header_problem, modifiers_problem
 from txconsul.records.base import Record
-from txconsul.records.config_entry.ingress_gateway import IngressListener, IngressService
+from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressListener, IngressService
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.filters import http_connection_manager
-from txconsul.xds.builders.listeners import add_listener
+from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.builders.routes import Routing, add_route_configuration, header_fields, routes_to
 from txconsul.xds.builders.secrets import add_leaf, add_roots
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, prebuilt
+from txconsul.xds.kinds.ingress_tls import INGRESS_LEAF, server_names, service_sds, transport_socket
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.unsupported_listeners import OUTBOUND
 
@@ -29,22 +30,29 @@ class IngressPort(Record, frozen=True):
     A port of an ingress gateway.
 
     @ivar services: its services, with their settings in the gateway's entry.
-    @ivar is_secure: whether clients must use TLS.
+    @ivar tls: with what it inherits from the gateway.
     """
 
     listener: IngressListener
     services: Sequence[tuple[IngressService, ResolvedUpstream]]
-    is_secure: bool
+    tls: GatewayTLSConfig = GatewayTLSConfig()
 
 
 class IngressGateway(ConfigSnapshot, frozen=True):
-    """The state of an ingress gateway. It opens each port at each of its addresses."""
+    """
+    The state of an ingress gateway. It opens each port at each of its addresses.
+
+    @ivar ingress_leaf: the certificate for its clients, with their host names; None if no port uses it.
+    """
 
     leaf: IssuedCert
     ports: Sequence[IngressPort]
+    ingress_leaf: IssuedCert | None = None
 
     def build(self, out: Output) -> Steps[None]:
         add_leaf(out, self.leaf)
+        if self.ingress_leaf is not None:
+            add_leaf(out, self.ingress_leaf, INGRESS_LEAF)
         add_roots(out, self.proxy.roots)
         hosts = [*dict.fromkeys(host for host, _ in gateway_addresses(out, self.proxy).values())]
         for port in self.ports:
@@ -52,28 +60,82 @@ class IngressGateway(ConfigSnapshot, frozen=True):
             for service, upstream in port.services:
                 yield
                 yield from out.part_in_steps(add_upstream_clusters, f"service {service.name} at {name}", upstream)
-            if port.is_secure:
-                out.closed(name, "TLS at ingress gateways is not supported")
-            else:
-                services = [(service, upstream.routing) for service, upstream in port.services]
-                yield from out.part_in_steps(_add_port, name, port.listener, services, hosts)
+            services = [(service, upstream.routing) for service, upstream in port.services]
+            yield from out.part_in_steps(_add_port, name, port.listener, port.tls, services, hosts)
 
 
 def _add_port(
-    out: Output, listener: IngressListener, services: list[tuple[IngressService, Routing]], hosts: list[str]
+    out: Output,
+    listener: IngressListener,
+    tls: GatewayTLSConfig,
+    services: list[tuple[IngressService, Routing]],
+    hosts: list[str],
 ) -> Steps[None]:
     port, protocol = listener.port, listener.protocol
+    try:
+        socket = transport_socket(protocol, tls, tls.sds)
+        own_sockets = {
+            service.name: transport_socket(protocol, tls, sds)
+            for service, _ in services
+            if (sds := service_sds(tls, service)) is not None
+        }
+    except ValueError as error:
+        out.closed(f"port {port}", str(error))
+        return
+    if socket is None and not own_sockets and listener.tls not in (None, GatewayTLSConfig()):
+        out.missing(f"port {port}: TLS has no effect without Enabled or SDS")
     if protocol == "tcp":
-        filters = {routing.name: upstream_filter(out, routing) for _, routing in services}
+        listeners = {
+            routing.name: [{"filters": [upstream_filter(out, routing)], "transport_socket": socket}]
+            for _, routing in services
+        }
     else:
-        yield from out.part_in_steps(_add_routes, f"routes {port}", port, services)
-        filters = {protocol: http_connection_manager(out, f"ingress_upstream_{port}", protocol, str(port))}
-    for prefix, last_filter in filters.items():
-        for host in hosts:
-            add_listener(out, prefix, address(host, port), [{"filters": [last_filter]}], OUTBOUND)
+        listeners = {protocol: (yield from _http_chains(out, listener, services, socket, own_sockets))}
+    inspector = [TLS_INSPECTOR] if own_sockets else []
+    for prefix, chains in listeners.items():
+        for host in hosts if chains else ():
+            add_listener(out, prefix, address(host, port), chains, OUTBOUND, listener_filters=inspector)
 
 
-def _add_routes(out: Output, port: int, services: list[tuple[IngressService, Routing]]) -> Steps[None]:
+def _http_chains(
+    out: Output,
+    listener: IngressListener,
+    services: list[tuple[IngressService, Routing]],
+    socket: Message | None,
+    own_sockets: dict[str, Message | None],
+) -> Steps[list[Message]]:
+    """
+    A service with its own certificate has its own filter chain and routes, so that only its server names lead to it.
+    The other services share the filter chain for all other connections.
+
+    @param socket: the port's TLS; C{own_sockets}: that of services, by name.
+    """
+    port = listener.port
+
+    def chain(name: str, members: list[tuple[IngressService, Routing]], tls: Message | None) -> Steps[Message]:
+        yield from out.part_in_steps(_add_routes, f"routes {name}", name, port, members)
+        last_filter = http_connection_manager(out, f"ingress_upstream_{name}", listener.protocol, name)
+        return {"filters": [last_filter], "transport_socket": tls}
+
+    shared = [(service, routing) for service, routing in services if service.name not in own_sockets]
+    default = (yield from chain(str(port), shared, socket)) if shared or not own_sockets else None
+    chains = []
+    taken: set[str] = set()  # Envoy refuses the listener if a server name occurs twice
+    for service, routing in services:
+        if service.name in own_sockets:
+            own = yield from chain(f"{port}_{service.name}", [(service, routing)], own_sockets[service.name])
+            names = [name for name in server_names(service.hosts) if name not in taken]
+            taken.update(names)
+            if names:
+                chains.append({**own, "filter_chain_match": {"server_names": names}})
+            if default is None and "*" in (service.hosts or ()):
+                default = own
+            elif not names:
+                out.problem(f"service {service.name} at port {port} is left out: it has no server name of its own")
+    return chains if default is None else [*chains, default]
+
+
+def _add_routes(out: Output, name: str, port: int, services: list[tuple[IngressService, Routing]]) -> Steps[None]:
     """
     Clients may include the port in the host name.
 
@@ -83,15 +145,17 @@ def _add_routes(out: Output, port: int, services: list[tuple[IngressService, Rou
     virtual_hosts = []
     for service, routing in services:
         yield
-        names = [name.lower() for name in service.hosts or (f"{service.name}.ingress.*",)]
-        all_names = [*names, *(f"{name}:{port}" for name in names if name != "*")]
-        domains = [name for name in dict.fromkeys(all_names) if name not in taken]
+        names = [host.lower() for host in service.hosts or (f"{service.name}.ingress.*",)]
+        all_names = [*names, *(f"{host}:{port}" for host in names if host != "*")]
+        domains = [host for host in dict.fromkeys(all_names) if host not in taken]
         taken.update(domains)
         if problem := header_problem(service.name):
             out.problem(f"service {service.name!r} is left out: its name {problem}")
-        elif domains and (host := out.part(_virtual_host, f"service {service.name}", service, routing, domains)):
-            virtual_hosts.append(host)
-    add_route_configuration(out, str(port), virtual_hosts)
+        elif domains and (
+            virtual_host := out.part(_virtual_host, f"service {service.name}", service, routing, domains)
+        ):
+            virtual_hosts.append(virtual_host)
+    add_route_configuration(out, name, virtual_hosts)
 
 
 def _virtual_host(out: Output, service: IngressService, routing: Routing, domains: list[str]) -> Message:

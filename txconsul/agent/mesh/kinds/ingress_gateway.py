@@ -18,7 +18,7 @@ from txconsul.records.config_entry.ingress_gateway import (
 )
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
-from txconsul.xds.unsupported_listeners import asks_for_tls
+from txconsul.xds.kinds.ingress_tls import leaf_names, listener_tls
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
@@ -29,7 +29,10 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
     ports = []
     for listener in entry.listeners or ():
         ports.append((yield from _port(queries, proxy, entry, listener)))
-    return None if leaf is None else IngressGateway(proxy=proxy, leaf=leaf, ports=ports)
+    dns_names = leaf_names(entry, queries.datacenter, (queries.sources.domain, queries.sources.alt_domain))
+    # While the authority does not sign new names, the other certificate keeps the ports and their connections open.
+    ingress_leaf = (leaf_certificate(queries, name, dns_names) or leaf) if dns_names else None
+    return None if leaf is None else IngressGateway(proxy=proxy, leaf=leaf, ports=ports, ingress_leaf=ingress_leaf)
 
 
 def _port(
@@ -48,7 +51,7 @@ def _port(
         upstream = Upstream(destination_name=service.name, local_bind_port=listener.port, config=limits)
         if resolved := resolve_upstream(queries, upstream, proxy.roots.trust_domain):
             upstreams.append((service, resolved))
-    return IngressPort(listener=listener, services=upstreams, is_secure=asks_for_tls(entry.tls, listener))
+    return IngressPort(listener=listener, services=upstreams, tls=listener_tls(entry.tls, listener))
 
 
 def _limits(service: IngressService, defaults: IngressServiceConfig) -> dict[str, object]:

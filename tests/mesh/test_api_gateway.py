@@ -1,0 +1,239 @@
+"""Real traffic through API gateways: docs/mesh/api-gateway.md."""
+
+from __future__ import annotations
+
+import http.client
+import ssl
+from contextlib import closing
+from pathlib import Path
+from threading import Event
+from typing import Any
+
+from tests.mesh.harness import Address, MeshTestCase, Response, Service, certificate_files, examples, new_address
+
+SHOP, BLOG = {"host": "shop.example.com"}, {"host": "blog.example.com"}
+
+
+def path(value: str, match: str = "prefix", **more: Any) -> dict[str, Any]:
+    """Return a match."""
+    return {"Path": {"Match": match, "Value": value}, **more}
+
+
+def marked(mark: str, service: str = "shop", **filters: Any) -> dict[str, Any]:
+    """Return a service of a rule, whose responses have the header C{x-mark}."""
+    return {"Name": service, "Filters": filters, "ResponseFilters": {"Headers": [{"Set": {"x-mark": mark}}]}}
+
+
+class GatewayTestCase(MeshTestCase):
+    """The gateway C{edge}, with a token of the templated policy."""
+
+    def setUp(self) -> None:
+        self.address = new_address()
+        self.page = examples("api-gateway.md", "Run a gateway")
+        create_token, self.run_envoy = (words for words, _ in self.page.commands())
+        outcome = self.cluster.agent.command(*create_token[1:])
+        self.token = outcome.out.decode().split("SecretID:")[1].split()[0]
+
+    def backend(self, name: str, protocol: str = "http", **fields: Any) -> Service:
+        """Start a service that the gateway may reach."""
+        self.cluster.allow("edge", name)
+        return self.cluster.service(name, protocol, **fields)
+
+    def start_gateway(self, **more: Any) -> None:
+        """Register the gateway at the client agent, and start its Envoy."""
+        flags = (*self.run_envoy[3:], f"-address={self.address}")
+        self.envoy = self.cluster.start_envoy(*flags, token=self.token, **more)
+
+    def listen(self, *listeners: dict[str, Any]) -> list[Address]:
+        """Write the gateway's entry. @return: the addresses of its listeners."""
+        addresses = [new_address(self.address.host) for _ in listeners]
+        complete = [
+            {"Name": f"l{one.port}", "Port": one.port, "Protocol": "http", **listener}
+            for one, listener in zip(addresses, listeners, strict=True)
+        ]
+        self.cluster.write(Kind="api-gateway", Name="edge", Listeners=complete)
+        return addresses
+
+    def route(self, *rules: dict[str, Any], name: str = "shop") -> None:
+        """Write a route for all HTTP listeners; by default to C{shop}."""
+        rules = rules or ({"Services": [{"Name": "shop"}]},)
+        self.cluster.write(Kind="http-route", Name=name, Parents=[{"Name": "edge"}], Rules=rules)
+
+    def reasons(self, kind: str, name: str) -> set[str]:
+        """The reasons in the status of an entry."""
+        conditions = self.cluster.server.call("GET", f"/v1/config/{kind}/{name}")["Status"]["Conditions"]
+        return {condition["Reason"] for condition in conditions or ()}
+
+
+class RouteTests(GatewayTestCase):
+    """Listeners without TLS."""
+
+    def test_example(self) -> None:
+        """Hosts, filters, retries and TCP work as the page says. Intentions apply, and a conflict closes a port."""
+        self.backend("shop")
+        self.backend("db", "tcp")
+        api = self.backend("api").application
+        assert api is not None
+        web, sql = new_address(self.address.host), new_address(self.address.host)
+        self.cluster.write(*self.page.replace("= 8080", f"= {web.port}").replace("= 5432,", f"= {sql.port},").entries())
+        self.start_gateway()
+        self.assertEventually(sql.send, b"db: hello")
+        self.assertEventually(lambda: web.get("/", SHOP).application, "shop")
+        self.assertEqual(web.get("/", {"host": f"shop.example.com:{web.port}"}).application, "shop")
+        self.assertEqual(web.get("/", BLOG).status, 404)
+        self.assertEventually(lambda: web.get("/api", SHOP).json()["path"], "/")
+        response = web.get("/api/users?a=1", {**SHOP, "x-debug": "1", "x-from": "client"})
+        seen = response.json()
+        self.assertEqual(
+            (seen["path"], seen["headers"]["x-from"], "x-debug" in seen["headers"], response.headers["cache-control"]),
+            ("/users?a=1", "edge", False, "no-store"),
+        )
+        statuses = iter([502, 502, 201])
+        api.respond = lambda request: Response(next(statuses))
+        self.assertEqual(web.get("/api", SHOP).status, 201)
+        self.assertEqual(self.reasons("http-route", "shop"), {"Accepted", "Bound"})
+
+        self.cluster.deny("edge", "shop")
+        self.assertEventually(lambda: web.get("/", SHOP).status, 403)
+        self.cluster.write(Kind="tcp-route", Name="two", Parents=[{"Name": "edge"}], Services=[{"Name": "db"}])
+        self.assertEventually(sql.send, b"")
+        self.assertEventuallyIn("RouteConflict", lambda: self.reasons("api-gateway", "edge"))
+
+    def test_matches(self) -> None:
+        """The most specific match wins, whatever the order of the rules. A slow service gets the rule's timeout."""
+        shop = self.backend("shop").application
+        assert shop is not None
+        [web] = self.listen({})
+        matches = {
+            "any": path("/"),
+            "prefix": path("/a"),
+            "method": path("/a", Method="POST"),
+            "exact": path("/a", "exact"),
+            "query": path("/a", Query=[{"Match": "regex", "Name": "q", "Value": "[0-9]+"}]),
+            "header": path("/a", Headers=[{"Match": "suffix", "Name": "h", "Value": "z"}]),
+            "regex": path("/a/[0-9]+", "regex"),
+        }
+        slow = {"Matches": [path("/slow")], "Services": [marked("slow", TimeoutFilter={"RequestTimeout": "50ms"})]}
+        self.route(*({"Matches": [match], "Services": [marked(mark)]} for mark, match in matches.items()), slow)
+        self.start_gateway()
+        self.assertEventually(lambda: web.get().application, "shop")
+        for mark, method, target, headers in (
+            ("any", "GET", "/b", {}),
+            ("prefix", "GET", "/a/b?q=x", {"h": "za"}),
+            ("method", "POST", "/a/b", {}),
+            ("exact", "POST", "/a", {}),
+            ("query", "GET", "/a?q=1", {}),
+            ("header", "GET", "/a?q=1", {"h": "az"}),
+            ("regex", "GET", "/a/12", {"h": "az"}),
+        ):
+            self.assertEqual(web.request(method, target, headers).headers["x-mark"], mark)
+        finished = Event()
+        self.addCleanup(finished.set)
+        shop.respond = lambda request: Response(200 if finished.wait() else 500)
+        self.assertEqual(web.get("/slow").status, 504)
+
+    def test_chains(self) -> None:
+        """A gateway in the catalog divides requests by weight, and follows the routers and splitters of services."""
+        self.backend("shop")
+        self.backend("api")
+        node = {"Node": "pods", "Address": self.address.host}
+        service = {"Kind": "api-gateway", "ID": "edge-1", "Service": "edge", "Address": self.address.host}
+        self.cluster.server.call("PUT", "/v1/catalog/register", {**node, "Service": service})
+        [web] = self.listen({})
+        self.route({"Services": [marked("one"), marked("two", "api")]})
+        self.cluster.start_envoy("-node-name=pods", "-proxy-id=edge-1", env=self.cluster.server.environment(self.token))
+
+        def see(target: str, *expected: tuple[str, str, str]) -> None:
+            """Repeat a request until it has had each result. After that, it has no others."""
+
+            def result() -> tuple[str, str, str]:
+                response = web.get(target)
+                return response.headers.get("x-mark", ""), response.application, response.json()["path"]
+
+            self.assertEventually(lambda: {result() for _ in range(30)}, {*expected})
+
+        see("/x", ("one", "shop", "/x"), ("two", "api", "/x"))
+        to_api = {
+            "Match": {"HTTP": {"PathPrefix": "/v2/old"}},
+            "Destination": {"Service": "api", "PrefixRewrite": "/new"},
+        }
+        self.cluster.write(Kind="service-router", Name="shop", Routes=[to_api])
+        see("/v2/old/x", ("one", "api", "/new/x"), ("two", "api", "/v2/old/x"))
+        self.cluster.write(Kind="service-defaults", Name="both", Protocol="http")
+        halves = [{"Weight": 50, "Service": name} for name in ("shop", "api")]
+        self.cluster.write(Kind="service-splitter", Name="both", Splits=halves)
+        services = [marked("one", URLRewrite={"Path": "/v2"}), marked("two", "both")]
+        self.route({"Matches": [path("/p")], "Services": services})
+        see("/p/old/x", ("one", "api", "/new/x"), ("two", "shop", "/p/old/x"), ("two", "api", "/p/old/x"))
+        self.assertEqual(web.get("/v2/old/x").status, 404)
+
+
+class TLSTests(GatewayTestCase):
+    """Listeners with certificates."""
+
+    def write_inline(self, files: dict[str, str]) -> None:
+        """Write the certificate C{blog}."""
+        pair = {"Certificate": Path(files["cert_file"]).read_text(), "PrivateKey": Path(files["key_file"]).read_text()}
+        self.cluster.write(Kind="inline-certificate", Name="blog", **pair)
+
+    def test_certificates(self) -> None:
+        """The server name selects a certificate. Rotations keep connections, and a missing one closes the port."""
+        self.backend("shop")
+        web, files = new_address(self.address.host), certificate_files(SHOP["host"])
+        page = examples("api-gateway.md", "Serve TLS").replace("8443", web.port)
+        self.cluster.write(*page.replace("/etc/edge", Path(files["cert_file"]).parent).entries())
+        self.route()
+        self.assertEventuallyIn("InvalidCertificateRef", lambda: self.reasons("api-gateway", "edge"))
+        self.start_gateway()
+        self.assertNotIn(web, self.envoy.listeners().values())
+
+        self.write_inline(certificate_files(BLOG["host"]))
+        tls = ssl.create_default_context(cafile=files["ca_file"])
+        for host in (SHOP, BLOG):
+            self.assertEventually(lambda host=host: web.get("/", host, tls=tls).application, "shop")  # type: ignore[misc]
+        self.assertRaises(OSError, web.get, "/", SHOP)
+        old = ssl.create_default_context(cafile=files["ca_file"])
+        old.maximum_version = ssl.TLSVersion.TLSv1_2
+        self.assertRaises(OSError, web.get, "/", SHOP, tls=old)
+
+        with closing(http.client.HTTPConnection(BLOG["host"])) as client:
+            client.sock = web.connect(tls, BLOG["host"])
+            self.write_inline(certificate_files(BLOG["host"], "news.example.com"))
+            newer = certificate_files(SHOP["host"], "store.example.com")
+            for key in ("key_file", "cert_file"):
+                Path(newer[key]).replace(files[key])
+            for name in ("news.example.com", "store.example.com"):
+                self.assertEventually(lambda name=name: web.get("/", {"host": name}, tls=tls).status, 200)  # type: ignore[misc]
+            client.request("GET", "/")
+            with client.getresponse() as response:
+                self.assertEqual((response.status, response.will_close), (200, False))
+        self.assertEqual([*self.envoy.stats("listener_manager.listener_modified").values()], [0])
+
+        self.cluster.delete("inline-certificate", "blog")
+        self.assertEventually(lambda: web in self.envoy.listeners().values(), False)
+
+    def test_unreadableFile(self) -> None:
+        """A port without its files serves nothing. Another one serves TCP, with only its cipher suite."""
+        self.backend("shop", "tcp")
+        files, absent = certificate_files(BLOG["host"]), str(self.directory / "absent.pem")
+        self.write_inline(files)
+        self.cluster.write(Kind="file-system-certificate", Name="absent", Certificate=absent, PrivateKey=absent)
+        limits = {"MaxVersion": "TLSv1_2", "CipherSuites": ["TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256"]}
+        broken, secure = self.listen(
+            {"Protocol": "tcp", "TLS": {"Certificates": [{"Kind": "file-system-certificate", "Name": "absent"}]}},
+            {"Protocol": "tcp", "TLS": {"Certificates": [{"Name": "blog"}], **limits}},
+        )
+        self.cluster.write(Kind="tcp-route", Name="shop", Parents=[{"Name": "edge"}], Services=[{"Name": "shop"}])
+        self.start_gateway(may_reject=["absent.pem"])
+        tls = ssl.create_default_context(cafile=files["ca_file"])
+
+        def exchange(address: Address) -> tuple[bytes, str]:
+            with address.connect(tls, BLOG["host"]) as connection:
+                assert isinstance(connection, ssl.SSLSocket)
+                connection.sendall(b"hello")
+                return connection.recv(100), (connection.cipher() or ("",))[0]
+
+        self.assertEventually(lambda: exchange(secure), (b"shop: hello", "ECDHE-ECDSA-CHACHA20-POLY1305"))
+        self.assertEventuallyIn("absent.pem", lambda: self.cluster.agent.log)
+        self.assertEqual(broken.send(), b"")
+        self.assertRaises(OSError, exchange, broken)
