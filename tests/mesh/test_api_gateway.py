@@ -199,11 +199,11 @@ class TLSTests(GatewayTestCase):
         with closing(http.client.HTTPConnection(BLOG["host"])) as client:
             client.sock = web.connect(tls, BLOG["host"])
             self.write_inline(certificate_files(BLOG["host"], "news.example.com"))
+            self.assertEventually(lambda: web.get("/", {"host": "news.example.com"}, tls=tls).status, 200)
             newer = certificate_files(SHOP["host"], "store.example.com")
             for key in ("key_file", "cert_file"):
                 Path(newer[key]).replace(files[key])
-            for name in ("news.example.com", "store.example.com"):
-                self.assertEventually(lambda name=name: web.get("/", {"host": name}, tls=tls).status, 200)  # type: ignore[misc]
+            self.assertEventually(lambda: web.get("/", {"host": "store.example.com"}, tls=tls).status, 200)
             client.request("GET", "/")
             with client.getresponse() as response:
                 self.assertEqual((response.status, response.will_close), (200, False))

@@ -19,7 +19,7 @@ from txconsul.connect.key_pair_validation import public_key_problem
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
-from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, HTTPRouteRule
+from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, HTTPRouteRule, HTTPService
 from txconsul.records.config_entry.balancing import HashPolicy
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.certificates import FileSystemCertificateConfigEntry, InlineCertificateConfigEntry
@@ -166,7 +166,8 @@ def _http_rule_problems(rule: HTTPRouteRule) -> Iterator[str]:
 
 def header_filters_problem(rule: HTTPRouteRule) -> str:
     """The problem with the header filters of a rule and its services."""
-    for owner in (rule, *(rule.services or ())):
+    owners: list[HTTPRouteRule | HTTPService] = [rule, *(rule.services or ())]
+    for owner in owners:
         for name, filters in (("Filters", owner.filters.headers), ("ResponseFilters", owner.response_filters.headers)):
             for modifiers in header_modifiers(filters):
                 if problem := _first_problem(_modifier_problems(modifiers)):

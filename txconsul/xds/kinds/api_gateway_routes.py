@@ -82,7 +82,7 @@ def add_http_routes(
                 out.problem(f"the host {host!r} of the http-route {route.name} is left out: it {problem}")
             else:
                 by_host.setdefault(host, []).extend(ranked)
-    virtual_hosts = []
+    virtual_hosts: list[Message] = []
     for host, ranked in sorted(by_host.items()):
         yield
         fields = {
@@ -112,7 +112,7 @@ def _rule_routes(out: Output, where: str, rule: HTTPRouteRule, routings: dict[st
         for service in services:
             choices.append([*_service_routes(out, where, match, rule, service, chains.get(service.name))])
             yield
-        routes = []
+        routes: list[Message] = []
         for route in _split(choices, weights) if choices else [_unavailable(match)]:
             routes.append(prebuilt("Route", route))
             yield
