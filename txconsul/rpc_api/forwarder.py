@@ -103,8 +103,8 @@ class Forwarder:
         @param peer_of: converts a server of the router for C{calls}.
         @param leader_address: returns the address of the leader's Raft; empty if there is no leader.
         @param snapshots: without it, snapshots can be saved and restored at the leader only.
-        @param call_by_grpc: for the methods of cluster peering at Consul's servers; see
-            L{txconsul.rpc_api.peering_calls.PeeringCalls.call}.
+        @param call_by_grpc: for the methods that Consul's servers offer only by gRPC; see
+            L{txconsul.rpc_api.grpc_calls.GRPCCalls.call}.
         @param hold_timeout: seconds for which a server may hold a request while it has no leader.
         @param do_long: runs long work in steps, as L{Slices.result<txconsul.driver.TimeSlicer.result>}; without it,
             long replies are decoded at once.

@@ -43,7 +43,7 @@ from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
-    from txconsul.rpc_api.peering_calls import PeeringCalls
+    from txconsul.rpc_api.grpc_calls import GRPCCalls
 
 #: Idle streams of a client agent: half as many as a server's, and kept longer, as in Consul.
 _CLIENT_STREAMS_MAX = 32
@@ -81,8 +81,8 @@ class Routing(Service):
         @param importer: imports the modules for gRPC when they are first needed.
         """
         self._importer = importer
-        self._peering_calls: PeeringCalls | None = None
-        self._peering_arguments = (dialer, network.clock, metrics)
+        self._grpc_calls: GRPCCalls | None = None
+        self._grpc_arguments = (dialer, network.clock, metrics)
         self._configuration = configuration
         self._pools = pools
         self._clock = network.clock
@@ -122,8 +122,8 @@ class Routing(Service):
         super().stopService()
         self._driver.stop()
         self._long_replies.stop()
-        if self._peering_calls is not None:
-            self._peering_calls.close()
+        if self._grpc_calls is not None:
+            self._grpc_calls.close()
         return self.calls.stop()
 
     def change(self, configuration: Configuration) -> None:
@@ -134,14 +134,14 @@ class Routing(Service):
 
     def _call_by_grpc(self, peer: Peer, method: str, request: Record, token: str, timeout: float) -> Deferred[object]:
         async def call() -> object:
-            if self._peering_calls is None:
-                await self._importer.run(import_module, "txconsul.rpc_api.peering_calls")
-            from txconsul.rpc_api.peering_calls import PeeringCalls
+            if self._grpc_calls is None:
+                await self._importer.run(import_module, "txconsul.rpc_api.grpc_calls")
+            from txconsul.rpc_api.grpc_calls import GRPCCalls
 
             if not self.running:
                 raise CallLost("the agent stops")
-            self._peering_calls = self._peering_calls or PeeringCalls(*self._peering_arguments)
-            return await self._peering_calls.call(peer, method, request, token, timeout)
+            self._grpc_calls = self._grpc_calls or GRPCCalls(*self._grpc_arguments)
+            return await self._grpc_calls.call(peer, method, request, token, timeout)
 
         return Deferred.fromCoroutine(call())
 

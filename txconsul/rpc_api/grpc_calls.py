@@ -3,7 +3,7 @@ Calls the methods that Consul's servers offer only by gRPC: those for cluster pe
 
 This module imports protobuf and hpack, which takes long. So it is imported in a thread, for the first call.
 
-Source: Consul's C{PeeringService}. The token and the query options are in the headers.
+Source: Consul's C{PeeringService} and C{OperatorService}. The token and the query options are in the headers.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ _ROWS = {
 }
 
 
-class PeeringCalls:
+class GRPCCalls:
     """The calls, on one connection for each server."""
 
     def __init__(self, dialer: Dialer, clock: IReactorTime, metrics: Metrics) -> None:
