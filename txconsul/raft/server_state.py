@@ -71,7 +71,8 @@ class ServerState:
     @ivar vote: the id it voted for in this term, or empty.
     @ivar leader: the id of this term's leader, or empty if unknown; its own id while it leads.
     @ivar leader_address: the leader's address.
-    @ivar last_contact: time of the last message from the leader; minus infinity if there was none.
+    @ivar last_contact: time of the last message from the leader, or of the end of its own leadership; minus infinity
+        before the first.
     @ivar log: its log, L{RaftLog}.
     @ivar members: the configurations in its log, L{Membership}.
     """
@@ -192,6 +193,7 @@ class ServerState:
             self._end_role(Role.FOLLOWER)
             self._set_leader("", "")
             if was_leader:
+                self.last_contact = now
                 self._election_at = self._election_deadline(self._timing.heartbeat)
         else:
             self._end_role(Role.FOLLOWER)
@@ -200,6 +202,7 @@ class ServerState:
         """Step down without a new leader. This server starts an election only after an election timeout."""
         self._end_role(Role.FOLLOWER)
         self._set_leader("", "")
+        self.last_contact = now
         self._election_at = self._election_deadline(self._timing.heartbeat)
 
     def _follow(self, leader: str, term: int, address: str, now: float) -> None:
