@@ -359,6 +359,14 @@ class PeerTargetTests(SynchronousTestCase):
         clusters = found(there[ROUTE], "weighted_clusters")[0]["clusters"]
         self.assertEqual([cluster["name"] for cluster in clusters], [name])
 
+    def test_withoutIdentities(self) -> None:
+        """A service without SPIFFE IDs is not reached: Envoy would accept any service of the peer instead."""
+        gateway = instance("192.0.2.2", connect=ServiceConnect(peer_meta=PeeringServiceMeta(sni=("db.far",))))
+        redirect = {"Kind": "service-resolver", "Name": "db", "Redirect": {"Peer": "two", "Service": "db"}}
+        there = generated(known(reach(compiled("db", redirect), gateway)))
+        self.assertEqual(found(there[ENDPOINT]["db.default.two.external.far"], "port_value"), [])
+        self.assertEqual(found(there[CLUSTER], "exact"), ["db.default.two.external.far"])
+
     def test_notExported(self) -> None:
         """While the peer does not export it, there is a cluster without instances."""
         redirect = {"Kind": "service-resolver", "Name": "db", "Redirect": {"Peer": "two", "Service": "db"}}

@@ -25,7 +25,7 @@ class UpstreamTLS(Record, frozen=True):
     """
     How a proxy verifies the other end.
 
-    @ivar identities: the SPIFFE IDs that it accepts; none for all that the roots have signed.
+    @ivar identities: the SPIFFE IDs that it accepts; at least one.
     @ivar roots: the name of a secret.
     """
 
@@ -118,7 +118,13 @@ def secret_config(name: str) -> Message:
 
 
 def upstream_tls(out: Output, tls: UpstreamTLS) -> Message:
-    """Envoy's C{TransportSocket} for connections to another proxy."""
+    """
+    Envoy's C{TransportSocket} for connections to another proxy.
+
+    @raise ValueError: there is no identity. Envoy would accept any.
+    """
+    if not tls.identities:
+        raise ValueError("the identity of the upstream is unknown")
     limits = out.options.mesh.tls
     names = [{"san_type": "URI", "matcher": {"exact": identity}} for identity in tls.identities]
     context = {

@@ -78,9 +78,12 @@ def service_target(trust_domain: str, target: DiscoveryTarget, instances: Instan
 
 
 def peer_metadata(trust: PeerTrust, imported: Sequence[CheckServiceNode]) -> PeeringServiceMeta | None:
-    """What a peer says about its service; None while that is not exported, or the peer has no gateways or roots."""
+    """
+    What a peer says about its service; None while that is not exported, or the peer has no gateways or roots. Metadata
+    without SPIFFE IDs does not count, since the service could not be told from the peer's other services.
+    """
     metadata = (instance.service.connect.peer_meta for instance in imported if instance.service is not None)
-    return next((meta for meta in metadata if meta is not None), None) if trust.root_pems else None
+    return next((meta for meta in metadata if meta is not None and meta.spiffe_id), None) if trust.root_pems else None
 
 
 def peer_target(
