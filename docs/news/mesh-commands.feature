@@ -1,1 +1,1 @@
-New commands: `connect expose`, `connect envoy pipe-bootstrap`, `troubleshoot proxy` and `troubleshoot upstreams`.
+New commands: `connect expose`, `connect envoy pipe-bootstrap`, `troubleshoot ports`, `troubleshoot proxy` and `troubleshoot upstreams`.

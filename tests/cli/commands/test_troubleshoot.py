@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote_plus
@@ -10,6 +11,7 @@ from urllib.parse import quote_plus
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
+from tests.real.process import own_address
 from txconsul.cli.commands.troubleshoot.checks import STATISTICS
 
 VALID = {"valid_from": "2020-01-01T00:00:00Z", "expiration_time": "2999-01-01T00:00:00Z"}
@@ -122,5 +124,41 @@ class TroubleshootTests(SynchronousTestCase):
             (["upstreams", "-envoy-admin-endpoint=here"], "Invalid Envoy Admin endpoint: address here: missing port"),
         ):
             outcome = invoke("troubleshoot", *words)
+            self.assertEqual((outcome.status, outcome.out), (1, b""))
+            self.assertIn(message, outcome.err)
+
+
+class PortsTests(SynchronousTestCase):
+    """C{troubleshoot ports}."""
+
+    def test_openAndClosed(self) -> None:
+        """The results are in the order of the ports. The host may come from a URL in the environment."""
+        host = own_address()[0]
+        with socket.create_server((host, 0)) as listening, socket.socket() as bound:
+            bound.bind((host, 0))
+            closed, opened = bound.getsockname()[1], listening.getsockname()[1]
+            expected = (
+                f"TCP: Port {closed} on {host} is closed, unreachable, or the connection timed out.\n"
+                f"TCP: Port {opened} on {host} is open.\n"
+            )
+            for flags, address in (([f"-host={host}"], ""), ([], f"https://{host}:{opened}")):
+                words = ("troubleshoot", "ports", f"-ports={closed},{opened}", *flags)
+                outcome = invoke(*words, environment={"CONSUL_HTTP_ADDR": address})
+                self.assertEqual((outcome.status, outcome.out.decode()), (0, expected))
+
+    def test_mistakes(self) -> None:
+        """Mistakes are errors, not closed ports."""
+
+        def unknown(*_: object) -> None:
+            raise socket.gaierror()
+
+        self.patch(socket, "create_connection", unknown)
+        for flags, message in (
+            ([], "-host is required"),
+            (["-host=unix:///agent.sock"], "a Unix socket has no ports"),
+            (["-host=db.invalid", "-ports=1,70000"], "'70000' is not a port"),
+            (["-host=db.invalid"], "Cannot look up db.invalid"),
+        ):
+            outcome = invoke("troubleshoot", "ports", *flags)
             self.assertEqual((outcome.status, outcome.out), (1, b""))
             self.assertIn(message, outcome.err)

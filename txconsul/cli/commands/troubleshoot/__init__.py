@@ -1,1 +1,1 @@
-"""C{txconsul troubleshoot}: find out from a running Envoy why it does not reach an upstream."""
+"""C{txconsul troubleshoot}: find out why an Envoy does not reach an upstream, and which ports are open."""
