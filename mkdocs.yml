@@ -60,6 +60,8 @@ nav:
           - docs/mesh/intentions.md
           - docs/mesh/traffic.md
           - docs/mesh/transparent-proxy.md
+          - docs/mesh/locality.md
+          - docs/mesh/limits.md
           - docs/mesh/gateways.md
           - docs/mesh/api-gateway.md
           - docs/mesh/certificates.md

@@ -179,6 +179,14 @@ class ProxyTests(SynchronousTestCase):
             self.write({"Kind": "mesh", "TLS": {"Incoming": incoming, "Outgoing": outgoing}})
             self.assertEqual(self.visit(b"hello").heard, heard, (incoming, outgoing))
 
+    def test_rateLimits(self) -> None:
+        """The log says once that rate limits have no effect."""
+        self.both()
+        for rate in (1, 2):
+            limits = {"InstanceLevel": {"RequestsPerSecond": rate}}
+            self.write({"Kind": "service-defaults", "Name": "db", "Protocol": "http", "RateLimits": limits})
+        self.assertEqual(sum("RateLimits have no effect" in line for line in self.logged), 1)
+
     def test_fullHouse(self) -> None:
         """The number of connections is limited; when one ends, the next is accepted."""
         db = Settings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80), connections_max=2))

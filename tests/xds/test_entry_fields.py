@@ -37,9 +37,7 @@ WITHOUT_EFFECT = {
     "InlineCertificateConfigEntry": "the stream of an API gateway is refused",
     "IntentionJWTRequirement": "the log says that the intention denies everything",
     "JWTProviderConfigEntry": "the log says that an intention with it denies everything",
-    "RateLimits": "the entry is refused",
     "SamenessGroupConfigEntry": "the entry is refused",
-    "ServiceResolverFailoverPolicy.regions": "they belong to a Mode, which is refused",
     "TransparentProxyMeshConfig": "the log names the Mode of a transparent proxy",
 }
 

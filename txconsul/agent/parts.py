@@ -539,6 +539,7 @@ class AgentParts(MultiService, ABC):
                 configuration.domain.removesuffix(".").lower(),
                 alt_domain=configuration.alt_domain.removesuffix(".").lower(),
                 is_server=configuration.server,
+                locality=configuration.locality,
             ),
             grpc_services=self._make_grpc_services,
             server=self.server.context if configuration.server else None,

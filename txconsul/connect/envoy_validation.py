@@ -32,6 +32,7 @@ from txconsul.records.config_entry.intentions import (
     ServiceIntentionsConfigEntry,
 )
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.rate_limits import InstanceLevelRouteRateLimits, RateLimits
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.router import (
     ServiceRoute,
@@ -120,6 +121,8 @@ def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
 def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator[str]:
     if isinstance(entry, ServiceConfigEntry):
         yield _prefix("ExternalSNI ", _name_problem(entry.external_sni, _SERVER_NAME_BYTES_MAX))
+        for at, route in enumerate((entry.rate_limits or RateLimits()).instance_level.routes or ()):
+            yield _prefix(f"RateLimits.InstanceLevel.Routes[{at}].", limited_path_problem(route))
     for at, path in enumerate(entry.expose.paths or ()):
         yield _prefix(f"Expose.Paths[{at}].ListenerPort ", _port_problem(path.listener_port))
         yield _prefix(f"Expose.Paths[{at}].LocalPathPort ", _port_problem(path.local_path_port))
@@ -217,11 +220,22 @@ def _route_problems(route: ServiceRoute) -> Iterator[str]:
             yield "RetryOnStatusCodes has a number that is out of range"
 
 
-def _match_problems(http: IntentionHTTPPermission | ServiceRouteHTTPMatch) -> Iterator[str]:
-    """Yield the problems of the path, header and method conditions of an intention or a route."""
+def limited_path_problem(route: InstanceLevelRouteRateLimits) -> str:
+    """The problem with the path of a rate limit."""
+    return _first_problem(_path_problems(route))
+
+
+def _path_problems(
+    http: IntentionHTTPPermission | ServiceRouteHTTPMatch | InstanceLevelRouteRateLimits,
+) -> Iterator[str]:
     yield _prefix("PathExact ", _string_problem(http.path_exact))
     yield _prefix("PathPrefix ", _string_problem(http.path_prefix))
     yield _prefix("PathRegex ", regex_problem(http.path_regex))
+
+
+def _match_problems(http: IntentionHTTPPermission | ServiceRouteHTTPMatch) -> Iterator[str]:
+    """Yield the problems of the path, header and method conditions of an intention or a route."""
+    yield from _path_problems(http)
     headers: Iterable[IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader | None] = http.header or ()
     for at, header in enumerate(headers):
         if header is not None:

@@ -82,6 +82,7 @@ class LeaderContext:
     @ivar wall: the time of day, in ns since 1970.
     @ivar session_ttl_min: nanoseconds.
     @ivar any_key: keys with dot segments or a leading slash may be written.
+    @ivar servers_without: returns the names of the servers of all datacenters that do not announce a feature.
     """
 
     clock: Callable[[], float]
@@ -95,6 +96,7 @@ class LeaderContext:
     positions: Positions
     expiry: ExpirySupport
     timers: SessionTimers
+    servers_without: Callable[[str], list[str]] = lambda feature: []
     pending: PendingWrites = field(default_factory=PendingWrites, init=False)
 
     def fresh_id(self, is_known: Callable[[str], bool]) -> str:

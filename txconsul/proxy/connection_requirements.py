@@ -56,6 +56,11 @@ class Requirements:
         """Whether C{proxy-defaults} and C{service-defaults} have arrived. Incoming connections need them."""
         return _GLOBAL in self._entries and _SERVICE in self._entries
 
+    @property
+    def has_rate_limits(self) -> bool:
+        """Whether the service has C{RateLimits}, which only Envoy applies."""
+        return bool(self._entries.get(_SERVICE, {}).get("RateLimits"))
+
     def restrictions(self) -> dict[str, object]:
         """The settings in these two entries that restrict the listener for the mesh, in the form of C{Config}."""
         common = settings(self._entries.get(_GLOBAL, {}).get("Config"))

@@ -69,6 +69,7 @@ class Proxy(MultiService):
         self._listeners_lock = DeferredLock()
         self._alarm = Alarm(agent.network.clock, self._update_listeners)
         self._defaults_alarm = Alarm(agent.network.clock, self._stop_waiting_for_defaults)
+        self._had_rate_limits = False
         self._awaits_defaults = True
         #: The latest valid registration, and its problems, which were logged.
         self._registration: Mapping[str, object] | None = None
@@ -114,6 +115,10 @@ class Proxy(MultiService):
         self._change(settings)
 
     def _requirements_changed(self) -> None:
+        has_rate_limits = self._identity is not None and self._identity.requirements.has_rate_limits
+        if has_rate_limits and not self._had_rate_limits:
+            self._log.error("{error}", error="RateLimits have no effect with the built-in proxy; use Envoy")
+        self._had_rate_limits = has_rate_limits
         if self._registration is not None:
             self._registration_changed(self._registration)
         else:

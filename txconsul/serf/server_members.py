@@ -25,6 +25,8 @@ _BUILD_FEATURE = re.compile(r"\+([a-z]+)")
 READ_REPLICAS = "rr"
 #: The feature of servers that serve linearizable reads themselves when they do not lead.
 FOLLOWER_READS = "fr"
+#: The feature of servers and client agents that apply rate limits and locality-aware routing in the service mesh.
+LIMITS_AND_LOCALITY = "ll"
 #: Longer strings cannot be 64-bit numbers.
 _DIGITS_MAX = 20
 _WORD = 1 << 63
@@ -119,17 +121,23 @@ def server_of(member: Member) -> ServerParts | None:
         return None
 
 
+def without_feature(servers: Iterable[ServerParts], feature: str) -> list[ServerParts]:
+    """The servers that do not announce a feature. A failed one may come back."""
+    return [server for server in servers if server.status is not Status.LEFT and feature not in server.flags]
+
+
 def without_replica_support(servers: Iterable[ServerParts]) -> list[str]:
-    """The sorted names of the servers that would promote a read replica. A failed one may come back."""
-    return sorted(
-        server.short_name
-        for server in servers
-        if server.status is not Status.LEFT and READ_REPLICAS not in server.flags
-    )
+    """The sorted names of the servers that would promote a read replica."""
+    return sorted(server.short_name for server in without_feature(servers, READ_REPLICAS))
+
+
+def build_features(tags: Mapping[str, str]) -> list[str]:
+    """The features that follow the release in the build of a server or client agent."""
+    return _BUILD_FEATURE.findall(tags.get("build", "").partition(":txconsul-")[2])
 
 
 def _features_of(tags: Mapping[str, str]) -> dict[str, int]:
-    features = dict.fromkeys(_BUILD_FEATURE.findall(tags.get("build", "").partition(":txconsul-")[2]), 1)
+    features = dict.fromkeys(build_features(tags), 1)
     return features | {name[3:]: _number(value) for name, value in tags.items() if name.startswith("ft_")}
 
 

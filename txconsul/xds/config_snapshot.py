@@ -5,6 +5,7 @@ from __future__ import annotations
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.records.config_entry.rate_limits import InstanceLevelRateLimits
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import ProxySettings, proxy_settings
@@ -17,6 +18,7 @@ class Proxy(Record, frozen=True):
 
     @ivar service: its registration, merged with config entries.
     @ivar lacks_defaults: whether these entries are unknown. They may restrict access.
+    @ivar rate_limits: those of its C{service-defaults}.
     """
 
     service: NodeService
@@ -24,6 +26,7 @@ class Proxy(Record, frozen=True):
     settings: ProxySettings
     roots: IndexedCARoots
     options: ProxyOptions
+    rate_limits: InstanceLevelRateLimits = InstanceLevelRateLimits()
 
 
 def make_proxy(
@@ -66,6 +69,8 @@ class ConfigSnapshot(Record, frozen=True):
         }
         for name in [name for name, is_used in features.items() if is_used]:
             out.missing(f"{name} is not supported")
+        if self.proxy.rate_limits.is_set and self.proxy.service.kind != "connect-proxy":
+            out.missing("RateLimits have no effect at a gateway")
         for name in self.proxy.settings.unused:
             out.missing(f"Config.{name} is not supported")
         for problem in self.proxy.settings.problems:

@@ -18,11 +18,12 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.introspection.host_info import DiskUsage
+from txconsul.agent.introspection.ignored_settings import ignoring_agents
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import is_waiting_replica
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.door_context import DoorContext
-from txconsul.errors import NO_SPACE, RemoteError, Unreachable
+from txconsul.errors import NO_SPACE, RemoteError, TxconsulError, Unreachable
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -223,6 +224,7 @@ class Examiner:
         others = [server for server in others if server.name != self._configuration.node_name]
         clocks: dict[str, int] = {self._configuration.node_name: 0}
         requests = [self._request_report(server, token, clocks) for server in others]
+        ignoring = self._ignoring_agents(token)
         own = await self.report()
         responses = [response for _, response in await DeferredList(requests)]
         return Examination(
@@ -233,7 +235,21 @@ class Examiner:
                 sorted(member.name for member in self._pools.lan.core.members if is_waiting_replica(member))
             ),
             older_servers=tuple(without_replica_support(self._servers())),
+            ignoring_agents=await ignoring,
         )
+
+    def _ignoring_agents(self, token: str) -> Deferred[dict[str, tuple[str, ...]]]:
+        """There are none if no server responds, which other findings report."""
+
+        def unknown(reason: Failure) -> dict[str, tuple[str, ...]]:
+            reason.trap(TxconsulError)
+            return {}
+
+        members = self._pools.lan.core.members
+        search = ignoring_agents(self._context.ask, self._configuration.datacenter, token, members)
+        searching = Deferred.fromCoroutine(search)
+        searching.addTimeout(REPORT_SECONDS, self._network.clock, _timeout_error(REPORT_SECONDS))
+        return searching.addErrback(unknown)
 
     def _request_report(
         self, server: ServerParts, token: str, clocks: dict[str, int]

@@ -383,6 +383,7 @@ def same_node(node: RegisterRequest, in_catalog: Node) -> bool:
     return (
         node.id == in_catalog.id
         and node.address == in_catalog.address
+        and node.locality == in_catalog.locality
         and (node.tagged_addresses or {}) == (in_catalog.tagged_addresses or {})
         and (node.node_meta or {}) == (in_catalog.meta or {})
     )

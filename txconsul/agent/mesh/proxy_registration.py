@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.mesh.queries import Queries
 from txconsul.door.agent_context import LocalServices
-from txconsul.records.catalog.services import NodeService
+from txconsul.records.catalog.services import Locality, NodeService
 
 
 class Registration(NamedTuple):
@@ -17,10 +17,12 @@ class Registration(NamedTuple):
     A proxy as it was registered.
 
     @ivar needs_defaults: whether C{proxy-defaults} and C{service-defaults} apply to it. They are not in C{service}.
+    @ivar node_locality: applies if C{service} has none.
     """
 
     service: NodeService
     needs_defaults: bool
+    node_locality: Locality | None = None
 
 
 class RegistrationSource(Protocol):
@@ -56,9 +58,8 @@ class LocalRegistration:
         if registered is None:
             return None
         unmerged = self._local.unmerged_service(self._id)
-        if unmerged is None:
-            return Registration(registered, needs_defaults=False)
-        return Registration(replace(registered, proxy=unmerged.proxy), needs_defaults=True)
+        service = registered if unmerged is None else replace(registered, proxy=unmerged.proxy)
+        return Registration(service, needs_defaults=unmerged is not None, node_locality=queries.sources.locality)
 
     def stop(self) -> None:
         """See L{RegistrationSource}."""

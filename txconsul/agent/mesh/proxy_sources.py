@@ -10,6 +10,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
 from txconsul.interfaces import ICaller
+from txconsul.records.catalog.services import Locality
 
 
 class ProxySources(NamedTuple):
@@ -20,6 +21,7 @@ class ProxySources(NamedTuple):
     @ivar authorizer: returns the permissions of a token; see L{txconsul.door.authorizer.TokenResolver}.
     @ivar default_allow: whether services may connect to each other if no intention applies.
     @ivar domain: the end of the names of servers and ingress gateways; C{alt_domain}: a second one, or empty.
+    @ivar locality: that of this agent.
     """
 
     local: LocalServices
@@ -32,3 +34,4 @@ class ProxySources(NamedTuple):
     domain: str = "consul"
     alt_domain: str = ""
     is_server: bool = False
+    locality: Locality | None = None

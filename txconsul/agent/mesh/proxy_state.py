@@ -23,6 +23,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.mesh.service_config import ServiceConfigResponse
+from txconsul.xds.builders.locality import first_locality
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy, make_proxy
 
 #: The function that collects the data of each kind of proxy. It returns None while required data is missing.
@@ -53,6 +54,7 @@ class ProxyState:
         service, queries = registration.service, self._queries
         if service.kind not in KINDS:
             raise InvalidRequest(f"{service.kind or 'an ordinary service'} cannot be configured by xDS")
+        queries.set_locality(first_locality(service.locality, registration.node_locality))
         defaults = None
         if registration.needs_defaults:
             # Other upstreams need a new query, which must not close a listener.
@@ -80,7 +82,8 @@ def _proxy(queries: Queries, registration: Registration, defaults: ServiceConfig
     if defaults is not None:
         service = replace(service, proxy=merge_proxy(service.proxy, defaults))
     lacks_defaults = registration.needs_defaults and defaults is None
-    return make_proxy(service, roots, mesh, queries.datacenter, queries.sources.default_allow, lacks_defaults)
+    proxy = make_proxy(service, roots, mesh, queries.datacenter, queries.sources.default_allow, lacks_defaults)
+    return proxy if defaults is None else replace(proxy, rate_limits=defaults.rate_limits.instance_level)
 
 
 def service_name_of(proxy: NodeService) -> str:

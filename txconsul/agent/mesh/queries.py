@@ -20,6 +20,7 @@ from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.errors import PermissionDenied
 from txconsul.language.duration import SECOND
+from txconsul.records.catalog.services import Locality
 from txconsul.records.query import Context, QueryOptions, ReadRequest
 
 P = ParamSpec("P")
@@ -112,6 +113,7 @@ class Queries:
     The queries of one proxy.
 
     @ivar authorizer: the permissions of the token in this update. Functions for L{cached} must not use it.
+    @ivar locality: that of the proxy; without a region if it has none.
     """
 
     def __init__(self, token: str, watches: SharedWatches, changed: Callable[[], object]) -> None:
@@ -120,6 +122,7 @@ class Queries:
         self.sources = watches.sources
         self.datacenter = watches.sources.datacenter
         self.authorizer: Authorizer
+        self.locality = Locality()
         self._watches = watches
         self._changed = changed
         self._subscribed: set[SharedWatch[Any]] = set()
@@ -193,6 +196,11 @@ class Queries:
         """Start an update."""
         self.authorizer = authorizer
         self._used, self._earlier, self._cached = {}, self._cached, {}
+
+    def set_locality(self, locality: Locality) -> None:
+        """Set L{locality}, before data is collected. Functions for L{cached} may use it."""
+        if locality != self.locality:
+            self.locality, self._earlier = locality, {}
 
     def was_pending(self) -> bool:
         """Whether a query had neither a result nor an error when this update used it."""

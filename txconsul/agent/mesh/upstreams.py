@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from txconsul.agent.mesh.failover_order import failover_orders
 from txconsul.agent.mesh.peer_queries import imported_instances, peer_trust
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import known_instances, mesh_gateways, service_instances
 from txconsul.endpoints.mesh import discovery_chain
 from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
+from txconsul.records.config_entry.locality import FAILOVER
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.endpoints import Instances
@@ -46,7 +48,8 @@ def _resolve_upstream(
     if chain is None:
         return None
     targets = {id: resolve_target(queries, target, trust_domain) for id, target in (chain.targets or {}).items()}
-    return resolved_upstream(upstream, settings, chain, targets)
+    resolved = resolved_upstream(upstream, settings, chain, targets)
+    return replace(resolved, failover_orders=failover_orders(queries, chain))
 
 
 def compiled_chain(
@@ -86,6 +89,8 @@ def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str)
     else:
         behind = known_instances(queries, target.service, target.subset, target.datacenter)
         instances = _gateways(queries, here if mode == "local" else target.datacenter, behind)
+    if target.prioritize_by_locality is not None and target.prioritize_by_locality.mode == FAILOVER:
+        instances = replace(instances, near=queries.locality)
     return service_target(trust_domain, target, instances)
 
 

@@ -14,7 +14,7 @@ from txconsul.language.duration import SECOND, format_duration
 from txconsul.rpc import frames
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
-from txconsul.serf.server_members import FOLLOWER_READS, READ_REPLICAS, build_of, server_of
+from txconsul.serf.server_members import FOLLOWER_READS, LIMITS_AND_LOCALITY, READ_REPLICAS, build_of, server_of
 
 #: The oldest and the newest supported version of the protocol between agents (C{protocol}).
 PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
@@ -22,7 +22,9 @@ PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
 BUILD = f"{CONSUL_VERSION}:txconsul-{__version__}"
 #: What every server of this build supports. The names are appended to its build, so that a server with the default
 #: configuration has exactly Consul's tags. Other agents find them in C{ServerParts.flags}.
-FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE)
+FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE, LIMITS_AND_LOCALITY)
+#: The same for client agents.
+CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY,)
 #: Says that a server issues certificates to client agents. Only transports with mutual TLS need it.
 AUTO_ENCRYPT_TAG = "auto_encrypt"
 #: From this version on, node ids must be unique.
@@ -38,7 +40,7 @@ def _common_tags(configuration: Configuration, node_id: str, role: str) -> dict[
         "vsn": str(configuration.protocol),
         "vsn_min": str(PROTOCOL_MIN),
         "vsn_max": str(PROTOCOL_MAX),
-        "build": BUILD,
+        "build": "+".join((BUILD, *CLIENT_FEATURES)),
     }
 
 

@@ -16,7 +16,7 @@ from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
-from txconsul.serf.server_members import ServerParts, release_of, server_of
+from txconsul.serf.server_members import ServerParts, release_of, server_of, without_feature
 
 _NODE_STATUS = {
     Status.ALIVE: NodeStatus.ALIVE,
@@ -25,6 +25,13 @@ _NODE_STATUS = {
     Status.FAILED: NodeStatus.FAILED,
 }
 _ACTIVITY = {Status.FAILED: 1, Status.LEAVING: 2, Status.ALIVE: 3}
+
+
+def servers_without(pools: Iterable[GossipPool | None], feature: str) -> list[str]:
+    """The servers in these pools that do not announce a feature, as C{name.datacenter}."""
+    members = [member for pool in pools if pool is not None and pool.node is not None for member in pool.node.members]
+    older = without_feature(filter(None, map(server_of, members)), feature)
+    return sorted({f"{server.short_name}.{server.datacenter}" for server in older})
 
 
 class Alone:

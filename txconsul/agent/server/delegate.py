@@ -25,7 +25,7 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
 from txconsul.agent.server.bootstrap_expect import BootstrapExpect
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
-from txconsul.agent.server.datacenter_members import ServersOfPool
+from txconsul.agent.server.datacenter_members import ServersOfPool, servers_without
 from txconsul.agent.server.endpoint_modules import load_endpoint_modules
 from txconsul.agent.server.port import OwnPort
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
@@ -113,6 +113,7 @@ class ServerDelegate(MultiService):
             forwarder=forwarder,
             leaders=RoutedLeaders(routing),
             other_datacenters=routing.other_datacenters,
+            servers_without=partial(servers_without, (pools.lan, pools.wan)),
             acl=_acl_context(
                 configuration, tokens, network, environment, stores, lambda: self.server.duties.acl_replication_status()
             ),

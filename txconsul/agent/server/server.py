@@ -112,6 +112,7 @@ class Server(MultiService, Observer):
         forwarder: RequestForwarder | None = None,
         leaders: Leaders | None = None,
         other_datacenters: Callable[[], list[str]] = list,
+        servers_without: Callable[[str], list[str]] = lambda feature: [],
         acl: ACLContext | None = None,
         acl_default_allow: bool = True,
         remote_tokens: Callable[[Ask, Store], TokenResolver] | None = None,
@@ -124,6 +125,7 @@ class Server(MultiService, Observer):
         @param group: the members of the datacenter; None for this server alone.
         @param forwarder: the way to other servers and to C{other_datacenters}.
         @param leaders: the way to get read indexes.
+        @param servers_without: see L{LeaderContext}.
         @param acl: what the ACL methods need.
         @param acl_default_allow: whether C{acl.default_policy} is C{allow}, also while ACLs are disabled.
         @param remote_tokens: makes the token resolver if another datacenter has the tokens; C{Ask} calls the door.
@@ -178,6 +180,7 @@ class Server(MultiService, Observer):
             positions=positions,
             expiry=expiry,
             timers=timers,
+            servers_without=servers_without,
         )
         self.autopilot = Autopilot(
             self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence

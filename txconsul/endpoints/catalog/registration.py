@@ -24,6 +24,7 @@ from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import NodeService, with_default_port
 from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
+from txconsul.serf.server_members import LIMITS_AND_LOCALITY
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -128,7 +129,19 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
     for check in checks:
         _validate_check(store, request.node, service, check)
         permissions.require_check(check)
-    return msgspec.structs.replace(request, service=service, check=None, checks=checks or None, token="")
+    moves = _changes_locality(store, request, service) and not leader.servers_without(LIMITS_AND_LOCALITY)
+    return msgspec.structs.replace(
+        request, service=service, check=None, checks=checks or None, token="", updates_locality=moves
+    )
+
+
+def _changes_locality(store: Store, request: RegisterRequest, service: NodeService | None) -> bool:
+    """Whether a registered node or service gets another locality."""
+    node = None if request.skip_node_update else store.tables.nodes.rows.get(request.node.lower())
+    if node is not None and node.locality != request.locality:
+        return True
+    present = None if service is None else store.catalog.service(request.node, service.id)
+    return service is not None and present is not None and present.locality != service.locality
 
 
 def _with_type(check: HealthCheck) -> HealthCheck:

@@ -19,6 +19,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import NoCommit, Rule, read, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
+from txconsul.endpoints.mesh.required_release import require_upgraded_servers
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -81,6 +82,7 @@ def apply(
         indexes = {"create_index": existing.create_index, "modify_index": existing.modify_index}
         if replace(entry, **indexes) == existing:
             return NoCommit(True)
+    require_upgraded_servers(entry, leader)
     op = "upsert-cas" if request.op == "upsert-cas" else "upsert"
     return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
 

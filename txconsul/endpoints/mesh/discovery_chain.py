@@ -18,7 +18,8 @@ from txconsul.connect.spiffe import trust_domain
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import read
 from txconsul.errors import InvalidRequest, NotYetWritten
-from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
 from txconsul.state.db.watches import Key, config_entry, table, virtual_ip
 
 if TYPE_CHECKING:
@@ -26,11 +27,14 @@ if TYPE_CHECKING:
 
 
 def _chain_index(store: Store, request: DiscoveryChainRequest) -> int:
-    return store.tables.index("config-entries", "service-virtual-ips") or 1
+    return store.tables.index("config-entries", "service-virtual-ips", "peering") or 1
 
 
 def _entry_keys(store: Store, request: DiscoveryChainRequest) -> list[Key]:
-    return [config_entry(kind, name) for kind, name in entries_of_chain(request.name, store.config_entries.get)]
+    entries = entries_of_chain(request.name, store.config_entries.get)
+    keys = [config_entry(kind, name) for kind, name in entries]
+    may_name_peers = any(isinstance(entry, ServiceResolverConfigEntry) for entry in entries.values())
+    return [*keys, table("peering")] if may_name_peers else keys
 
 
 def _unindexed_keys(request: DiscoveryChainRequest) -> tuple[Key, ...]:
@@ -58,10 +62,17 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
         chain = compile_chain(request.name, store.config_entries.get, setting)
     except InvalidRequest as error:
         raise InvalidRequest(f"failed to compile discovery chain: {error}") from None
+    chain = replace(chain, targets={id: _with_locality(store, target) for id, target in (chain.targets or {}).items()})
     manual = store.virtual_ips.manual(request.name)
     if manual is None:
         return chain
     return replace(chain, auto_virtual_ips=(store.virtual_ips.of_service(request.name),), manual_virtual_ips=manual)
+
+
+def _with_locality(store: Store, target: DiscoveryTarget) -> DiscoveryTarget:
+    """The service of a peer has the locality of the peer's servers."""
+    peering = store.peerings.by_name(target.peer) if target.peer else None
+    return replace(target, locality=peering.remote.locality) if peering and peering.remote else target
 
 
 @read(

@@ -51,6 +51,7 @@ def diagnose(examination: Examination) -> list[Finding]:
         for report in examination.reports:
             findings += rule(report, examination)
     findings += _check_wan_encryption(examination)
+    findings += _check_ignored_settings(examination)
     return findings
 
 
@@ -248,6 +249,16 @@ def _check_wan_encryption(examination: Examination) -> Iterator[Finding]:
             cause=f"The WAN link of {_join_names([report.node for report in reports])} has no TLS, so others can read "
             f"and change its {' and '.join(traffic)}.",
             action=" ".join(WAN_REMEDIES[name] for name in traffic),
+        )
+
+
+def _check_ignored_settings(examination: Examination) -> Iterator[Finding]:
+    for feature, agents in examination.ignoring_agents.items():
+        yield Finding(
+            problem="ignored-mesh-setting",
+            cause=f"Config entries ask for {feature}, which the proxies of {_join_names(list(agents))} do not get: "
+            "these agents run Consul, or an older release.",
+            action="Replace these agents with this release of txconsul, or remove the setting.",
         )
 
 

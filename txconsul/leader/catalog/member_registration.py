@@ -161,6 +161,7 @@ def gossiped_registration(store: Store, datacenter: str, member: Member) -> Regi
         id=member.tags.get("id", ""),
         address=str(ip_address(member.addr)),
         tagged_addresses=tagged,
+        locality=None if node is None else node.locality,
         node_meta=meta,
         service=None if server is None else _service_of(member, server),
         check=_serf_check(member.name, PASSING),

@@ -94,6 +94,8 @@ class RegisterRequest(Record, frozen=True):
 
     @ivar skip_node_update: do not change an existing node.
     @ivar create_index: in a snapshot, the node's.
+    @ivar updates_locality: another locality alone is a change. Consul's servers and older releases ignore it, so only
+        the leader sets this, when all servers know it.
     """
 
     address: str = ""
@@ -111,6 +113,7 @@ class RegisterRequest(Record, frozen=True):
     skip_node_update: bool = False
     tagged_addresses: dict[str, str] | None = None
     token: str = ""
+    updates_locality: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
 
 
 class DeregisterRequest(WriteRequest, frozen=True):

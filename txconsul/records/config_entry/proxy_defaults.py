@@ -25,6 +25,7 @@ from txconsul.records.config_entry.base import ConfigEntry, refuse, refuse_if
 from txconsul.records.config_entry.locality import (
     ServiceResolverFailoverPolicy,
     ServiceResolverPrioritizeByLocality,
+    check_failover_policy,
     check_locality,
 )
 
@@ -91,9 +92,7 @@ class ProxyConfigEntry(ConfigEntry, frozen=True):
             )
 
             refuse(check_extensions(self.envoy_extensions))
-        policy = self.failover_policy
-        if policy is not None and policy.mode not in ("", "sequential", "order-by-locality"):
-            raise InvalidRequest("Failover-policy mode must be one of '', 'sequential', or 'order-by-locality'")
+        check_failover_policy(self.failover_policy)
         check_locality(self.prioritize_by_locality)
         check_mutual_tls_mode(self.mutual_tls_mode)
 

@@ -19,6 +19,7 @@ from txconsul.records.config_entry.base import ConfigEntry, refuse_if
 from txconsul.records.config_entry.locality import (
     ServiceResolverFailoverPolicy,
     ServiceResolverPrioritizeByLocality,
+    check_failover_policy,
     check_locality,
 )
 
@@ -157,7 +158,6 @@ class ServiceResolverConfigEntry(ConfigEntry, frozen=True):
                 f"{where}: one of Service, ServiceSubset, Namespace, Targets, SamenessGroup, or Datacenters is"
                 " required",
             ),
-            (to.policy and to.policy.mode, f"{where}: Setting failover policies requires Consul Enterprise"),
             (
                 self._lacks_subset(to),
                 f"{where}: ServiceSubset {quote(to.service_subset)} is not a valid subset of {quote(to.service)}",
@@ -166,6 +166,7 @@ class ServiceResolverConfigEntry(ConfigEntry, frozen=True):
             (to.targets and to.service_subset, f"{where}: Targets cannot be set with ServiceSubset"),
             (to.targets and to.service, f"{where}: Targets cannot be set with Service"),
         )
+        check_failover_policy(to.policy, f"{where}: ")
         for at, target in enumerate(to.targets or ()):
             self._check_target(f"{where}.Targets[{at}]: ", target)
         if "" in (to.datacenters or ()):

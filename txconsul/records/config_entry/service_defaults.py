@@ -18,6 +18,7 @@ from txconsul.records.base import DURATION_INPUT, OMIT_JSON, UINT, Duration, Rec
 from txconsul.records.catalog.services import EnvoyExtension, ExposeConfig, MeshGatewayConfig, TransparentProxyConfig
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
 from txconsul.records.config_entry.proxy_defaults import check_mutual_tls_mode
+from txconsul.records.config_entry.rate_limits import RateLimits
 
 _PROTOCOLS = ("", "http", "http2", "grpc", "tcp")
 _BALANCES = ("", "exact_balance")
@@ -30,30 +31,6 @@ class DestinationConfig(Record, frozen=True):
 
     addresses: Annotated[tuple[str, ...] | None, OMIT_JSON] = None
     port: Annotated[int, OMIT_JSON] = 0
-
-
-class InstanceLevelRouteRateLimits(Record, frozen=True):
-    """The rate limit of an instance for one path."""
-
-    path_exact: str = ""
-    path_prefix: str = ""
-    path_regex: str = ""
-    requests_max_burst: int = 0
-    requests_per_second: int = 0
-
-
-class InstanceLevelRateLimits(Record, frozen=True):
-    """The rate limit of an instance; C{routes} have their own."""
-
-    requests_max_burst: int = 0
-    requests_per_second: int = 0
-    routes: tuple[InstanceLevelRouteRateLimits, ...] | None = None
-
-
-class RateLimits(Record, frozen=True):
-    """Of the Enterprise edition."""
-
-    instance_level: InstanceLevelRateLimits = InstanceLevelRateLimits()
 
 
 class UpstreamLimits(Record, frozen=True):
@@ -207,7 +184,7 @@ class ServiceConfigEntry(ConfigEntry, frozen=True):
         if self.destination is not None:
             problems += _destination_problems(self.destination)
         if self.rate_limits is not None:
-            problems.append("invalid rate_limits config. Rate limiting is a consul enterprise feature")
+            problems += self.rate_limits.problems(self.protocol)
         if self.envoy_extensions:
             from txconsul.records.config_entry.envoy.extensions import (
                 check_extensions,  # loaded by servers at their start

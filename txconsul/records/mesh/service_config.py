@@ -16,7 +16,8 @@ from txconsul.records.catalog.services import (
     MeshGatewayConfig,
     TransparentProxyConfig,
 )
-from txconsul.records.config_entry.service_defaults import DestinationConfig, RateLimits
+from txconsul.records.config_entry.rate_limits import RateLimits
+from txconsul.records.config_entry.service_defaults import DestinationConfig
 from txconsul.records.mesh.virtual_ip import PeeredServiceName
 from txconsul.records.query import QueryMeta, ReadRequest
 

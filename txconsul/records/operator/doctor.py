@@ -13,6 +13,8 @@ MESH_ROOT = "root certificate of the service mesh"
 PORTS_TRIED = 2
 #: The longest time for which requests are counted, in seconds.
 COUNTED_SECONDS_MAX = 60
+#: What agents of Consul and of older releases ignore.
+RATE_LIMITS, LOCALITY_ROUTING = "rate limits", "locality-aware routing"
 #: The traffic of the WAN link, and how to encrypt each.
 WAN_CALLS, WAN_GOSSIP = "calls", "gossip"
 WAN_REMEDIES = {
@@ -111,6 +113,7 @@ class Examination(Record, frozen=True):
         have taken is subtracted.
     @ivar waiting_replicas: the names of the read replicas that have not joined the servers yet.
     @ivar older_servers: the names of the servers that do not support read replicas.
+    @ivar ignoring_agents: the names of the agents whose proxies lack L{RATE_LIMITS} or L{LOCALITY_ROUTING}, by these.
     """
 
     reports: tuple[AgentReport, ...] = ()
@@ -118,6 +121,7 @@ class Examination(Record, frozen=True):
     clocks: Mapping[str, int] = {}
     waiting_replicas: Annotated[tuple[str, ...], OMIT_JSON] = ()
     older_servers: Annotated[tuple[str, ...], OMIT_JSON] = ()
+    ignoring_agents: Annotated[Mapping[str, tuple[str, ...]], OMIT_JSON] = {}
 
 
 class Finding(Record, frozen=True):

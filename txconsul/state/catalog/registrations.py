@@ -134,12 +134,12 @@ class Registrations:
                 locality=request.locality,
             )
             try:
-                self.ensure_node(index, node)
+                self.ensure_node(index, node, request.updates_locality)
             except InvalidRequest as error:
                 raise InvalidRequest(f"failed inserting node: {error}") from None
         if service is not None:
             try:
-                self.ensure_service(index, request.node, service)
+                self.ensure_service(index, request.node, service, request.updates_locality)
             except InvalidRequest as error:
                 raise InvalidRequest(f"failed inserting service: {error}") from None
         for check in checks:
@@ -152,7 +152,7 @@ class Registrations:
 
     # ---- nodes ----
 
-    def ensure_node(self, index: int, node: Node) -> None:
+    def ensure_node(self, index: int, node: Node, updates_locality: bool = False) -> None:
         """
         Insert or update a node. If its id belongs to a node with another name, that node is renamed, and its old
         registrations are deleted.
@@ -175,7 +175,7 @@ class Registrations:
         node = replace(node, partition="")
         if present is not None:
             node = replace(node, create_index=present.create_index, modify_index=present.modify_index)
-            if _same_node(node, present):
+            if _same_node(node, present) and (not updates_locality or node.locality == present.locality):
                 return
             node = replace(node, modify_index=index)
         else:
@@ -221,7 +221,7 @@ class Registrations:
 
     # ---- services ----
 
-    def ensure_service(self, index: int, node: str, service: NodeService) -> None:
+    def ensure_service(self, index: int, node: str, service: NodeService, updates_locality: bool = False) -> None:
         """
         Insert or update a service on a node.
 
@@ -238,7 +238,8 @@ class Registrations:
             raise InvalidRequest(_MISSING_NODE)
         present = tables.services.rows.get(key)
         service = replace(service, weights=_valid_weights(service.weights), locally_registered_as_sidecar=False)
-        if present is not None and _same_service(service, present):
+        moves = updates_locality and present is not None and service.locality != present.locality
+        if present is not None and _same_service(service, present) and not moves:
             return
         created = index if present is None else present.create_index
         service = replace(service, create_index=created, modify_index=index)

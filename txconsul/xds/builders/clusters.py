@@ -50,7 +50,10 @@ class Cluster(Record, frozen=True):
 
 def add_cluster_with_instances(out: Output, cluster: Cluster, instances: Instances) -> Steps[None]:
     """Add a cluster and its endpoints, as two parts: the instances change often, and many proxies have the same."""
-    discovery = yield from out.part_in_steps(add_endpoints, f"cluster {cluster.name}", cluster.name, instances)
+    near = instances.near
+    # Only a few parts with one name are shared, and a server may configure proxies in many zones.
+    name = f"cluster {cluster.name}" + (f" for {near.region}/{near.zone}" if near and near.region else "")
+    discovery = yield from out.part_in_steps(add_endpoints, name, cluster.name, instances)
     if discovery is not None:
         out.part(add_cluster, f"cluster {cluster.name}", cluster, discovery)
 

@@ -10,14 +10,17 @@ Source: Consul's documentation of gateways; Envoy's API reference.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import add
 
 from txconsul.language.duration import SECOND
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import Locality
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 from txconsul.xds.builders.addresses import address, is_ip
 from txconsul.xds.builders.config_source import config_source
+from txconsul.xds.builders.locality import DISTANCES, NO_LOCALITY, distance, priority_fields
 from txconsul.xds.envoy_protobuf import ENDPOINT, Message, duration, prebuilt
 from txconsul.xds.output import Output, Steps
 
@@ -36,6 +39,7 @@ class Instances(Record, frozen=True):
     @ivar only_passing: whether those with a warning count as unhealthy.
     @ivar resolves_all_names: whether Envoy resolves all host names, not only that of one healthy instance.
     @ivar lead_nowhere: whether they are gateways with no healthy instance behind them. Then all count as unhealthy.
+    @ivar near: the proxy's locality, if the nearest healthy ones get all traffic.
     """
 
     nodes: Sequence[CheckServiceNode] = ()
@@ -43,6 +47,7 @@ class Instances(Record, frozen=True):
     only_passing: bool = False
     resolves_all_names: bool = False
     lead_nowhere: bool = False
+    near: Locality | None = None
 
     @property
     def has_healthy(self) -> bool:
@@ -57,25 +62,32 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
 
     @return: the fields of Envoy's C{Cluster} by which it finds them.
     """
-    by_ip: list[Message] = []
-    by_name: list[Message] = []
+    near = instances.near
+    if near is not None and not near.region:
+        out.missing(NO_LOCALITY)
+    # by their distance from the proxy
+    by_ip: list[list[Message]] = [[] for _ in DISTANCES]
+    by_name: list[list[Message]] = [[] for _ in DISTANCES]
     for count, instance in enumerate(instances.nodes, 1):
         host, port = host_and_port(instance, use_wan=instances.use_wan)
         if host and 0 <= port <= PORT_MAX:
             endpoint = _endpoint(instance, host, port, instances)
-            (by_ip if is_ip(host) else by_name).append(prebuilt("LbEndpoint", endpoint))
+            groups = by_ip if is_ip(host) else by_name
+            groups[0 if near is None else distance(near, instance)].append(prebuilt("LbEndpoint", endpoint))
         if not count % _INSTANCES_PER_STEP:
             yield
-    healthy_names = [endpoint for endpoint in by_name if endpoint["health_status"] == "HEALTHY"]
-    if not by_name or (by_ip and not healthy_names):
-        out.add(ENDPOINT, load_assignment(cluster, by_ip))
+    names, has_ips = [endpoint for group in by_name for endpoint in group], any(by_ip)
+    healthy_names = [endpoint for endpoint in names if endpoint["health_status"] == "HEALTHY"]
+    if not names or (has_ips and not healthy_names):
+        out.add(ENDPOINT, load_assignment(cluster, *by_ip))
         return {"type": "EDS", "eds_cluster_config": {"eds_config": config_source(out.options.fetch_timeout)}}
-    uses_all = bool(by_ip) or instances.resolves_all_names
+    uses_all = has_ips or instances.resolves_all_names
+    used = map(add, by_name, by_ip) if uses_all else [(healthy_names or names)[:1]]
     return {
         "type": "STRICT_DNS" if uses_all else "LOGICAL_DNS",
         "dns_refresh_rate": duration(_LOOKUP_SECONDS * SECOND),
-        "dns_lookup_family": "V4_PREFERRED" if by_ip else "V4_ONLY",
-        "load_assignment": load_assignment(cluster, by_name + by_ip if uses_all else (healthy_names or by_name)[:1]),
+        "dns_lookup_family": "V4_PREFERRED" if has_ips else "V4_ONLY",
+        "load_assignment": load_assignment(cluster, *used),
     }
 
 
@@ -94,9 +106,9 @@ def fixed_endpoint(cluster: str, target: Message) -> Message:
     }
 
 
-def load_assignment(cluster: str, endpoints: list[Message]) -> Message:
-    """Envoy's C{ClusterLoadAssignment}."""
-    return {"cluster_name": cluster, "endpoints": [{"lb_endpoints": endpoints}]}
+def load_assignment(cluster: str, *groups: list[Message]) -> Message:
+    """Envoy's C{ClusterLoadAssignment}. The first group with a healthy endpoint gets all traffic."""
+    return {"cluster_name": cluster, **priority_fields(groups)}
 
 
 def host_and_port(instance: CheckServiceNode, *, use_wan: bool) -> tuple[str, int]:

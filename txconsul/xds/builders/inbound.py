@@ -34,6 +34,7 @@ class Inbound(Record, frozen=True):
     @ivar leaf: the name of the secret with its certificate; C{roots}: of that which verifies clients.
     @ivar peers: the trust domains of the peers whose services may connect, by the peers' names.
     @ivar identity_metadata: whether later HTTP filters get the client's identity as metadata.
+    @ivar rate_limit: the HTTP filter that limits the requests that the intentions allow, if any.
     """
 
     protocol: str
@@ -42,6 +43,7 @@ class Inbound(Record, frozen=True):
     roots: str
     peers: dict[str, str] = {}
     identity_metadata: bool = False
+    rate_limit: Sequence[Message] = ()
 
 
 def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
@@ -88,7 +90,7 @@ def _http_filter(out: Output, inbound: Inbound, rules: Message, stat_prefix: str
     """The service gets the client's certificate in a header; as in Consul, not with gRPC."""
     mesh = out.options.mesh.http or MeshHTTPConfig()
     forwards = inbound.protocol != "grpc" and not mesh.sanitize_x_forwarded_client_cert
-    filters = [envoy_filter("http.rbac", "HttpRBAC", rules=rules)]
+    filters = [envoy_filter("http.rbac", "HttpRBAC", rules=rules), *inbound.rate_limit]
     if forwards and inbound.identity_metadata:
         filters.append(_identity_metadata_filter())
     if inbound.peers and not forwards:  # the intentions need the header, which names the callers from peers

@@ -17,7 +17,8 @@ from txconsul.connect.envoy_validation import (
 from txconsul.records.base import Record
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
-from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouteMatch
+from txconsul.records.config_entry.rate_limits import InstanceLevelRouteRateLimits
+from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouteHTTPMatch, ServiceRouteMatch
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoveryRoute
 from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, string_matcher
 from txconsul.xds.envoy_protobuf import ROUTE, Message, duration
@@ -166,18 +167,19 @@ def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModif
     return fields
 
 
+def path_match(http: ServiceRouteHTTPMatch | InstanceLevelRouteRateLimits) -> Message:
+    """Envoy's C{RouteMatch} for the condition on the path."""
+    if http.path_exact:
+        return {"path": http.path_exact}
+    return {"safe_regex": {"regex": http.path_regex}} if http.path_regex else {"prefix": http.path_prefix or "/"}
+
+
 def route_match(match: ServiceRouteMatch | None) -> Message:
     """Envoy's C{RouteMatch}."""
     http = match and match.http
     if not http:
         return ANY_PATH
-    fields: Message = (
-        {"path": http.path_exact}
-        if http.path_exact
-        else {"safe_regex": {"regex": http.path_regex}}
-        if http.path_regex
-        else {"prefix": http.path_prefix or "/"}
-    )
+    fields = path_match(http)
     if http.case_insensitive:
         fields["case_sensitive"] = False
     fields["headers"] = [*map(header_matcher, http.header or ()), *method_matchers(http.methods)]

@@ -14,6 +14,7 @@ from txconsul.connect.spiffe import ServiceID
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import PeeringServiceMeta, Upstream
+from txconsul.records.config_entry.locality import ORDER_BY_LOCALITY
 from txconsul.records.mesh.discovery_chain import (
     CompiledDiscoveryChain,
     DiscoveryGraphNode,
@@ -53,12 +54,17 @@ class Target(Record, frozen=True):
 
 
 class ResolvedUpstream(Record, frozen=True):
-    """An upstream with all that is known about it. C{targets} are by their ids in the chain."""
+    """
+    An upstream with all that is known about it. C{targets} are by their ids in the chain.
+
+    @ivar failover_orders: the failover targets of those whose policy sorts them.
+    """
 
     upstream: Upstream
     settings: UpstreamSettings
     routing: Routing
     targets: dict[str, Target]
+    failover_orders: dict[str, tuple[str, ...]] = {}
 
 
 # ---- from the results of queries ----
@@ -164,11 +170,19 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             ids = (resolver.target, *resolver.failover.targets)
             members = {f"failover-target~{number}~{name}": id for number, id in enumerate(ids)}
             cluster = Cluster(name=name, connect_timeout=resolver.connect_timeout)
-            out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, [*members]))
+            policy = resolver.failover.policy
+            if policy is not None and policy.regions and policy.mode != ORDER_BY_LOCALITY:
+                out.missing(f"the Regions of a failover policy have no effect without the Mode {ORDER_BY_LOCALITY}")
+            # The members keep their names in any order, and so their connections.
+            order = (resolver.target, *upstream.failover_orders.get(resolver.target, resolver.failover.targets))
+            in_order = [member for _, member in sorted((order.index(id), member) for member, id in members.items())]
+            out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, in_order))
         for member, id in members.items():
             target = upstream.targets[id]
             # A peer may know nothing of the health behind its gateways. Then failures must be able to eject them all.
-            ejection = {} if target.peer is None else {"max_ejection_percent": 100}
+            # So they must for all instances of a zone.
+            near = target.instances.near
+            ejection = {"max_ejection_percent": 100} if target.peer is not None or (near and near.region) else {}
             cluster = Cluster(
                 name=member,
                 protocol=routing.chain.protocol,

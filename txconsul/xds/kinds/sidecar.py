@@ -16,7 +16,8 @@ from txconsul.xds.builders.addresses import address, default_host, upstream_addr
 from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
 from txconsul.xds.builders.listeners import add_listener, listener_name
-from txconsul.xds.builders.routes import ANY_PATH, Routing, inline_routes
+from txconsul.xds.builders.rate_limits import limited_routes, rate_limit_filters
+from txconsul.xds.builders.routes import Routing, inline_routes
 from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy
@@ -80,6 +81,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
             roots=add_roots(out, proxy.roots, peers),
             peers={peer.name: peer.trust_domain for peer in peers},
             identity_metadata=True,
+            rate_limit=rate_limit_filters(out, proxy.rate_limits, proxy.settings.protocol),
         )
 
 
@@ -102,7 +104,7 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
         return
     timeouts = {"timeout": settings.local_request_timeout, "idle_timeout": settings.local_idle_timeout}
     action = {"cluster": LOCAL, **{key: duration(time) for key, time in timeouts.items() if time is not None}}
-    routes = inline_routes(PUBLIC, [{"match": ANY_PATH, "route": action}])
+    routes = inline_routes(PUBLIC, limited_routes(out, proxy.rate_limits, action))
     first = []
     if settings.max_inbound_connections:
         limit = {"stat_prefix": "inbound_connection_limit", "max_connections": settings.max_inbound_connections}

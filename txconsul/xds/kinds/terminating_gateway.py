@@ -58,6 +58,7 @@ class LinkedService(Record, frozen=True):
     service: ServiceSubsets
     peers: Sequence[PeerTrust] = ()
     destination: DestinationConfig | None = None
+    has_rate_limits: bool = False
 
 
 class TerminatingGateway(ConfigSnapshot, frozen=True):
@@ -101,6 +102,8 @@ def _add_service(
 ) -> Steps[dict[str, Message]]:
     """Add the resources for a service and its subsets, and return their filter chains by server name."""
     service, resolver = linked.service, linked.service.resolver
+    if linked.has_rate_limits:
+        out.missing(f"the RateLimits of {service.name} have no effect at a terminating gateway")
     peers = trusted_peers(roots.trust_domain, linked.peers)
     inbound = Inbound(
         protocol=linked.protocol,

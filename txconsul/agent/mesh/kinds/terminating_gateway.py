@@ -45,8 +45,7 @@ def _linked_service(queries: Queries, link: GatewayService) -> LinkedService | N
     if leaf is None or intentions is None or chain is None or resolver is None:
         return None
     service = service_subsets(queries, name, resolver, connect=False)
-    defaults = config_entry(queries, ServiceConfigEntry, name) if link.service_kind == "destination" else None
-    destination = None if defaults is None else defaults.destination
+    defaults = config_entry(queries, ServiceConfigEntry, name) or ServiceConfigEntry()
     return LinkedService(
         link=link,
         leaf=leaf,
@@ -54,5 +53,6 @@ def _linked_service(queries: Queries, link: GatewayService) -> LinkedService | N
         protocol=chain.protocol,
         service=service,
         peers=peers,
-        destination=destination,
+        destination=defaults.destination if link.service_kind == "destination" else None,
+        has_rate_limits=defaults.rate_limits is not None,
     )

@@ -1,0 +1,246 @@
+"""Rate limits and locality-aware routing in whole clusters, also with agents that do not know them."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import patch
+
+from tests.agent.cluster.test_proxies import SECRET
+from tests.agent.test_proxy_failures import ACL, PUBLIC, MeshTestCase
+from tests.xds.envoy import Envoy
+from tests.xds.snapshots import found
+from txconsul.agent.pools import tags
+from txconsul.testing import MemoryAgent
+from txconsul.xds.builders import endpoints
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
+
+LIMITED = {"Protocol": "http", "RateLimits": {"InstanceLevel": {"RequestsPerSecond": 5}}}
+NEAR = {"PrioritizeByLocality": {"Mode": "failover"}}
+ORDERED = {"Failover": {"*": {"Service": "other", "Policy": {"Mode": "order-by-locality"}}}}
+FEDERATED = {"ports": {"grpc": 8502}, "primary_datacenter": "dc1"}
+A, B, FAR = {"Region": "eu", "Zone": "a"}, {"Region": "eu", "Zone": "b"}, {"Region": "us", "Zone": "a"}
+
+
+def priorities(envoy: Envoy) -> list[list[int]]:
+    """The ports of the instances of the only upstream, by priority."""
+    (assignment,) = envoy.has[ENDPOINT].values()
+    return [found(group, "port_value") for group in assignment["endpoints"]]
+
+
+class LimitsTestCase(MeshTestCase):
+    """A cluster whose agents can be restarted."""
+
+    def restart(self, agent: MemoryAgent, *, older: bool = False) -> None:
+        """Start an agent again. @param older: as a release that announces no features."""
+        agent.kill()
+        features = {"FEATURES": (), "CLIENT_FEATURES": ()} if older else {"FEATURES": tags.FEATURES}
+        with patch.multiple(tags, **features):
+            agent.start()
+        self.cluster.advance(40)
+
+    def instance(self, port: int, locality: Any, node_locality: Any = None, name: str = "db", **more: Any) -> None:
+        """Register a sidecar in the catalog, on a node of its own."""
+        proxy = {"Kind": "connect-proxy", "Service": f"{name}-proxy", "Proxy": {"DestinationServiceName": name}}
+        node = {"Node": f"node{port}", "Address": "10.9.0.1", "Locality": node_locality, **more}
+        self.ask("PUT", "catalog/register", {**node, "Service": {**proxy, "Port": port, "Locality": locality}})
+
+    def web(self, id: str = "web", locality: Any = None) -> None:
+        """Register C{web} with the upstream C{db} at the client agent."""
+        sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 9000}]}}
+        service = {"Name": "web", "ID": id, "Port": 80, "Locality": locality}
+        self.ask("PUT", "agent/service/register", {**service, "Connect": {"SidecarService": sidecar}})
+
+
+class LocalityTests(LimitsTestCase):
+    """Where localities come from, and what a proxy gets."""
+
+    def test_inherited(self) -> None:
+        """Proxies and instances have the locality of their node, unless they have their own. Changes arrive."""
+        self.start(locality={"region": "eu", "zone": "a"})
+        self.write("proxy-defaults", "global", **NEAR)
+        for port, own, of_node in ((1, None, A), (2, B, A), (3, None, FAR), (4, None, None)):
+            self.instance(port, own, of_node)
+        self.web()
+        envoy, _ = self.connect()
+        self.assertEqual(priorities(envoy), [[1], [2], [3, 4]])
+        self.assertEqual(found(envoy.has[CLUSTER], "max_ejection_percent"), [100])
+        self.web(locality=FAR)
+        self.cluster.advance(2)
+        self.assertEqual(priorities(envoy), [[3], [1, 2, 4]])
+        self.instance(2, FAR, A)
+        self.instance(4, None, {"Region": "us"})
+        self.cluster.advance(2)
+        self.assertEqual(priorities(envoy), [[2, 3], [4], [1]])
+        self.write("service-resolver", "db", PrioritizeByLocality={"Mode": "none"})
+        self.cluster.advance(2)
+        self.assertEqual(priorities(envoy), [[1, 2, 3, 4]])
+
+    def test_withoutLocality(self) -> None:
+        """A proxy without a locality uses all instances, and the log says why."""
+        self.start()
+        self.write("service-resolver", "db", **NEAR)
+        self.instance(1, A)
+        self.instance(2, None)
+        self.web()
+        self.assertEqual(priorities(self.connect()[0]), [[1, 2]])
+        self.assertEqual(self.logged("neither the proxy nor its node has a locality"), 1)
+
+    def test_shared(self) -> None:
+        """The endpoints are encoded once for each zone, however many zones and proxies there are."""
+        self.start()
+        self.write("service-resolver", "db", **NEAR)
+        self.instance(1, A)
+        for number in range(12):
+            self.web(f"web{number}", {"Region": "eu", "Zone": "abcdef"[number % 6]})
+        envoys = [self.connect(f"web{number}-sidecar-proxy")[0] for number in range(12)]
+        with patch.object(endpoints, "priority_fields", wraps=endpoints.priority_fields) as encoded:
+            self.instance(2, B)
+            self.cluster.advance(5)
+        self.assertEqual(encoded.call_count, 6)
+        self.assertEqual([*map(priorities, envoys)], [[[1], [2]], [[2], [1]], *[[[1, 2]]] * 4] * 2)
+
+    def test_orderOfDatacenters(self) -> None:
+        """Datacenters are sorted by the regions of their instances. Their clusters keep their names."""
+        self.start(("dc1", "dc2", "dc3"), **FEDERATED, locality={"region": "eu"})
+        self.cluster.advance(30)
+        self.instance(2, FAR, Datacenter="dc2")
+        self.instance(3, B, Datacenter="dc3")
+        self.write("service-resolver", "db", Failover={"*": {"Datacenters": ["dc2", "dc3"]}})
+        self.web()
+        envoy, _ = self.connect()
+        for policy, expected in (
+            ({"Mode": "order-by-locality"}, "021"),
+            ({"Mode": "order-by-locality", "Regions": ["us"]}, "021"),
+            ({"Mode": "order-by-locality", "Regions": ["us", "eu"]}, "012"),
+            ({"Mode": "sequential", "Regions": ["eu"]}, "012"),
+        ):
+            self.write("proxy-defaults", "global", FailoverPolicy=policy)
+            self.cluster.advance(2)
+            (members,) = found(envoy.has[CLUSTER], "clusters")
+            self.assertEqual("".join(name.split("~")[1] for name in members), expected, policy)
+        self.assertEqual(self.logged("Regions of a failover policy have no effect"), 1)
+
+    def test_agentGetsLocality(self) -> None:
+        """An agent is restarted with a locality. The catalog gets it, and keeps it when the leader sees the agent."""
+        self.start()
+        client = self.cluster["client1"]
+        client.configuration["locality"] = {"region": "eu", "zone": "a"}
+        self.restart(client)
+        self.assertEqual(self.ask("GET", "catalog/node/client1").json()["Node"]["Locality"], A)
+        client.pause(60)
+        self.cluster.advance(80)
+        self.assertEqual(self.ask("GET", "catalog/node/client1").json()["Node"]["Locality"], A)
+
+    def test_olderServerIgnoresChange(self) -> None:
+        """While a server would ignore a new locality, all do, so that their states stay equal."""
+        self.start(("dc1", "dc2"), **FEDERATED)
+        self.instance(1, A, A)
+        self.restart(self.cluster["dc2-server1"], older=True)
+        self.instance(1, B, B)
+        node = self.ask("GET", "catalog/node/node1").json()
+        self.assertEqual(found(node, "Locality"), [A, A])
+
+
+class OlderAgentTests(LimitsTestCase):
+    """Agents that announce no features, like Consul's."""
+
+    def findings(self) -> list[str]:
+        """The causes that the doctor names."""
+        findings = self.ask("GET", "txconsul/diagnosis").json()["Findings"] or ()
+        return [one["Cause"] for one in findings if one["Problem"] == "ignored-mesh-setting"]
+
+    def test_refused(self) -> None:
+        """A server of another datacenter would ignore the settings. They can be kept and removed, but not added."""
+        self.start(("dc1", "dc2"), **FEDERATED)
+        self.write("service-defaults", "web", **LIMITED)
+        self.restart(self.cluster["dc2-server1"], older=True)
+        entries = [
+            ("RateLimits", {"Kind": "service-defaults", "Name": "db", **LIMITED}),
+            ("PrioritizeByLocality", {"Kind": "proxy-defaults", "Name": "global", **NEAR}),
+            ("PrioritizeByLocality", {"Kind": "service-resolver", "Name": "a", **NEAR}),
+            ("Failover.Policy", {"Kind": "service-resolver", "Name": "b", **ORDERED}),
+        ]
+        for setting, entry in entries:
+            text = self.ask("PUT", "config", entry, 500).text
+            self.assertRegex(text, f"{setting} can be set when .* older release: dc2-server1.dc2$")
+        self.write("service-defaults", "web", **LIMITED)
+        self.write("service-defaults", "web", Protocol="http")
+        self.restart(self.cluster["dc2-server1"])
+        for _, entry in entries:
+            self.ask("PUT", "config", entry)
+        self.cluster.advance(10)
+        copy = self.ask("GET", "config/service-defaults/db?dc=dc2").json()
+        self.assertEqual(copy["RateLimits"]["InstanceLevel"]["RequestsPerSecond"], 5)
+
+    def test_doctor(self) -> None:
+        """An older client agent is named only while one of its proxies is affected; an older server in any case."""
+        self.start(acl={**ACL, "tokens": {**ACL["tokens"], "default": SECRET}})
+        self.restart(self.cluster["client1"], older=True)
+        self.web()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.write("service-defaults", "db", **LIMITED)
+        self.write("service-resolver", "web", **NEAR)
+        self.cluster.advance(5)
+        self.assertEqual(self.findings(), [])
+        self.write("service-defaults", "web", **LIMITED)
+        self.write("service-splitter", "db", Splits=[{"Weight": 100, "Service": "web"}])
+        limits, locality = self.findings()
+        self.assertIn("rate limits, which the proxies of client1 do not get", limits)
+        self.assertIn("locality-aware routing, which the proxies of client1 do not get", locality)
+        self.restart(self.cluster["client1"])
+        self.assertEqual(self.findings(), [])
+        self.restart(self.cluster["server1"], older=True)
+        self.assertIn("the proxies of server1 do not get", self.findings()[0])
+
+
+class RateLimitTests(LimitsTestCase):
+    """Entries with C{RateLimits}."""
+
+    def test_invalid(self) -> None:
+        """Each error names the field."""
+        self.start()
+        route = {"PathPrefix": "/a", "RequestsPerSecond": 2}
+        for limits, error in (
+            ({"RequestsPerSecond": -1}, "InstanceLevel: RequestsPerSecond must be between 0 and 4294967295"),
+            ({"RequestsPerSecond": 1, "RequestsMaxBurst": 2**32}, "RequestsMaxBurst must be between"),
+            ({"RequestsMaxBurst": 1}, "RequestsMaxBurst needs RequestsPerSecond"),
+            ({"Routes": [route, {**route, "RequestsMaxBurst": 1}]}, "Routes[1]: RequestsMaxBurst must not be less"),
+            ({"Routes": [{"PathExact": "/a"}]}, "Routes[0]: RequestsPerSecond is required"),
+            ({"Routes": [{"RequestsPerSecond": 1}]}, "exactly one of PathExact"),
+            ({"Routes": [{**route, "PathExact": "/a"}]}, "exactly one of PathExact"),
+            ({"Routes": [{**route, "PathPrefix": "a"}]}, "PathPrefix must start with '/'"),
+            ({"Routes": [{"PathRegex": "/(?!a)", "RequestsPerSecond": 1}]}, "Routes[0].PathRegex is not valid in RE2"),
+            ({"Routes": [route] * 101}, "more than 100 Routes"),
+        ):
+            entry = {"Kind": "service-defaults", "Name": "web", "RateLimits": {"InstanceLevel": limits}}
+            self.assertIn(error, self.ask("PUT", "config", entry, 500).text)
+        entry = {"Kind": "service-defaults", "Name": "web", **LIMITED, "Protocol": "TCP"}
+        self.assertIn("RateLimits need the protocol http", self.ask("PUT", "config", entry, 500).text)
+
+    def test_gateways(self) -> None:
+        """The log names the limits of a gateway, and those of a service behind a terminating gateway."""
+        self.start()
+        for name in ("db", "terminating-gateway"):
+            self.write("service-defaults", name, **LIMITED)
+        self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": "db"}])
+        self.gateway("terminating-gateway")
+        self.connect("terminating-gateway")
+        self.assertEqual(self.logged("RateLimits have no effect at a gateway"), 1)
+        self.assertEqual(self.logged("the RateLimits of db have no effect"), 1)
+
+    def test_protocolOfProxyDefaults(self) -> None:
+        """While the service uses TCP by default, the log names the limits. With HTTP they follow the intentions."""
+        self.start()
+        routes = [{"PathRegex": "/a.*", "RequestsPerSecond": 2}]
+        self.write("service-defaults", "web", RateLimits={"InstanceLevel": {"Routes": routes}})
+        self.web()
+        envoy, _ = self.connect()
+        self.assertEqual(self.logged("RateLimits have no effect with the protocol tcp"), 1)
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.cluster.advance(2)
+        listener = envoy.has[LISTENER][PUBLIC]
+        names = [one["name"].rpartition(".")[2] for one in found(listener, "http_filters")[0]]
+        self.assertEqual(names[:2], ["rbac", "local_ratelimit"])
+        self.assertEqual(
+            found(listener, "token_bucket"), [{"max_tokens": 2, "tokens_per_fill": 2, "fill_interval": "1s"}]
+        )

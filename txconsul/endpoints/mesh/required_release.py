@@ -1,0 +1,41 @@
+"""
+The settings of config entries that only Consul Enterprise and txconsul have.
+
+Servers of Consul's Community Edition and of older releases would store them and ignore them, also in a secondary
+datacenter. So they are accepted only while every server of every datacenter announces that it knows them.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from txconsul.errors import NotYetUpgraded
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.serf.server_members import LIMITS_AND_LOCALITY
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+
+
+def require_upgraded_servers(entry: ConfigEntry, leader: LeaderContext) -> None:
+    """@raise NotYetUpgraded: a server would ignore a setting of this entry."""
+    setting = _enterprise_setting(entry)
+    if setting and (others := leader.servers_without(LIMITS_AND_LOCALITY)):
+        raise NotYetUpgraded(
+            f"{setting} can be set when all servers of all datacenters support it. "
+            f"These run Consul, or an older release: {', '.join(others)}"
+        )
+
+
+def _enterprise_setting(entry: ConfigEntry) -> str:
+    """The name of a setting that the Community Edition refuses; empty if there is none."""
+    if isinstance(entry, ServiceConfigEntry) and entry.rate_limits is not None:
+        return "RateLimits"
+    near = entry.prioritize_by_locality if isinstance(entry, ServiceResolverConfigEntry | ProxyConfigEntry) else None
+    if near is not None and near.mode:
+        return "PrioritizeByLocality"
+    rules = entry.failover or {} if isinstance(entry, ServiceResolverConfigEntry) else {}
+    return "Failover.Policy" if any(rule.policy and rule.policy.mode for rule in rules.values()) else ""
