@@ -62,6 +62,7 @@ nav:
           - docs/mesh/transparent-proxy.md
           - docs/mesh/locality.md
           - docs/mesh/limits.md
+          - docs/mesh/observability.md
           - docs/mesh/gateways.md
           - docs/mesh/api-gateway.md
           - docs/mesh/certificates.md

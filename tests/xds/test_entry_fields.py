@@ -24,19 +24,17 @@ ACTING = ("xds", "connect", "agent/mesh", "leader/mesh", "leader/peering", "stat
 #: What only describes an entry, or is written by the servers.
 DESCRIPTIVE = {
     *("create_index", "modify_index", "hash", "meta", "description"),
-    *("Condition.last_transition_time", "Condition.reason", "ExposePath.parsed_from_check"),
+    *("Condition.last_transition_time", "Condition.reason"),
 }
 #: Records and fields without an effect, with all that they contain, and how a user learns that.
 WITHOUT_EFFECT = {
-    "AccessLogsConfig": "the log names AccessLogs",
     "APIGatewayConfigEntry": "the stream of an API gateway is refused",
     "EnvoyExtension": "the log names EnvoyExtensions",
     "FileSystemCertificateConfigEntry": "the stream of an API gateway is refused",
     "GatewayTLSSDSConfig": "the log says that the port stays closed",
     "HTTPRouteConfigEntry": "the stream of an API gateway is refused",
     "InlineCertificateConfigEntry": "the stream of an API gateway is refused",
-    "IntentionJWTRequirement": "the log says that the intention denies everything",
-    "JWTProviderConfigEntry": "the log says that an intention with it denies everything",
+    "JWKSTLSCertificate.ca_certificate_provider_instance": "the log says that Envoy does not implement it",
     "SamenessGroupConfigEntry": "the entry is refused",
     "TransparentProxyMeshConfig": "the log names the Mode of a transparent proxy",
 }

@@ -13,6 +13,7 @@ from txconsul.connect.spiffe import ServiceID
 from txconsul.records.config_entry.intentions import (
     IntentionHTTPHeaderPermission,
     IntentionHTTPPermission,
+    IntentionJWTProvider,
     IntentionJWTRequirement,
     IntentionPermission,
 )
@@ -22,6 +23,9 @@ from txconsul.xds.envoy_protobuf import encode_message
 
 TRUST = "1.consul"
 NAMES = ("web", "we.b", "db")
+#: The usable JWT providers.
+ISSUERS = {"one": "same", "two": "same"}
+#: Headers, and as C{token} the provider that has verified one.
 Request = dict[str, str]
 
 
@@ -33,18 +37,22 @@ def lets_in(found: dict[str, Any], source: str, request: Request) -> bool:
     uri = str(ServiceID(TRUST, "dc2", source))
     matches = any(
         any(_permitted(one, request) for one in policy["permissions"])
-        and any(_is(one, uri) for one in policy["principals"])
+        and any(_is(one, uri, request) for one in policy["principals"])
         for policy in found["policies"].values()
     )
     return matches is (found["action"] == "ALLOW")
 
 
-def _is(principal: dict[str, Any], uri: str) -> bool:
+def _is(principal: dict[str, Any], uri: str, request: Request) -> bool:
     ((kind, value),) = principal.items()
     if kind == "and_ids":
-        return all(_is(one, uri) for one in value["ids"])
+        return all(_is(one, uri, request) for one in value["ids"])
+    if kind == "or_ids":
+        return any(_is(one, uri, request) for one in value["ids"])
+    if kind in ("any", "metadata"):
+        return _permitted(principal, request)
     if kind == "not_id":
-        return not _is(value, uri)
+        return not _is(value, uri, request)
     return _matches(value["principal_name"], uri)
 
 
@@ -52,6 +60,10 @@ def _permitted(permission: dict[str, Any], request: Request) -> bool:
     ((kind, value),) = permission.items()
     if kind == "and_rules":
         return all(_permitted(one, request) for one in value["rules"])
+    if kind == "or_rules":
+        return any(_permitted(one, request) for one in value["rules"])
+    if kind == "metadata":
+        return bool(value["path"][0]["key"] == f"jwt_payload_{request.get('token')}")
     if kind == "not_rule":
         return not _permitted(value, request)
     if kind == "url_path":
@@ -84,7 +96,7 @@ def is_allowed(intentions: list[Intention], source: str, request: Request | None
     """
     for one in intentions:
         if one.source_name in (source, ANY):
-            if one.jwt is not None or (one.permissions and request is None):
+            if _lacks_token(one.jwt, request) or (one.permissions and request is None):
                 return False
             if not one.permissions:
                 return one.action == "allow"
@@ -92,9 +104,14 @@ def is_allowed(intentions: list[Intention], source: str, request: Request | None
             for permission in one.permissions:
                 assert permission is not None
                 if permission.http is None or _is_meant(permission.http, request):
-                    return permission.action == "allow"
+                    return permission.action == "allow" and not _lacks_token(permission.jwt, request)
             return default
     return default
+
+
+def _lacks_token(jwt: IntentionJWTRequirement | None, request: Request | None) -> bool:
+    names = [provider.name for provider in (jwt and jwt.providers) or () if provider]
+    return bool(names) and (request or {}).get("token") not in ISSUERS.keys() & names
 
 
 def _is_meant(http: IntentionHTTPPermission, request: Request) -> bool:
@@ -115,18 +132,21 @@ HTTP = st.builds(
         (None, *((IntentionHTTPHeaderPermission(name="x", present=True, invert=no),) for no in (False, True)))
     ),
 ) | st.builds(IntentionHTTPPermission, path_prefix=st.sampled_from(("/a", "/ab")))
-PERMISSIONS = st.lists(st.builds(IntentionPermission, action=ACTIONS, http=st.none() | HTTP), min_size=1, max_size=3)
+PROVIDERS = st.lists(st.builds(IntentionJWTProvider, name=st.sampled_from((*ISSUERS, "unknown"))), max_size=2)
+JWT = st.none() | st.builds(IntentionJWTRequirement, providers=PROVIDERS.map(tuple))
+PERMISSIONS = st.lists(
+    st.builds(IntentionPermission, action=ACTIONS, http=st.none() | HTTP, jwt=JWT), min_size=1, max_size=3
+)
 INTENTIONS = st.lists(
-    st.builds(Intention, source_name=st.sampled_from((*NAMES, ANY)), action=ACTIONS)
-    | st.builds(Intention, source_name=st.sampled_from((*NAMES, ANY)), permissions=PERMISSIONS.map(tuple))
-    | st.builds(Intention, source_name=st.just("web"), action=ACTIONS, jwt=st.just(IntentionJWTRequirement())),
+    st.builds(Intention, source_name=st.sampled_from((*NAMES, ANY)), action=ACTIONS, jwt=JWT)
+    | st.builds(Intention, source_name=st.sampled_from((*NAMES, ANY)), permissions=PERMISSIONS.map(tuple), jwt=JWT),
     max_size=4,
 )
 REQUESTS = [
     {":path": path, ":method": method} | more
     for path in ("/", "/a", "/abc")
     for method in ("GET", "PUT", "POST")
-    for more in ({}, {"x": "1"})
+    for more in ({}, {"x": "1"}, {"token": "one"}, {"x": "1", "token": "two"})
 ]
 
 
@@ -136,7 +156,7 @@ class RulesTests(SynchronousTestCase):
     @given(INTENTIONS, st.booleans())
     def test_requests(self, intentions: list[Intention], default: bool) -> None:
         """Compare requests."""
-        found = rbac_rules(intentions, TRUST, default_allow=default, is_http=True)
+        found = rbac_rules(intentions, TRUST, default_allow=default, is_http=True, issuers=ISSUERS)
         encode_message("HttpRBAC", rules=found)
         for source in (*NAMES, "other"):
             for request in REQUESTS:

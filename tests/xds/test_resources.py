@@ -6,6 +6,7 @@ from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.test_discovery_chain import ENTRIES, HERE, HTTP, compiled
@@ -18,7 +19,6 @@ from txconsul.records.catalog.services import (
     PeeringServiceMeta,
     ServiceAddress,
     ServiceConnect,
-    Upstream,
     Weights,
 )
 from txconsul.records.config_entry.mesh import (
@@ -329,13 +329,32 @@ class ResourcesTests(SynchronousTestCase):
             ],
         )
 
-    def test_notSupported(self) -> None:
-        """Features without an effect are reported."""
-        query = Upstream(destination_type="prepared_query", destination_name="q")
+    def test_checksWithoutAgent(self) -> None:
+        """A proxy that is only in the catalog has no checks to expose."""
         self.assertEqual(
-            configuration(known(upstreams=(query,))).missing,
-            ["upstream q: prepared_query is not supported"],
+            configuration(known(expose=ExposeConfig(checks=True))).missing,
+            ["Expose.Checks has no effect, because no agent runs this proxy's checks"],
         )
+
+
+class ExposedCheckTests(SynchronousTestCase):
+    """The listeners for checks."""
+
+    def test_sources(self) -> None:
+        """Only the agent's machine may connect, with addresses of the listener's family."""
+        path = ExposePath(path="/health", listener_port=21500, local_path_port=8080, parsed_from_check=True)
+        for host, agent, expected in (
+            ("", "10.0.0.1", [("127.0.0.0", 8), ("10.0.0.1", 32)]),
+            ("10.0.0.1", "10.0.0.1", [("127.0.0.0", 8), ("10.0.0.1", 32)]),
+            ("10.1.0.1", "127.0.0.1", [("127.0.0.0", 8), ("10.1.0.1", 32)]),
+            ("fd00::2", "10.0.0.1", [("::1", 128), ("fd00::2", 128)]),
+        ):
+            sidecar = known(address=host)
+            sidecar = replace(sidecar, proxy=replace(sidecar.proxy, check_paths=(path,), agent_address=agent))
+            listener = generated(sidecar)[LISTENER][f"exposed_path_health:{host or '0.0.0.0'}:21500"]
+            (chain,) = listener["filter_chains"]
+            ranges = chain["filter_chain_match"]["source_prefix_ranges"]
+            self.assertEqual([(one["address_prefix"], one["prefix_len"]) for one in ranges], expected)
 
 
 class PeerTargetTests(SynchronousTestCase):

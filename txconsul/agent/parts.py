@@ -536,6 +536,8 @@ class AgentParts(MultiService, ABC):
                 policy == "allow",
                 self._clock,
                 self.context.authorizer,
+                self._registrations.exposed_checks,
+                configuration.advertise_address,
                 configuration.domain.removesuffix(".").lower(),
                 alt_domain=configuration.alt_domain.removesuffix(".").lower(),
                 is_server=configuration.server,

@@ -10,6 +10,7 @@ Source: the validation rules in Envoy's API reference, and its documentation of 
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Iterator
 
@@ -19,6 +20,7 @@ from txconsul.connect.key_pair_validation import public_key_problem
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
+from txconsul.records.catalog.services import AccessLogsConfig
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, HTTPRouteRule, HTTPService
 from txconsul.records.config_entry.balancing import HashPolicy
 from txconsul.records.config_entry.base import ConfigEntry
@@ -63,6 +65,10 @@ _VARIABLE = re.compile(
     r"|FILTER|GRPC|HOSTNAME|LISTENER|LOCAL|METADATA|PACKETS|PATH|PER_REQUEST|PROTOCOL|QUERY|REQ|RESP|ROUNDTRIP|ROUTE"
     r"|SPAN|START_TIME|STREAM|TLS|TRACE|TRAILER|TYPED|UNIQUE|UPSTREAM|VIRTUAL)[A-Z0-9_]*(?:\([^)]*\))?(?::[0-9]+)?%"
 )
+#: The same in an access log, with any name: a listener whose log Envoy rejects is sent again without it.
+_LOG_VARIABLE = re.compile(r"%%|%[A-Z0-9_]+(?:\(.*?\))?(?::[0-9]+)?%")
+_LOG_FORMAT_BYTES_MAX = 16_384
+_LOG_FORMAT_DEPTH_MAX = 16
 
 
 def validate_entry(entry: ConfigEntry) -> Iterator[None]:
@@ -123,6 +129,8 @@ def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator
         yield _prefix("ExternalSNI ", _name_problem(entry.external_sni, _SERVER_NAME_BYTES_MAX))
         for at, route in enumerate((entry.rate_limits or RateLimits()).instance_level.routes or ()):
             yield _prefix(f"RateLimits.InstanceLevel.Routes[{at}].", limited_path_problem(route))
+    else:
+        yield _prefix("AccessLogs.", access_logs_problem(entry.access_logs))
     for at, path in enumerate(entry.expose.paths or ()):
         yield _prefix(f"Expose.Paths[{at}].ListenerPort ", _port_problem(path.listener_port))
         yield _prefix(f"Expose.Paths[{at}].LocalPathPort ", _port_problem(path.local_path_port))
@@ -184,6 +192,43 @@ def certificate_problem(entry: InlineCertificateConfigEntry | FileSystemCertific
         if problem := _string_problem(value) if value else "is empty":
             return f"{name} {problem}"
     return public_key_problem(entry.certificate) if isinstance(entry, InlineCertificateConfigEntry) else ""
+
+
+# ---- access logs ----
+
+
+def access_logs_problem(logs: AccessLogsConfig) -> str:
+    """The problem with the format of access logs."""
+    name, text = ("JSONFormat", logs.json_format) if logs.json_format else ("TextFormat", logs.text_format)
+    problem = _string_problem(text) or _length_problem(text, _LOG_FORMAT_BYTES_MAX)
+    return _prefix(f"{name} ", problem or (_json_format_problem if logs.json_format else _text_format_problem)(text))
+
+
+def _json_format_problem(text: str) -> str:
+    try:
+        values = [json.loads(text)]
+    except (RecursionError, ValueError):
+        return "is not valid JSON"
+    if not isinstance(values[0], dict):
+        return "is no JSON object"
+    for _ in range(_LOG_FORMAT_DEPTH_MAX):
+        if problem := _first_problem(_text_format_problem(value) for value in values if isinstance(value, str)):
+            return problem
+        lists = [
+            value.values() if isinstance(value, dict) else value for value in values if type(value) in (dict, list)
+        ]
+        values = [value for items in lists for value in items]
+    return f"has more than {_LOG_FORMAT_DEPTH_MAX} levels" if values else ""
+
+
+def _text_format_problem(text: str) -> str:
+    at = 0
+    while (at := text.find("%", at)) >= 0:
+        variable = _LOG_VARIABLE.match(text, at)
+        if variable is None:
+            return "has a % that is not part of a variable of Envoy; write %% for the sign"
+        at = variable.end()
+    return _string_problem(text)
 
 
 # ---- matching requests ----

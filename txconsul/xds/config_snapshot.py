@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from txconsul.records.base import Record
-from txconsul.records.catalog.services import NodeService
+from txconsul.records.catalog.services import ExposePath, NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.rate_limits import InstanceLevelRateLimits
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
+from txconsul.xds.access_logs import usable_access_logs
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import ProxySettings, proxy_settings
 from txconsul.xds.proxy_options import ProxyOptions
@@ -19,6 +20,8 @@ class Proxy(Record, frozen=True):
     @ivar service: its registration, merged with config entries.
     @ivar lacks_defaults: whether these entries are unknown. They may restrict access.
     @ivar rate_limits: those of its C{service-defaults}.
+    @ivar check_paths: the checks that its agent sends through it; None if it is only in the catalog.
+    @ivar agent_address: the address that this agent advertises.
     """
 
     service: NodeService
@@ -27,6 +30,8 @@ class Proxy(Record, frozen=True):
     roots: IndexedCARoots
     options: ProxyOptions
     rate_limits: InstanceLevelRateLimits = InstanceLevelRateLimits()
+    check_paths: tuple[ExposePath, ...] | None = None
+    agent_address: str = ""
 
 
 def make_proxy(
@@ -46,6 +51,7 @@ def make_proxy(
         mesh=mesh,
         fetch_timeout=settings.fetch_timeout,
         max_request_headers_kb=settings.max_request_headers_kb,
+        access_logs=usable_access_logs(service.proxy.access_logs)[0],
     )
     return Proxy(service=service, lacks_defaults=lacks_defaults, settings=settings, roots=roots, options=options)
 
@@ -63,9 +69,7 @@ class ConfigSnapshot(Record, frozen=True):
         """Add the resources, and name the settings that have no effect."""
         proxy = self.proxy.service.proxy
         features = {
-            "Expose.Checks": proxy.expose.checks,
             "EnvoyExtensions": bool(proxy.envoy_extensions),
-            "AccessLogs": proxy.access_logs.enabled,
         }
         for name in [name for name, is_used in features.items() if is_used]:
             out.missing(f"{name} is not supported")
@@ -75,4 +79,8 @@ class ConfigSnapshot(Record, frozen=True):
             out.missing(f"Config.{name} is not supported")
         for problem in self.proxy.settings.problems:
             out.problem(f"Config.{problem}")
+        if problem := usable_access_logs(proxy.access_logs)[1]:
+            out.problem(problem)
+        if proxy.expose.checks and self.proxy.check_paths is None:
+            out.missing("Expose.Checks has no effect, because no agent runs this proxy's checks")
         yield from self.build(out)

@@ -12,6 +12,8 @@ invalid one is alone. That one is sent again with the next configuration, or whe
 Listeners that apply intentions must never be out of date. Their changes, and the routes that these need, do not wait
 for clusters. If Envoy rejects one, it would keep the earlier version, so the listener is removed.
 
+A rejected listener with access logs is first sent without them, since their file or format may be the cause.
+
 Source: Envoy's "xDS REST and gRPC protocol", incremental xDS.
 """
 
@@ -23,6 +25,7 @@ from typing import Any
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.protobuf import declare_messages, parse_message
 from txconsul.errors import BadRequest
+from txconsul.xds.access_logs import without_access_logs
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message
 from txconsul.xds.resource import Resource, Resources
 
@@ -126,6 +129,8 @@ class Deltas:
         self._kinds: dict[str, _Kind] = {}
         self._there: dict[str, Mapping[str, Resource]] = {}
         self._nonce = 0
+        #: Listeners without access logs, by the versions that Envoy has rejected.
+        self._replacements: dict[str, Resource] = {}
 
     def change(self, resources: Resources) -> bool:
         """
@@ -133,6 +138,15 @@ class Deltas:
 
         @return: whether they differ from the previous ones.
         """
+        if self._replacements:
+            listeners, earlier = resources.get(LISTENER, {}), self._replacements
+            self._replacements = {
+                one.version: earlier[one.version] for one in listeners.values() if one.version in earlier
+            }
+            resources = {
+                **resources,
+                LISTENER: {name: earlier.get(one.version, one) for name, one in listeners.items()},
+            }
         changed = {url for url in _ORDER if resources.get(url) != self._there.get(url)}
         self._there = dict(resources)
         for url, kind in self._kinds.items():
@@ -163,6 +177,7 @@ class Deltas:
                 subscriptions = [_ALL]
             kind = self._kinds[url] = _Kind(set() if _ALL in subscriptions else set(had), had)
         is_refusal = request.HasField("error_detail")
+        replaced = len(self._replacements)
         if kind.pending and request.response_nonce == kind.pending:
             kind.pending = ""
             if is_refusal:
@@ -173,7 +188,10 @@ class Deltas:
         kind.subscribe(subscriptions)
         if len(kind.names) + len(kind.known) > 2 * NAMES_MAX:
             raise BadRequest(f"more than {NAMES_MAX} resources")
-        return str(request.error_detail.message) or "no reason given" if is_refusal else ""
+        reason = str(request.error_detail.message) or "no reason given" if is_refusal else ""
+        if len(self._replacements) > replaced:
+            return f"{reason.rstrip()}; the listener is sent again without access logs"
+        return reason
 
     def _on_rejection(self, url: str, kind: _Kind) -> None:
         """Envoy rejected the latest response."""
@@ -188,10 +206,22 @@ class Deltas:
             present = self._there.get(url, {}).get(name)
             if present is not None and version not in (None, present.version):
                 continue  # it has changed meanwhile
-            if present is not None and present.authorizes:
+            if present is not None and url == LISTENER and self._replace_listener(present):
+                kind.retries.append([name])
+            elif present is not None and present.authorizes:
                 self._there[url] = {other: kept for other, kept in self._there[url].items() if other != name}
             else:
                 kind.refused.add(name)
+
+    def _replace_listener(self, rejected: Resource) -> bool:
+        """Use a listener without its access logs, until it changes. Return False if it has none."""
+        replacement = without_access_logs(rejected)
+        if replacement is None:  # if this was a replacement, the logs were not the cause
+            self._replacements = {version: one for version, one in self._replacements.items() if one is not rejected}
+            return False
+        self._replacements[rejected.version] = replacement
+        self._there[LISTENER] = {**self._there[LISTENER], rejected.name: replacement}
+        return True
 
     def next(self) -> bytes | None:
         """The next C{DeltaDiscoveryResponse}; None if Envoy is up to date, or has to respond first."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from copy import deepcopy
 from functools import partial
 from struct import pack
@@ -47,7 +47,7 @@ INTEGERS = {
 }
 _URL_PREFIX = "type.googleapis.com/"
 #: Protobuf's wire types.
-_VARINT, _FIXED64, _DELIMITED = 0, 1, 2
+_VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5
 _SHORT_VARINTS = [bytes([number]) for number in range(0x80)]
 
 
@@ -220,6 +220,28 @@ def _writer(number: int, kind: str) -> _Writer:
 def delimited(number: int, data: bytes) -> bytes:
     """A field with an encoded message. Protobuf reads concatenated fields as one message."""
     return _varint(number << 3 | _DELIMITED) + _varint(len(data)) + data
+
+
+def split_fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
+    """For each field of a valid encoded message: its number, its content (empty for a varint), and all its bytes."""
+    end = 0
+    while end < len(message):
+        start = end
+        tag, at = _read_varint(message, start)
+        if tag & 7 in (_VARINT, _DELIMITED):
+            number, at = _read_varint(message, at)
+            end = at + number if tag & 7 == _DELIMITED else at
+        else:
+            end = at + (4 if tag & 7 == _FIXED32 else 8)
+        yield tag >> 3, message[at:end], message[start:end]
+
+
+def _read_varint(data: bytes, at: int) -> tuple[int, int]:
+    """Return the number, and the position after it."""
+    number = shift = 0
+    while data[at] >= 0x80:
+        number, shift, at = number | (data[at] & 0x7F) << shift, shift + 7, at + 1
+    return number | data[at] << shift, at + 1
 
 
 def _varint(number: int) -> bytes:

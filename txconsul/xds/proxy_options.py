@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from txconsul.records.base import Record
+from txconsul.records.catalog.services import AccessLogsConfig
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 
 
@@ -14,6 +15,7 @@ class ProxyOptions(Record, frozen=True):
     @ivar default_allow: the decision if no intention matches.
     @ivar fetch_timeout: how long Envoy waits for endpoints and routes, in ns; 0 for no limit, None for its default.
     @ivar max_request_headers_kb: None for Envoy's default.
+    @ivar access_logs: None if there are none.
     """
 
     trust_domain: str
@@ -22,3 +24,4 @@ class ProxyOptions(Record, frozen=True):
     mesh: MeshConfigEntry
     fetch_timeout: int | None
     max_request_headers_kb: int | None
+    access_logs: AccessLogsConfig | None = None

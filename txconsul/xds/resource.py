@@ -6,7 +6,17 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, NAMES, Message, Prebuilt, delimited, encode, encode_message
+from txconsul.xds.envoy_protobuf import (
+    CLUSTER,
+    LISTENER,
+    NAMES,
+    Message,
+    Prebuilt,
+    delimited,
+    encode,
+    encode_message,
+    split_fields,
+)
 
 #: The number of the field C{resources} of C{DeltaDiscoveryResponse}.
 _RESOURCES_FIELD = 2
@@ -38,11 +48,22 @@ def encode_resource(type_url: str, message: Message, *, authorizes: bool = False
     """Encode a resource. Raises as L{encode} does."""
     name = message["name"] if "name" in message else message["cluster_name"]
     content = encode(NAMES[type_url], message)
+    return wrap_resource(type_url, name, content, (*_needs(type_url, message),), authorizes=authorizes)
+
+
+def wrap_resource(type_url: str, name: str, content: bytes, needs: tuple[str, ...], *, authorizes: bool) -> Resource:
+    """Make a resource of an encoded message."""
     version = hashlib.blake2b(content, digest_size=8).hexdigest()
     data = encode_message("Resource", version=version, resource=Prebuilt({"@type": type_url}, content), name=name)
-    return Resource(
-        type_url, name, version, delimited(_RESOURCES_FIELD, data), (*_needs(type_url, message),), authorizes
-    )
+    return Resource(type_url, name, version, delimited(_RESOURCES_FIELD, data), needs, authorizes)
+
+
+def resource_content(resource: Resource) -> bytes:
+    """The encoded message in a resource."""
+    data = resource.data
+    for wanted in (_RESOURCES_FIELD, 2, 2):  # then Resource.resource, and Any.value
+        data = next(value for number, value, _ in split_fields(data) if number == wanted)
+    return data
 
 
 def _needs(type_url: str, message: Message) -> Iterator[str]:

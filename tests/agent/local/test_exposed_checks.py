@@ -112,6 +112,21 @@ class RegistrationTests(SynchronousTestCase):
         self.own.deregister_service("web-proxy")
         self.assertEqual(self.gone_to(), (["tcp:host=127.0.0.1:port=80"], 0))
 
+    def test_paths(self) -> None:
+        """The proxy learns of each change of its listeners. A check with TLS cannot use one, and stays direct."""
+        self.proxy(expose=ExposeConfig(checks=True))
+        self.own.deregister_check(*self.own.checks())
+        exposed, seen = self.own.exposed_checks, []
+        cancel = exposed.watch(
+            "web-proxy", lambda: seen.append([(one.path, one.local_path_port) for one in exposed.paths("web-proxy")])
+        )
+        for url in ("http://web?deep", "http://web?deep", "https://web/", "http://web:81/a b"):
+            self.own.register_check(CheckDefinition(name="more", service_id="web", http=url, interval=SECOND), "")
+        self.assertEqual(seen, [[("/", 80)], [], [("/a%20b", 81)]])
+        cancel()
+        self.proxy()
+        self.assertEqual((exposed.paths("web-proxy"), len(seen)), ((), 3))
+
     def test_checkLater(self) -> None:
         """A check that is registered after the proxy goes through it; a user's own value for the target is ignored."""
         self.proxy(expose=ExposeConfig(checks=True))

@@ -9,13 +9,16 @@ Source: Consul's documentation of C{expose.checks} in proxy registrations, and o
 
 from __future__ import annotations
 
-from urllib.parse import urlsplit, urlunsplit
+from collections.abc import Callable
+from urllib.parse import quote, urlsplit, urlunsplit
 
 import msgspec
 
 from txconsul.errors import InvalidRequest
-from txconsul.records.catalog.services import CheckType, NodeService
+from txconsul.records.catalog.services import CheckType, ExposePath, NodeService
 from txconsul.records.health import HealthCheck
+
+_GRPC_PATH = "/grpc.health.v1.Health/Check"
 
 
 def _bracket_ipv6(address: str) -> str:
@@ -50,6 +53,22 @@ def through_grpc(target: str, address: str, port: int) -> str:
     return f"{_bracket_ipv6(address)}:{port}{slash}{service}"
 
 
+def _checked_path(definition: CheckType) -> ExposePath | None:
+    """What a check requests; None if it cannot go through a listener, which has only HTTP and gRPC without TLS."""
+    if definition.interval <= 0 or not (definition.http or (definition.grpc and not definition.grpc_use_tls)):
+        return None
+    try:
+        url = urlsplit(definition.http or f"http://{definition.grpc}")
+        port = url.port or 80
+        path = quote(url.path or "/", safe="/%:@!$&'()*+,;=[]") if definition.http else _GRPC_PATH
+    except ValueError:
+        return None
+    if url.scheme != "http" or not url.netloc:
+        return None
+    protocol = "http" if definition.http else "http2"
+    return ExposePath(path=path, local_path_port=port, protocol=protocol, parsed_from_check=True)
+
+
 def destination_of(proxy: NodeService) -> tuple[str, str]:
     """Return the ID and the name of the service behind a proxy."""
     return proxy.proxy.destination_service_id, proxy.proxy.destination_service_name
@@ -69,6 +88,30 @@ class ExposedChecks:
         self._proxies: dict[tuple[str, str], tuple[str, str]] = {}
         #: The assigned ports, by the id of the check.
         self._ports: dict[str, int] = {}
+        #: The id of the proxy of each of these checks; and the listeners of each proxy, by the id of the check.
+        self._proxy_ids: dict[str, str] = {}
+        self._paths: dict[str, dict[str, ExposePath]] = {}
+        self._watchers: dict[str, list[Callable[[], object]]] = {}
+
+    def paths(self, proxy_id: str) -> tuple[ExposePath, ...]:
+        """Return the listeners that a proxy needs for checks."""
+        return tuple(self._paths.get(proxy_id, {}).values())
+
+    def watch(self, proxy_id: str, changed: Callable[[], object]) -> Callable[[], None]:
+        """
+        Call back at each change of L{paths}.
+
+        @return: a function that cancels the watch.
+        """
+        watchers = self._watchers.setdefault(proxy_id, [])
+        watchers.append(changed)
+
+        def cancel() -> None:
+            watchers.remove(changed)
+            if not watchers:
+                del self._watchers[proxy_id]
+
+        return cancel
 
     def put(self, proxy: NodeService) -> bool:
         """
@@ -98,6 +141,7 @@ class ExposedChecks:
     def forget(self, check_id: str) -> None:
         """Release the port of a removed check."""
         self._ports.pop(check_id, None)
+        self._remove_path(check_id)
 
     def route(self, check: HealthCheck, definition: CheckType) -> tuple[CheckType, int]:
         """
@@ -107,15 +151,34 @@ class ExposedChecks:
         """
         http, grpc, port = "", "", 0
         proxy = self._proxies.get((check.service_id, check.service_name))
-        if proxy is not None and (definition.http or definition.grpc) and definition.interval > 0:
-            port = self._assign_port(check.check_id)
+        if proxy is not None and (path := _checked_path(definition)):
+            port, address = self._assign_port(check.check_id), proxy[1] or "127.0.0.1"
+            self._put_path(check.check_id, proxy[0], msgspec.structs.replace(path, listener_port=port))
             if definition.http:
-                http = through_http(definition.http, proxy[1], port)
+                http = through_http(definition.http, address, port)
             else:
-                grpc = through_grpc(definition.grpc, proxy[1], port)
+                grpc = through_grpc(definition.grpc, address, port)
         else:
             self.forget(check.check_id)
         return msgspec.structs.replace(definition, proxy_http=http, proxy_grpc=grpc), port
+
+    def _put_path(self, check_id: str, proxy_id: str, path: ExposePath) -> None:
+        if self._paths.get(proxy_id, {}).get(check_id) != path:
+            self._remove_path(check_id)
+            self._proxy_ids[check_id] = proxy_id
+            self._paths.setdefault(proxy_id, {})[check_id] = path
+            self._notify(proxy_id)
+
+    def _remove_path(self, check_id: str) -> None:
+        if (proxy_id := self._proxy_ids.pop(check_id, None)) is not None:
+            del self._paths[proxy_id][check_id]
+            if not self._paths[proxy_id]:
+                del self._paths[proxy_id]
+            self._notify(proxy_id)
+
+    def _notify(self, proxy_id: str) -> None:
+        for changed in [*self._watchers.get(proxy_id, ())]:
+            changed()
 
     def _assign_port(self, check_id: str) -> int:
         if check_id not in self._ports:

@@ -122,7 +122,7 @@ class Registrations(PeriodicService):
         self._wall = wall
         self._sidecar_ports = sidecar_ports
         self._deregister_sidecars_after = deregister_sidecars_after
-        self._exposure = ExposedChecks(*exposed_ports)
+        self.exposed_checks = ExposedChecks(*exposed_ports)
         self._services: dict[str, _Service] = {}
         self._checks: dict[str, _Check] = {}
         #: During a registration, what it has replaced so far.
@@ -456,9 +456,13 @@ class Registrations(PeriodicService):
             return
         before = self._local.service(service.id)
         self._local.add_service(service, registered.token, registered.configured)
-        if before is not None and destination_of(before) != destination_of(service) and self._exposure.drop(before):
+        if (
+            before is not None
+            and destination_of(before) != destination_of(service)
+            and self.exposed_checks.drop(before)
+        ):
             self._update_checks_of(before.proxy.destination_service_id)
-        if self._exposure.put(service):
+        if self.exposed_checks.put(service):
             self._update_checks_of(service.proxy.destination_service_id)
 
     def _update_checks_of(self, service_id: str) -> None:
@@ -498,7 +502,7 @@ class Registrations(PeriodicService):
         self._local.remove_service(id)
         if not registered.configured:
             self._files.forget_service(id)
-        if self._exposure.drop(service):
+        if self.exposed_checks.drop(service):
             self._update_checks_of(service.proxy.destination_service_id)
 
     # ---- checks ----
@@ -583,7 +587,7 @@ class Registrations(PeriodicService):
             self._running.stop(id)
             self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
             return check
-        routed, port = self._exposure.route(check, definition)
+        routed, port = self.exposed_checks.route(check, definition)
         check = msgspec.structs.replace(check, exposed_port=port)
         ttl, left = definition.ttl / SECOND, None
         if ttl > 0 and self._loading:
@@ -625,7 +629,7 @@ class Registrations(PeriodicService):
             self._replaced.checks.setdefault(
                 id, msgspec.structs.replace(registered, check=self._local.checks[id].check)
             )
-        self._exposure.forget(id)
+        self.exposed_checks.forget(id)
         self._running.stop(id)
         self._local.remove_check(id)
         if not registered.configured:

@@ -7,9 +7,9 @@ from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.queries import Queries
-from txconsul.door.agent_context import LocalServices
-from txconsul.records.catalog.services import Locality, NodeService
+from txconsul.records.catalog.services import ExposePath, Locality, NodeService
 
 
 class Registration(NamedTuple):
@@ -18,11 +18,13 @@ class Registration(NamedTuple):
 
     @ivar needs_defaults: whether C{proxy-defaults} and C{service-defaults} apply to it. They are not in C{service}.
     @ivar node_locality: applies if C{service} has none.
+    @ivar check_paths: the checks that its agent sends through it; None if it is only in the catalog.
     """
 
     service: NodeService
     needs_defaults: bool
     node_locality: Locality | None = None
+    check_paths: tuple[ExposePath, ...] | None = None
 
 
 class RegistrationSource(Protocol):
@@ -46,11 +48,12 @@ class LocalRegistration:
 
     missing = "its proxy is not registered at this agent"
 
-    def __init__(self, local: LocalServices, id: str, changed: Callable[[], object]) -> None:
-        """@param changed: called at each change of the service."""
-        self._local = local
+    def __init__(self, sources: ProxySources, id: str, changed: Callable[[], object]) -> None:
+        """@param changed: called at each change of the service, and of the checks that it exposes."""
+        self._local = sources.local
+        self._checks = sources.exposed_checks
         self._id = id
-        self._unwatch = local.watch(id, changed)
+        self._cancellers = [self._local.watch(id, changed), self._checks.watch(id, changed)]
 
     def get(self, queries: Queries) -> Registration | None:
         """See L{RegistrationSource}."""
@@ -59,8 +62,14 @@ class LocalRegistration:
             return None
         unmerged = self._local.unmerged_service(self._id)
         service = registered if unmerged is None else replace(registered, proxy=unmerged.proxy)
-        return Registration(service, needs_defaults=unmerged is not None, node_locality=queries.sources.locality)
+        return Registration(
+            service,
+            needs_defaults=unmerged is not None,
+            node_locality=queries.sources.locality,
+            check_paths=self._checks.paths(self._id),
+        )
 
     def stop(self) -> None:
         """See L{RegistrationSource}."""
-        self._unwatch()
+        while self._cancellers:
+            self._cancellers.pop()()

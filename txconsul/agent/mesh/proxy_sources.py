@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.agent.local.exposed_checks import ExposedChecks
 from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
 from txconsul.interfaces import ICaller
@@ -20,6 +21,7 @@ class ProxySources(NamedTuple):
     @ivar door: handles the queries, with a cache.
     @ivar authorizer: returns the permissions of a token; see L{txconsul.door.authorizer.TokenResolver}.
     @ivar default_allow: whether services may connect to each other if no intention applies.
+    @ivar address: the one that the agent advertises.
     @ivar domain: the end of the names of servers and ingress gateways; C{alt_domain}: a second one, or empty.
     @ivar locality: that of this agent.
     """
@@ -31,6 +33,8 @@ class ProxySources(NamedTuple):
     default_allow: bool
     clock: IReactorTime
     authorizer: Callable[[str], Authorizer]
+    exposed_checks: ExposedChecks
+    address: str
     domain: str = "consul"
     alt_domain: str = ""
     is_server: bool = False

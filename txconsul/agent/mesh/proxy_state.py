@@ -83,7 +83,9 @@ def _proxy(queries: Queries, registration: Registration, defaults: ServiceConfig
         service = replace(service, proxy=merge_proxy(service.proxy, defaults))
     lacks_defaults = registration.needs_defaults and defaults is None
     proxy = make_proxy(service, roots, mesh, queries.datacenter, queries.sources.default_allow, lacks_defaults)
-    return proxy if defaults is None else replace(proxy, rate_limits=defaults.rate_limits.instance_level)
+    if defaults is not None:
+        proxy = replace(proxy, rate_limits=defaults.rate_limits.instance_level)
+    return replace(proxy, check_paths=registration.check_paths, agent_address=queries.sources.address)
 
 
 def service_name_of(proxy: NodeService) -> str:

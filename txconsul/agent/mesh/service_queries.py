@@ -15,6 +15,7 @@ from txconsul.endpoints.mesh.intentions import match as match_intentions
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryQuery
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.mesh.certificate_requests import IssuedCert
@@ -22,6 +23,8 @@ from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention, IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
 from txconsul.records.query import QueryOptions
 from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.jwt_providers import JWTProviders
+from txconsul.xds.builders.jwt_requirements import provider_names
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 
 Entry = TypeVar("Entry", bound=ConfigEntry)
@@ -59,6 +62,11 @@ def config_entry(queries: Queries, type_: type[Entry], name: str, *, required: b
         return replace(response, value=response.value or type_())
 
     return queries.result(f"the {type_.KIND} entry {name}", query, required=required)
+
+
+def jwt_providers(queries: Queries, intentions: Sequence[Intention] | None) -> JWTProviders:
+    """The providers that intentions name. An unknown one accepts no token, and holds back nothing else."""
+    return {name: config_entry(queries, JWTProviderConfigEntry, name) for name in provider_names(intentions or ())}
 
 
 def mesh_gateways(queries: Queries) -> dict[str, list[CheckServiceNode]]:

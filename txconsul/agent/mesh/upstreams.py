@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.mesh.failover_order import failover_orders
 from txconsul.agent.mesh.peer_queries import imported_instances, peer_trust
+from txconsul.agent.mesh.prepared_queries import query_upstream
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import known_instances, mesh_gateways, service_instances
 from txconsul.endpoints.mesh import discovery_chain
@@ -15,6 +16,7 @@ from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, Discov
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.upstreams import (
+    PREPARED_QUERY,
     ResolvedUpstream,
     Target,
     peer_metadata,
@@ -22,6 +24,7 @@ from txconsul.xds.builders.upstreams import (
     resolved_upstream,
     service_target,
     single_target_chain,
+    upstream_name,
 )
 from txconsul.xds.proxy_config import UpstreamSettings, upstream_settings
 
@@ -34,7 +37,7 @@ def resolve_upstream(
 
     @param gateway: the proxy's mode, for an upstream without its own.
     """
-    key = upstream.destination_name, upstream.destination_peer, upstream.datacenter, upstream.local_bind_port
+    key = upstream_name(upstream), upstream.local_bind_port
     return queries.cached(_resolve_upstream, key, upstream, trust_domain, gateway)
 
 
@@ -44,6 +47,8 @@ def _resolve_upstream(
     if gateway is not None and not upstream.mesh_gateway.mode:
         upstream = replace(upstream, mesh_gateway=gateway)
     settings = upstream_settings(upstream.config)
+    if upstream.destination_type == PREPARED_QUERY:
+        return query_upstream(queries, upstream, settings, trust_domain, resolve_target)
     chain = (_peer_chain if upstream.destination_peer else compiled_chain)(queries, upstream, settings)
     if chain is None:
         return None

@@ -91,7 +91,7 @@ class XDSServer(Factory):
         """
         name = node.metadata.fields.get("node_name")
         source = None if name is None else self._from_catalog(name.string_value, node.id, changed)
-        return source or LocalRegistration(self._sources.local, node.id, changed)
+        return source or LocalRegistration(self._sources, node.id, changed)
 
 
 class _XDSMetrics:

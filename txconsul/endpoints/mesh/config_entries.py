@@ -128,6 +128,12 @@ def _require_write(entry: ConfigEntry, authorizer: Authorizer) -> None:
 
 
 def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> None:
+    if (
+        kind.KIND == "jwt-provider"
+        and authorizer.decision is not None
+        and authorizer.decision.may_some("write", "service")
+    ):
+        return  # a proxy needs the keys, and has only its service's identity
     if kind.READ:
         authorizer.require("read", kind.READ, "" if kind.READ == "mesh" else name)
 

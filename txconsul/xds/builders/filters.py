@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
+from txconsul.xds.access_logs import filter_access_logs
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.envoy_protobuf import Message, typed
 from txconsul.xds.output import Output
@@ -29,7 +30,10 @@ def envoy_filter(name: str, message: str, /, **fields: object) -> Message:
 
 def tcp_proxy(out: Output, stat_prefix: str, cluster: str = _NOWHERE) -> Message:
     """A TCP proxy. By default it closes connections, so that a client still sees an open port."""
-    return envoy_filter("network.tcp_proxy", "TcpProxy", stat_prefix=_stat_prefix(stat_prefix), cluster=cluster)
+    logs = filter_access_logs(out.options.access_logs)
+    return envoy_filter(
+        "network.tcp_proxy", "TcpProxy", stat_prefix=_stat_prefix(stat_prefix), cluster=cluster, access_log=logs
+    )
 
 
 def http_connection_manager(
@@ -57,6 +61,7 @@ def http_connection_manager(
         "upgrade_configs": [{"upgrade_type": "websocket"}],
         "http2_protocol_options": {} if protocol in ("http2", "grpc") else None,
         "max_request_headers_kb": options.max_request_headers_kb,
+        "access_log": filter_access_logs(options.access_logs),
     }
     if isinstance(routes, str):
         fields["rds"] = {"config_source": config_source(options.fetch_timeout), "route_config_name": routes}

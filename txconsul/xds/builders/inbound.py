@@ -15,6 +15,7 @@ from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
+from txconsul.xds.builders.jwt_providers import JWTProviders, add_jwt_providers, jwt_filters
 from txconsul.xds.builders.rbac import denial_reason, rbac_rules
 from txconsul.xds.builders.secrets import downstream_tls
 from txconsul.xds.envoy_protobuf import Message
@@ -35,6 +36,7 @@ class Inbound(Record, frozen=True):
     @ivar peers: the trust domains of the peers whose services may connect, by the peers' names.
     @ivar identity_metadata: whether later HTTP filters get the client's identity as metadata.
     @ivar rate_limit: the HTTP filter that limits the requests that the intentions allow, if any.
+    @ivar jwt_providers: those that the intentions name.
     """
 
     protocol: str
@@ -44,6 +46,7 @@ class Inbound(Record, frozen=True):
     peers: dict[str, str] = {}
     identity_metadata: bool = False
     rate_limit: Sequence[Message] = ()
+    jwt_providers: JWTProviders = {}
 
 
 def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
@@ -66,9 +69,10 @@ def inbound_filter_chain(
     """
     options, is_http = out.options, inbound.protocol in HTTP_LIKE
     for intention in inbound.intentions:
-        if problem := denial_reason(intention):
+        if problem := denial_reason(intention, is_http=is_http):
             pair = f"{intention.source_name} => {intention.destination_name}"
             out.problem(f"the intention {pair} denies everything: {problem}")
+    providers = add_jwt_providers(out, inbound.jwt_providers) if is_http else {}
     rules = rbac_rules(
         inbound.intentions,
         options.trust_domain,
@@ -76,9 +80,11 @@ def inbound_filter_chain(
         is_http=is_http,
         peers=inbound.peers,
         datacenter=options.datacenter,
+        issuers={name: provider["issuer"] for name, provider in providers.items()},
     )
     if is_http:
-        filters = [_http_filter(out, inbound, rules, stat_prefix, routes)]
+        authorization = [*jwt_filters(providers), envoy_filter("http.rbac", "HttpRBAC", rules=rules)]
+        filters = [_http_filter(out, inbound, authorization, stat_prefix, routes)]
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
         filters = [rbac, tcp_proxy(out, stat_prefix, cluster)]
@@ -86,11 +92,13 @@ def inbound_filter_chain(
     return {"filters": [*first, *filters], "transport_socket": tls}
 
 
-def _http_filter(out: Output, inbound: Inbound, rules: Message, stat_prefix: str, routes: str | Message) -> Message:
+def _http_filter(
+    out: Output, inbound: Inbound, authorization: list[Message], stat_prefix: str, routes: str | Message
+) -> Message:
     """The service gets the client's certificate in a header; as in Consul, not with gRPC."""
     mesh = out.options.mesh.http or MeshHTTPConfig()
     forwards = inbound.protocol != "grpc" and not mesh.sanitize_x_forwarded_client_cert
-    filters = [envoy_filter("http.rbac", "HttpRBAC", rules=rules), *inbound.rate_limit]
+    filters = [*authorization, *inbound.rate_limit]
     if forwards and inbound.identity_metadata:
         filters.append(_identity_metadata_filter())
     if inbound.peers and not forwards:  # the intentions need the header, which names the callers from peers

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from txconsul.language.host_port import PORT_MAX
+from txconsul.xds.access_logs import listener_access_logs
 from txconsul.xds.builders.addresses import is_ip
 from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.envoy_protobuf import LISTENER, Message
@@ -51,6 +52,7 @@ def add_listener(
             "default_filter_chain": default_chain,
             "listener_filters": [*listener_filters],
             "traffic_direction": direction,
+            "access_log": listener_access_logs(out.options.access_logs),
             "connection_balance_config": {"exact_balance": {}} if exact_balance else None,
         }
         out.add(LISTENER, message, authorizes=authorizes)

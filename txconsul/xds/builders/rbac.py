@@ -4,6 +4,9 @@ Converts intentions to Envoy's role based access control (RBAC).
 Envoy only receives the exceptions from the default: the sources to deny if the default is to allow, and those to allow
 if it is to deny. A source only counts if no intention with a higher precedence matches the same service.
 
+A token (JWT) only ever restricts: it never selects an intention or a permission, and a request that lacks a required
+one is denied, whatever the default is.
+
 Source: Consul's documentation of intentions; Envoy's documentation of role based access control.
 """
 
@@ -19,6 +22,7 @@ from txconsul.records.config_entry.intentions import IntentionPermission
 from txconsul.records.mesh.intentions import Intention
 from txconsul.xds.builders.forwarded_callers import forwarded_caller, unknown_callers
 from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, path_matcher
+from txconsul.xds.builders.jwt_requirements import PERMISSION, PRINCIPAL, claims_problem, providers_of, token_condition
 from txconsul.xds.envoy_protobuf import Message
 
 _EVERYBODY = "*"
@@ -34,6 +38,7 @@ def rbac_rules(
     is_http: bool,
     peers: Mapping[str, str] | None = None,
     datacenter: str = "",
+    issuers: Mapping[str, str] = {},
 ) -> dict[str, object]:
     """
     Envoy's C{RBAC}.
@@ -43,6 +48,7 @@ def rbac_rules(
     @param is_http: whether requests can be inspected. If not, intentions with permissions allow nothing.
     @param peers: the trust domains of the peers whose services may connect, by the peers' names.
     @param datacenter: whose mesh gateways forward their requests.
+    @param issuers: those of the JWT providers that verify tokens, by the providers' names.
     """
     domains = {"": trust, **(peers or {})}
     forwarded = {peer: partial(forwarded_caller, trust, datacenter, domains[peer]) for peer in peers or () if is_http}
@@ -58,13 +64,18 @@ def rbac_rules(
         principal = _principal(name, [] if name != _EVERYBODY else [*seen], domains[peer], forwarded.get(peer))
         seen[name] = None
         http_permissions = [permission for permission in intention.permissions or () if permission is not None]
-        is_unusable = bool(denial_reason(intention))
+        is_unusable = bool(denial_reason(intention, is_http=is_http))
+        if not is_unusable and (token := token_condition(intention.jwt, issuers, PRINCIPAL)):
+            if default_allow:
+                layer4_principals.append({"and_ids": {"ids": [principal, {"not_id": token}]}})
+            else:
+                principal = {"and_ids": {"ids": [principal, token]}}
         if not http_permissions or not is_http or is_unusable:
             action = "deny" if http_permissions or is_unusable else intention.action
             if action == exception_action:
                 layer4_principals.append(principal)
             continue
-        permissions = _request_matchers(http_permissions, exception_action)
+        permissions = _request_matchers(http_permissions, exception_action, issuers)
         if permissions:
             number = len(policies)
             policies[f"consul-intentions-layer7-{number}"] = {"permissions": permissions, "principals": [principal]}
@@ -76,16 +87,17 @@ def rbac_rules(
     return {"action": exception_action.upper(), "policies": policies}
 
 
-def denial_reason(intention: Intention) -> str:
+def denial_reason(intention: Intention, *, is_http: bool = True) -> str:
     """Why Envoy cannot apply an intention, so that its source is denied entirely; empty if it can."""
     permissions = [permission for permission in intention.permissions or () if permission is not None]
-    if intention.jwt is not None or any(permission.jwt for permission in permissions):
-        return "JWT is not supported"
-    return permissions_problem(permissions)
+    providers = providers_of(intention)
+    if providers and not is_http:
+        return "it requires a JWT, but the service's protocol is not http, http2 or grpc"
+    return claims_problem(providers) or permissions_problem(permissions)
 
 
 def _is_restriction(intention: Intention) -> bool:
-    return intention.action != "allow" or bool(denial_reason(intention))
+    return intention.action != "allow" or bool(providers_of(intention) or denial_reason(intention))
 
 
 def _principal(name: str, others: Sequence[str], trust: str, forwarded: _Forwarded | None) -> dict[str, object]:
@@ -104,12 +116,19 @@ def _service_principal(name: str, trust: str, forwarded: _Forwarded | None) -> d
     return {"or_ids": {"ids": [certificate, forwarded(None if name == _EVERYBODY else name)]}}
 
 
-def _request_matchers(permissions: Sequence[IntentionPermission], exception_action: str) -> list[dict[str, object]]:
-    """The requests for which the first matching permission has the wanted action."""
+def _request_matchers(
+    permissions: Sequence[IntentionPermission], exception_action: str, issuers: Mapping[str, str]
+) -> list[dict[str, object]]:
+    """The requests for which the first matching permission has the wanted action. One that lacks its token denies."""
     matchers, exceptions = [], list[dict[str, object]]()
     for permission in permissions:
         matching = _request_matcher(permission)
-        if permission.action == exception_action:
+        token = token_condition(permission.jwt, issuers, PERMISSION) if permission.action == "allow" else None
+        if token is not None:
+            matchers.append(
+                _all_of([matching, *exceptions, token if exception_action == "allow" else {"not_rule": token}])
+            )
+        elif permission.action == exception_action:
             matchers.append(_all_of([matching, *exceptions]))
         exceptions.append({"not_rule": matching})
     return matchers

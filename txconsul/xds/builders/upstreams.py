@@ -37,6 +37,9 @@ from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings, upstream_settings
 
+#: The C{DestinationType} of an upstream that is no service.
+PREPARED_QUERY = "prepared_query"
+
 
 class Target(Record, frozen=True):
     """
@@ -74,7 +77,8 @@ def upstream_name(upstream: Upstream) -> str:
     """The name of an upstream in Envoy's listeners, routes and metrics."""
     if upstream.destination_peer:
         return f"{upstream.destination_name}?peer={upstream.destination_peer}"
-    return f"{upstream.destination_name}?dc={upstream.datacenter}" if upstream.datacenter else upstream.destination_name
+    name = f"{upstream.destination_name}?dc={upstream.datacenter}" if upstream.datacenter else upstream.destination_name
+    return f"{PREPARED_QUERY}:{name}" if upstream.destination_type == PREPARED_QUERY else name
 
 
 def service_target(trust_domain: str, target: DiscoveryTarget, instances: Instances) -> Target:
@@ -124,6 +128,8 @@ def resolved_upstream(
     """Give an upstream and its clusters the names that they have in Consul. A customized chain has its own clusters."""
     if upstream.destination_peer:
         stat_prefix = f"upstream_peered.{upstream.destination_name}.default.{upstream.destination_peer}"
+    elif upstream.destination_type == PREPARED_QUERY:
+        stat_prefix = f"upstream.{upstream_name(upstream)}"
     else:
         stat_prefix = f"upstream.{chain.service_name}.{chain.namespace}.{chain.partition}.{chain.datacenter}"
     prefix = f"{chain.customization_hash}~" if chain.customization_hash else ""
@@ -191,7 +197,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
                 limits=settings.limits,
                 outlier_detection=ejection | outlier_detection(settings),
                 load_balancer=node.load_balancer,
-                is_target=True,
+                is_target=upstream.upstream.destination_type != PREPARED_QUERY,
             )
             if target.peer is not None:
                 add_peer_roots(out, target.peer)

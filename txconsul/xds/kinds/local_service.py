@@ -1,5 +1,6 @@
 """
-A sidecar's own service: the clusters that lead to it, and its exposed paths, which any client may request.
+A sidecar's own service: the clusters that lead to it, and its exposed paths, which need no certificate. Any client
+may request those of the registration; only the agent may request those of its checks.
 
 Source: Consul's documentation of proxy registrations; Envoy's API reference.
 """
@@ -7,33 +8,43 @@ Source: Consul's documentation of proxy registrations; Envoy's API reference.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Sequence
+from ipaddress import ip_address, ip_network
 
 from txconsul.records.catalog.services import ExposePath
-from txconsul.xds.builders.addresses import THIS_HOST, address, default_host
+from txconsul.xds.builders.addresses import THIS_HOST, address, default_host, is_ip
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.endpoints import fixed_endpoint
 from txconsul.xds.builders.filters import http_connection_manager
 from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.routes import inline_routes
 from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.envoy_protobuf import Message, declare
 from txconsul.xds.output import Output
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND
 
+declare("""
+FilterChainMatch: 6 source_prefix_ranges CidrRange*
+CidrRange: 1 address_prefix, 2 prefix_len UInt32Value
+""")
+
 #: The cluster of the service.
 LOCAL = "local_app"
+_HTTP2 = ("http2", "grpc")
+_LOOPBACK = ("127.0.0.0/8", "::1")
 _NOT_ALPHANUMERIC = re.compile("[^a-zA-Z0-9]+")
 
 
 def add_local_cluster(out: Output, proxy: Proxy) -> None:
     """Add the cluster of the service."""
+    _add_cluster(out, proxy, LOCAL, _local_address(proxy), proxy.settings.protocol)
+
+
+def _local_address(proxy: Proxy) -> Message:
     config = proxy.service.proxy
     if config.local_service_socket_path:
-        target = {"pipe": {"path": config.local_service_socket_path}}
-    else:
-        target = address(config.local_service_address or THIS_HOST, config.local_service_port)
-    _add_cluster(out, proxy, LOCAL, target, proxy.settings.protocol)
+        return {"pipe": {"path": config.local_service_socket_path}}
+    return address(config.local_service_address or THIS_HOST, config.local_service_port)
 
 
 def _add_cluster(out: Output, proxy: Proxy, name: str, target: Message, protocol: str) -> None:
@@ -47,17 +58,30 @@ def _add_cluster(out: Output, proxy: Proxy, name: str, target: Message, protocol
     add_cluster(out, cluster, fixed_endpoint(name, target))
 
 
-def add_exposed_paths(out: Output, proxy: Proxy, paths: Iterable[ExposePath]) -> None:
+def add_exposed_paths(out: Output, proxy: Proxy, paths: Sequence[ExposePath]) -> None:
     """Add a listener for each path, and a cluster for each other port of the service."""
+    http1_ports = {path.local_path_port for path in paths if path.protocol not in _HTTP2}
     for path in paths:
-        out.part(_add_exposed_path, f"exposed path {path.path} at port {path.listener_port}", proxy, path)
-
-
-def _add_exposed_path(out: Output, proxy: Proxy, path: ExposePath) -> None:
-    config, cluster = proxy.service.proxy, LOCAL
-    if path.local_path_port != config.local_service_port:
         cluster = f"exposed_cluster_{path.local_path_port}"
-        _add_cluster(out, proxy, cluster, address(THIS_HOST, path.local_path_port), path.protocol)
+        if _uses_local_cluster(proxy, path):
+            cluster = LOCAL
+        elif path.protocol in _HTTP2 and path.local_path_port in http1_ports:
+            cluster += "_http2"
+        out.part(_add_exposed_path, f"exposed path {path.path} at port {path.listener_port}", proxy, path, cluster)
+
+
+def _uses_local_cluster(proxy: Proxy, path: ExposePath) -> bool:
+    """A check keeps its version of HTTP, whatever the service's protocol is."""
+    has_same_version = (path.protocol in _HTTP2) == (proxy.settings.protocol in _HTTP2)
+    is_service_port = path.local_path_port == proxy.service.proxy.local_service_port
+    return is_service_port and (has_same_version or not path.parsed_from_check)
+
+
+def _add_exposed_path(out: Output, proxy: Proxy, path: ExposePath, cluster: str) -> None:
+    if cluster != LOCAL:
+        is_service_port = path.local_path_port == proxy.service.proxy.local_service_port
+        target = _local_address(proxy) if is_service_port else address(THIS_HOST, path.local_path_port)
+        _add_cluster(out, proxy, cluster, target, path.protocol)
     letters = _NOT_ALPHANUMERIC.sub("", path.path)
     prefix, bind_address = f"exposed_path_{letters}", address(default_host(proxy), path.listener_port)
     if proxy.lacks_defaults:
@@ -65,5 +89,22 @@ def _add_exposed_path(out: Output, proxy: Proxy, path: ExposePath) -> None:
         return
     name = f"exposed_path_filter_{letters}_{path.listener_port}"
     routes = inline_routes(name, [{"match": {"path": path.path}, "route": {"cluster": cluster}}])
-    chain = {"filters": [http_connection_manager(out, name, path.protocol, routes)]}
+    chain: Message = {"filters": [http_connection_manager(out, name, path.protocol, routes)]}
+    if path.parsed_from_check:
+        chain["filter_chain_match"] = {"source_prefix_ranges": _agent_ranges(proxy)}
     add_listener(out, prefix, bind_address, [chain], INBOUND)
+
+
+def _agent_ranges(proxy: Proxy) -> list[Message]:
+    """
+    The addresses from which the agent connects. If the proxy's address is one of the agent's machine, it is also the
+    source. Only those of the listener's family count: without IPv6 in the kernel, Envoy rejects such ranges.
+    """
+    own = [host for host in (proxy.agent_address, proxy.service.address) if is_ip(host)]
+    networks = [*map(ip_network, _LOOPBACK), *(ip_network(host) for host in own if not ip_address(host).is_loopback)]
+    version = 6 if ":" in default_host(proxy) else 4
+    return [
+        {"address_prefix": str(network.network_address), "prefix_len": network.prefixlen}
+        for network in dict.fromkeys(networks)
+        if network.version == version
+    ]

@@ -15,6 +15,7 @@ from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.addresses import address, default_host, upstream_address
 from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
+from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.rate_limits import limited_routes, rate_limit_filters
 from txconsul.xds.builders.routes import Routing, inline_routes
@@ -48,6 +49,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
     upstreams: Sequence[ResolvedUpstream] = ()
     peers: Sequence[PeerTrust] = ()
     outbound: Outbound | None = None
+    jwt_providers: JWTProviders = {}
 
     def build(self, out: Output) -> Steps[None]:
         proxy, config = self.proxy, self.proxy.service.proxy
@@ -56,7 +58,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
         out.part(add_local_cluster, f"cluster {LOCAL}", proxy)
         if proxy.service.port:
             out.part(_add_public_listener, PUBLIC, proxy, self._inbound(out))
-        add_exposed_paths(out, proxy, config.expose.paths or ())
+        add_exposed_paths(out, proxy, [*(config.expose.paths or ()), *(proxy.check_paths or ())])
         closed = {
             is_http: sidecar_closed_reason(config, OUTBOUND, "http" if is_http else "tcp") for is_http in (False, True)
         }
@@ -67,9 +69,6 @@ class Sidecar(ConfigSnapshot, frozen=True):
             why = closed[upstream.routing.chain.protocol in HTTP_LIKE]
             name = f"upstream {upstream.routing.name} at port {upstream.upstream.local_bind_port}"
             yield from out.part_in_steps(_add_upstream, name, upstream, why)
-        for unserved in config.upstreams or ():
-            if not is_served(unserved):
-                out.missing(f"upstream {unserved.destination_name}: {unserved.destination_type} is not supported")
 
     def _inbound(self, out: Output) -> Inbound:
         proxy = self.proxy
@@ -82,12 +81,8 @@ class Sidecar(ConfigSnapshot, frozen=True):
             peers={peer.name: peer.trust_domain for peer in peers},
             identity_metadata=True,
             rate_limit=rate_limit_filters(out, proxy.rate_limits, proxy.settings.protocol),
+            jwt_providers=self.jwt_providers,
         )
-
-
-def is_served(upstream: Upstream) -> bool:
-    """Whether an upstream is supported: services of the mesh in any datacenter, and imported ones."""
-    return upstream.destination_type in ("", "service")
 
 
 def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:

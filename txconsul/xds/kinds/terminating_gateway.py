@@ -23,6 +23,7 @@ from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.filters import tcp_proxy
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
+from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener, usable_server_names
 from txconsul.xds.builders.routes import (
     ANY_PATH,
@@ -59,6 +60,7 @@ class LinkedService(Record, frozen=True):
     peers: Sequence[PeerTrust] = ()
     destination: DestinationConfig | None = None
     has_rate_limits: bool = False
+    jwt_providers: JWTProviders = {}
 
 
 class TerminatingGateway(ConfigSnapshot, frozen=True):
@@ -108,6 +110,7 @@ def _add_service(
     inbound = Inbound(
         protocol=linked.protocol,
         intentions=linked.intentions,
+        jwt_providers=linked.jwt_providers,
         leaf=f"{LEAF}:{service.name}",
         roots=add_roots(out, roots, peers),
         peers={peer.name: peer.trust_domain for peer in peers},

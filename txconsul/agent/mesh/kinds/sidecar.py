@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from txconsul.agent.mesh.peer_queries import peers_of_service
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import intentions_for, leaf_certificate
+from txconsul.agent.mesh.service_queries import intentions_for, jwt_providers, leaf_certificate
 from txconsul.agent.mesh.transparent_proxy import collect_outbound
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.door.long_reads import Steps
 from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.sidecar import Sidecar, is_served
+from txconsul.xds.kinds.sidecar import Sidecar
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
@@ -18,8 +18,9 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
     leaf = leaf_certificate(queries, config.destination_service_name, required=True)
     intentions = intentions_for(queries, config.destination_service_name, required=True)
     peers = peers_of_service(queries, config.destination_service_name)
+    providers = queries.cached(jwt_providers, None, intentions)
     upstreams = []
-    for upstream in filter(is_served, config.upstreams or ()):
+    for upstream in config.upstreams or ():
         yield
         if upstream.centrally_configured:  # only settings for a transparent proxy
             continue
@@ -28,4 +29,12 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
     outbound = yield from collect_outbound(queries, proxy)
     if leaf is None or intentions is None:
         return None
-    return Sidecar(proxy=proxy, leaf=leaf, intentions=intentions, upstreams=upstreams, peers=peers, outbound=outbound)
+    return Sidecar(
+        proxy=proxy,
+        leaf=leaf,
+        intentions=intentions,
+        jwt_providers=providers,
+        upstreams=upstreams,
+        peers=peers,
+        outbound=outbound,
+    )

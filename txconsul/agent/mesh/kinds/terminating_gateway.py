@@ -8,6 +8,7 @@ from txconsul.agent.mesh.service_queries import (
     config_entry,
     gateway_services,
     intentions_for,
+    jwt_providers,
     leaf_certificate,
     service_subsets,
 )
@@ -50,6 +51,7 @@ def _linked_service(queries: Queries, link: GatewayService) -> LinkedService | N
         link=link,
         leaf=leaf,
         intentions=intentions,
+        jwt_providers=jwt_providers(queries, intentions),
         protocol=chain.protocol,
         service=service,
         peers=peers,

@@ -1,0 +1,75 @@
+"""Prepared queries and JWT providers of a simulated Envoy, at a cluster in memory."""
+
+from __future__ import annotations
+
+from tests.agent.test_proxy_failures import ACL, MeshTestCase
+from tests.xds.envoy import Envoy
+from tests.xds.snapshots import found
+from txconsul.agent.mesh.prepared_queries import POLL_SECONDS
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
+
+
+class PreparedQueryTests(MeshTestCase):
+    """The upstream C{q}."""
+
+    def setUp(self) -> None:
+        """Register three instances, of which one lacks the tag, and one has a failed check."""
+        self.start()
+        for number, tag, status in ((1, "a", "passing"), (2, "a", "critical"), (3, "b", "passing")):
+            service = {"Service": "db", "Port": 1, "Tags": [tag], "Connect": {"Native": True}}
+            check = {"CheckID": "ignored", "Name": "ignored", "Status": status}
+            node = {"Node": f"n{number}", "Address": f"192.0.2.{number}", "Service": service, "Check": check}
+            self.ask("PUT", "catalog/register", node)
+        upstream = {"DestinationType": "prepared_query", "DestinationName": "q", "LocalBindPort": 9000}
+        sidecar = {"SidecarService": {"Proxy": {"Upstreams": [upstream]}}}
+        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": sidecar})
+
+    def create(self) -> str:
+        """Create the query, and return its id."""
+        service = {"Service": "DB", "Tags": ["a"], "IgnoreCheckIDs": ["ignored"]}
+        id: str = self.ask("POST", "query", {"Name": "q", "Service": service}).json()["ID"]
+        return id
+
+    def healthy(self, envoy: Envoy) -> list[str]:
+        """Wait for the next execution, and return the healthy instances."""
+        self.cluster.advance(POLL_SECONDS + 1)
+        endpoints = [one for some in found(envoy.has[ENDPOINT], "lb_endpoints") for one in some]
+        return [found(one, "socket_address")[0]["address"] for one in endpoints if one["health_status"] == "HEALTHY"]
+
+    def test_createdAndDeleted(self) -> None:
+        """The query decides about the instances. Without it there are none, and the listener stays as it is."""
+        envoy, _ = self.connect()
+        self.assertEqual((self.healthy(envoy), self.logged("there is no such prepared query")), ([], 1))
+        self.assertIn("prepared_query:q:127.0.0.1:9000", envoy.has[LISTENER])
+        envoy.received.clear()
+        id = self.create()
+        self.assertEqual(self.healthy(envoy), ["192.0.2.1", "192.0.2.2"])
+        (cluster,) = (one for name, one in envoy.has[CLUSTER].items() if name.startswith("q.default.dc1.query."))
+        self.assertRegex(" ".join(found(cluster, "exact")), r"^spiffe://\S+/dc/dc1/svc/db$")
+        self.ask("DELETE", f"query/{id}")
+        self.assertEqual(self.healthy(envoy), [])
+        self.assertNotIn(LISTENER, envoy.received)
+
+    def test_sameResult(self) -> None:
+        """The random order of the instances causes no update."""
+        self.create()
+        envoy, _ = self.connect()
+        envoy.received.clear()
+        self.cluster.advance(10 * POLL_SECONDS)
+        self.assertEqual(envoy.received, [])
+
+
+class ProviderPermissionTests(MeshTestCase):
+    """Who may read C{jwt-provider} entries."""
+
+    def test_read(self) -> None:
+        """A token that may write some service may; one that only reads services may not."""
+        self.start(acl=ACL)
+        self.write("jwt-provider", "login", JSONWebKeySet={"Local": {"Filename": "keys"}})
+        for verb, status in (("write", 200), ("read", 403)):
+            self.ask("PUT", "acl/policy", {"Name": verb, "Rules": f'service "web" {{ policy = "{verb}" }}'})
+            token = self.ask("PUT", "acl/token", {"Policies": [{"Name": verb}]}).json()["SecretID"]
+            response = self.cluster["client1"].ask(
+                "GET", "/v1/config/jwt-provider/login", b"", {"X-Consul-Token": token}
+            )
+            self.assertEqual(response.status, status)

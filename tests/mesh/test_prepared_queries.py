@@ -1,0 +1,29 @@
+"""A prepared query as the upstream of a real Envoy."""
+
+from __future__ import annotations
+
+from tests.mesh.harness import MeshTestCase, examples
+
+
+class PreparedQueryTests(MeshTestCase):
+    """The example of the manual."""
+
+    def test_failover(self) -> None:
+        """The query fails over to another datacenter, where the server name selects the service at a gateway."""
+        here, there = self.cluster, self.secondary
+        here.allow("web", "db")
+        there.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "db"}])
+        there.external_service("db")
+        there.gateway("terminating-gateway", "out")
+        near = here.service("db", ID="near")
+        query = {"Name": "nearest-db", "Service": {"Service": "db", "Failover": {"Datacenters": ["dc2"]}}}
+        here.agent.call("POST", "/v1/query", query)
+        self.assertEventually(
+            lambda: here.agent.call("GET", "/v1/query/nearest-db/execute?connect")["Datacenter"], "dc1"
+        )
+        upstream = here.start_service(examples("traffic.md", "Prepared queries").services()["web"]).upstreams[
+            "nearest-db"
+        ]
+        self.assertEventually(upstream.send, b"near: hello")
+        near.set_health("critical")
+        self.assertEventually(upstream.send, b"db: hello")

@@ -1,0 +1,104 @@
+"""Access logs in Envoy's resources, and listeners whose logs Envoy rejects."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.xds.reading import pieces
+from tests.xds.snapshots import configuration, found, generated, known, reach
+from txconsul.connect.envoy_validation import validate_entry
+from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.services import AccessLogsConfig
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.xds.access_logs import without_access_logs
+from txconsul.xds.delta import Deltas, read_request
+from txconsul.xds.envoy_protobuf import LISTENER, encode_message
+from txconsul.xds.kinds.sidecar import Sidecar
+
+
+def sidecar(enabled: bool = True, **logs: Any) -> Sidecar:
+    """Return a sidecar of a TCP service, with an HTTP upstream."""
+    return known(reach(compiled("db", HTTP)), access_logs=AccessLogsConfig(enabled=enabled, **logs))
+
+
+class SettingsTests(SynchronousTestCase):
+    """The fields of C{AccessLogs}."""
+
+    def test_listenerLogs(self) -> None:
+        """Each filter has a log. That of a listener is only for connections without a filter chain, and optional."""
+        for is_disabled, flags in ((False, [["NR"]]), (True, [])):
+            for listener in generated(sidecar(disable_listener_logs=is_disabled))[LISTENER].values():
+                self.assertEqual(len(found(listener["filter_chains"], "access_log")), 1)
+                self.assertEqual(found(listener, "flags"), flags)
+
+    def test_invalidFormat(self) -> None:
+        """It is refused. If it is stored all the same, the default applies."""
+        for logs, problem in (
+            ({"text_format": "100%"}, "TextFormat has a %"),
+            ({"text_format": "x" * 20_000}, "TextFormat is longer"),
+            ({"json_format": "[]"}, "JSONFormat is no JSON object"),
+            ({"json_format": '{"a": [{"b": "%REQ(x%"}]}'}, "JSONFormat has a %"),
+            ({"json_format": '{"a":' * 20 + "1" + "}" * 20}, "JSONFormat has more than 16 levels"),
+        ):
+            entry = ProxyConfigEntry(access_logs=AccessLogsConfig(**logs))
+            self.assertIn(problem, str(self.assertRaises(InvalidRequest, list, validate_entry(entry))))
+            result = configuration(sidecar(**logs))
+            self.assertIn(problem, result.problems[0])
+            self.assertEqual(result.resources, configuration(sidecar()).resources)
+
+    def test_validFormat(self) -> None:
+        """The arguments of a variable may have percent signs and parentheses."""
+        text = "%START_TIME(%s.%3f)% 100%% %CEL(request.path.contains('a')):9%"
+        self.assertEqual(configuration(sidecar(text_format=text)).problems, [])
+
+
+class RejectionTests(SynchronousTestCase):
+    """Envoy rejects listeners."""
+
+    def setUp(self) -> None:
+        """Subscribe to the listeners."""
+        self.deltas = Deltas()
+        self.has: dict[str, Any] = {}
+        self.say()
+
+    def say(self, **fields: Any) -> None:
+        """Send a request."""
+        self.deltas.handle_request(read_request(encode_message("DeltaDiscoveryRequest", type_url=LISTENER, **fields)))
+
+    def update(self, snapshot: Sidecar, rejected_key: str) -> int:
+        """Reject all responses that have a field, and return their number."""
+        self.deltas.change(configuration(snapshot).resources)
+        rejections = 0
+        while (response := self.deltas.next()) is not None:
+            _, listeners, gone, nonce = pieces(response)
+            is_rejected = bool(found(listeners, rejected_key))
+            if not is_rejected:
+                self.has = {name: one for name, one in (self.has | listeners).items() if name not in gone}
+            rejections += is_rejected
+            self.say(response_nonce=nonce, error_detail={"message": "no"} if is_rejected else None)
+        return rejections
+
+    def test_replacement(self) -> None:
+        """It equals the listener of a proxy without logs."""
+        plain, logging = (configuration(sidecar(enabled)).resources[LISTENER] for enabled in (False, True))
+        self.assertEqual({name: without_access_logs(one) for name, one in logging.items()}, plain)
+        self.assertEqual([*map(without_access_logs, plain.values())], [None, None])
+
+    def test_logs(self) -> None:
+        """All listeners arrive without logs. These are tried again only when they change."""
+        self.update(sidecar(), "access_log")
+        self.assertEqual(len(self.has), 2)
+        self.assertEqual(self.update(sidecar(), "access_log"), 0)
+        self.update(sidecar(type="stderr"), "nothing")
+        self.assertEqual(len(found(self.has, "access_log")), 4)
+
+    def test_otherCause(self) -> None:
+        """The listener with intentions is closed, and comes back with its logs. The other one keeps them."""
+        self.update(sidecar(), "nothing")
+        self.update(sidecar(type="stderr"), "rules")
+        self.assertEqual(([*self.has], len(found(self.has, "access_log"))), (["db:127.0.0.1:9000"], 2))
+        self.update(sidecar(type="stderr"), "nothing")
+        self.assertEqual(len(found(self.has, "access_log")), 4)

@@ -1,0 +1,83 @@
+"""Envoy's resources for C{jwt-provider} entries. L{tests.xds.test_rbac} has the decisions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.xds.snapshots import configuration, found, generated, known
+from txconsul.language.duration import SECOND
+from txconsul.records.config_entry import jwt_provider as records
+from txconsul.records.config_entry.intentions import (
+    IntentionJWTClaimVerification,
+    IntentionJWTProvider,
+    IntentionJWTRequirement,
+)
+from txconsul.records.mesh.intentions import Intention
+from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
+from txconsul.xds.kinds.sidecar import Sidecar
+
+
+def sidecar(entry: records.JWTProviderConfigEntry | None, *claims: IntentionJWTClaimVerification) -> Sidecar:
+    """Return a sidecar that allows one service with a token."""
+    jwt = IntentionJWTRequirement(providers=(IntentionJWTProvider(name="login", verify_claims=claims),))
+    intention = Intention(source_name="shop", action="allow", jwt=jwt)
+    return replace(known(intentions=(intention,), config={"protocol": "http"}), jwt_providers={"login": entry})
+
+
+def remote(uri: str = "https://keys.example/jwks", **fields: Any) -> records.JWTProviderConfigEntry:
+    """Return a provider with remote keys."""
+    keys = records.JSONWebKeySet(remote=records.RemoteJWKS(uri=uri, **fields))
+    return records.JWTProviderConfigEntry(name="login", json_web_key_set=keys)
+
+
+def trusting(**fields: Any) -> records.JWKSCluster:
+    """Return the settings of a cluster with TLS."""
+    return records.JWKSCluster(tls_certificates=records.JWKSTLSCertificate(**fields))
+
+
+class ProviderTests(SynchronousTestCase):
+    """One provider."""
+
+    def test_durations(self) -> None:
+        """They keep their units and fractions."""
+        there = generated(sidecar(remote(request_timeout_ms=500, cache_duration=3600 * SECOND)))
+        (keys,) = found(there[LISTENER], "remote_jwks")
+        self.assertEqual((keys["http_uri"]["timeout"], keys["cache_duration"]), ("0.500000000s", "3600s"))
+
+    def test_cluster(self) -> None:
+        """A host name is resolved, sent and verified."""
+        ca = records.JWKSTLSCertTrustedCA(inline_bytes=b"CA")
+        snapshot = sidecar(remote(use_sni=True, jwks_cluster=trusting(trusted_ca=ca)))
+        cluster = generated(snapshot)[CLUSTER]["jwks_cluster_login"]
+        self.assertEqual(
+            [cluster["type"], *(found(cluster, key) for key in ("port_value", "sni", "exact"))],
+            ["STRICT_DNS", [443], ["keys.example"], ["keys.example"]],
+        )
+        self.assertEqual(configuration(snapshot).missing, [])
+
+    def test_notVerified(self) -> None:
+        """The log warns of HTTPS without an authority."""
+        self.assertIn("the certificate of keys.example is not verified", configuration(sidecar(remote())).missing[0])
+
+    def test_unusable(self) -> None:
+        """The listener stays open, but its rule matches no request."""
+        plugin = trusting(ca_certificate_provider_instance=records.JWKSTLSCertProviderInstance())
+        for entry, reason in (
+            (None, "not known yet"),
+            (records.JWTProviderConfigEntry(), "does not exist"),
+            (remote("/jwks"), "URI must be"),
+            (remote(jwks_cluster=plugin), "CaCertificateProviderInstance"),
+            (replace(remote(), forwarding=records.JWTForwardingConfig(header_name="a\n")), "line break"),
+        ):
+            listeners = generated(sidecar(entry))[LISTENER]
+            self.assertEqual((found(listeners, "providers"), found(listeners, "not_id")), ([], [{"any": True}]))
+            self.assertIn(reason, configuration(sidecar(entry)).problems[0])
+
+    def test_invalidClaim(self) -> None:
+        """An empty key, which Envoy would reject, denies the source."""
+        snapshot = sidecar(remote(), IntentionJWTClaimVerification(path=("",), value="x"))
+        self.assertEqual(found(generated(snapshot)[LISTENER], "principals"), [])
+        self.assertIn("denies everything: VerifyClaims", configuration(snapshot).problems[0])

@@ -1,0 +1,119 @@
+"""
+Prepared queries as upstreams. They cannot block, so they are polled.
+
+Source: Consul's documentation of upstreams and of prepared queries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+from twisted.internet.task import deferLater
+
+from txconsul.agent.mesh.queries import Queries
+from txconsul.connect.sni import internal_server_name
+from txconsul.door.method_registry import ReadResponse, call_method
+from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
+from txconsul.endpoints.catalog.query_execution import execute
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
+from txconsul.records.catalog.services import Upstream
+from txconsul.records.health import WARNING, HealthCheck
+from txconsul.records.mesh.discovery_chain import DiscoveryTarget
+from txconsul.records.query import Context, QueryOptions
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.upstreams import (
+    ResolvedUpstream,
+    Target,
+    resolved_upstream,
+    service_target,
+    single_target_chain,
+)
+from txconsul.xds.proxy_config import UpstreamSettings
+
+#: Seconds between two executions of a query.
+POLL_SECONDS = 10
+
+#: The result of a query that does not exist.
+_NOT_FOUND = PreparedQueryExecuteResponse()
+_WARNING = (HealthCheck(status=WARNING),)
+
+
+def query_upstream(
+    queries: Queries,
+    upstream: Upstream,
+    settings: UpstreamSettings,
+    trust_domain: str,
+    resolve_target: Callable[[Queries, DiscoveryTarget, str], Target],
+) -> ResolvedUpstream:
+    """
+    Return the upstream; without instances while the query has no result. Its cluster keeps its name after a failover,
+    but has the server name and the identity of the service in the datacenter that has responded.
+
+    @param resolve_target: for a failover to a peer, which is reached through its gateways.
+    """
+    name, datacenter = upstream.destination_name, upstream.datacenter or queries.datacenter
+    result = _execute(queries, name, datacenter)
+    if result is _NOT_FOUND:
+        settings = settings._replace(problems=[*settings.problems, "there is no such prepared query"])
+    result = result or _NOT_FOUND
+    service, found_in = _service_name(result) or name, result.datacenter or datacenter
+    target = DiscoveryTarget(id=name, service=service, datacenter=found_in)
+    if result.peer_name and result.nodes:
+        imported = replace(target, peer=result.peer_name, mesh_gateway=upstream.mesh_gateway)
+        resolved = resolve_target(queries, imported, trust_domain)
+    else:
+        instances = Instances(nodes=result.nodes or (), use_wan=found_in != queries.datacenter)
+        sni = internal_server_name(trust_domain, found_in, service)
+        resolved = service_target(trust_domain, replace(target, sni=sni), instances)
+    # The chain is part of the listener, which must not change with the result.
+    chain = single_target_chain(DiscoveryTarget(id=name, service=name), settings.protocol, settings.connect_timeout)
+    cluster = f"{name}.default.{datacenter}.query.{trust_domain}"
+    return resolved_upstream(upstream, settings, chain, {name: replace(resolved, cluster=cluster)})
+
+
+def _service_name(result: PreparedQueryExecuteResponse) -> str:
+    """The name in the certificates. A query finds its service whatever the case of its name."""
+    for instance in (result.nodes or ())[:1]:
+        assert instance.service is not None
+        registered = instance.service.proxy.destination_service_name or instance.service.service
+        if registered.lower() == result.service.lower():
+            return registered
+    return result.service
+
+
+def _execute(queries: Queries, name: str, datacenter: str) -> PreparedQueryExecuteResponse | None:
+    """The latest result, with only what changes the proxy's configuration."""
+    call, clock = queries.sources.door.call, queries.sources.clock
+    context = Context(token=queries.token, source="proxy")
+    request = PreparedQueryExecuteRequest(
+        datacenter=datacenter, query_id_or_name=name, connect=True, options=QueryOptions(allow_stale=True)
+    )
+
+    async def poll(count: int) -> ReadResponse[PreparedQueryExecuteResponse]:
+        if count:
+            await deferLater(clock, POLL_SECONDS)
+        try:
+            found = (await call_method(call, execute, request, context)).value
+        except QueryNotFound:
+            return ReadResponse(count + 1, _NOT_FOUND)
+        nodes = tuple(sorted(map(_without_failed_checks, found.nodes or ()), key=_instance_key))
+        result = PreparedQueryExecuteResponse(
+            service=found.service, datacenter=found.datacenter, peer_name=found.peer_name, nodes=nodes
+        )
+        return ReadResponse(count + 1, result)
+
+    return queries.result(f"the prepared query {name} in {datacenter}", poll)
+
+
+def _without_failed_checks(instance: CheckServiceNode) -> CheckServiceNode:
+    """The query has decided that the instance is healthy, and may ignore checks. A warning still changes its weight."""
+    has_warning = any(check.status == WARNING for check in instance.checks or ())
+    return replace(instance, checks=_WARNING if has_warning else ())
+
+
+def _instance_key(instance: CheckServiceNode) -> tuple[str, str]:
+    assert instance.node is not None
+    assert instance.service is not None
+    return instance.node.node, instance.service.id
