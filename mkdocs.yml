@@ -68,6 +68,7 @@ nav:
           - docs/mesh/certificates.md
           - docs/mesh/vault.md
           - docs/mesh/datacenters.md
+          - docs/mesh/extensions.md
           - docs/mesh/troubleshooting.md
       - docs/peering.md
       - docs/cli.md

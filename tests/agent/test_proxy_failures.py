@@ -429,7 +429,7 @@ class PermissionTests(MeshTestCase):
         self.assertEqual(len(envoy.has[LISTENER]), 1)
         self.write("service-defaults", "api", EnvoyExtensions=[EXT_AUTHZ])
         self.cluster.advance(3)
-        self.assertEqual(envoy.has[LISTENER], {})
+        self.assertIn("envoy.filters.network.ext_authz", str(envoy.has[LISTENER]))
 
     def test_linkedServiceLost(self) -> None:
         """A terminating gateway stops serving a service when its token loses the permission for it."""

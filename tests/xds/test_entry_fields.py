@@ -29,7 +29,6 @@ DESCRIPTIVE = {
 #: Records and fields without an effect, with all that they contain, and how a user learns that.
 WITHOUT_EFFECT = {
     "APIGatewayConfigEntry": "the stream of an API gateway is refused",
-    "EnvoyExtension": "the log names EnvoyExtensions",
     "FileSystemCertificateConfigEntry": "the stream of an API gateway is refused",
     "GatewayTLSSDSConfig": "the log says that the port stays closed",
     "HTTPRouteConfigEntry": "the stream of an API gateway is refused",

@@ -13,7 +13,6 @@ from tests.connect.test_discovery_chain import ENTRIES, HERE, HTTP, compiled
 from tests.xds.snapshots import DB, configuration, found, generated, instance, known, reach
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import (
-    EnvoyExtension,
     ExposeConfig,
     ExposePath,
     PeeringServiceMeta,
@@ -262,25 +261,6 @@ class ResourcesTests(SynchronousTestCase):
             result.closed,
             ["public_listener:0.0.0.0:70000: there is no port 70000", "db:localhost:9000: localhost is no IP address"],
         )
-
-    def test_closed(self) -> None:
-        """A listener stays closed if its restrictions cannot be applied."""
-        outbound = {"Listener": "outbound"}
-        for extension, protocol, closed in (
-            (EnvoyExtension(name="builtin/ext-authz"), "tcp", ["public_listener"]),
-            (EnvoyExtension(name="builtin/wasm", arguments={"ListenerType": "outbound"}), "tcp", ["db"]),
-            (EnvoyExtension(name="builtin/lua", arguments=outbound), "http", []),  # db uses TCP, not HTTP
-            (EnvoyExtension(name="builtin/lua", arguments={"Listener": "inbound"}), "http", ["public_listener"]),
-            (EnvoyExtension(name="builtin/lua", arguments={"Listener": "inbound"}), "tcp", []),
-            (EnvoyExtension(name="builtin/otel-access-logging"), "http", []),
-            (EnvoyExtension(name="builtin/property-override", required=True), "tcp", ["public_listener", "db"]),
-        ):
-            inputs = known(reach(compiled("db")), envoy_extensions=(extension,), config={"protocol": protocol})
-            result = configuration(inputs)
-            self.assertEqual([one.partition(":")[0] for one in result.closed], closed, extension)
-            self.assertEqual(len(result.resources[LISTENER]), 2 - len(closed))
-        own = configuration(known(config={"envoy_public_listener_json": "{}"}))
-        self.assertEqual((own.resources[LISTENER], len(own.closed)), ({}, 1))
 
     def test_mesh(self) -> None:
         """The mesh entry's settings for TLS and requests apply in both directions."""

@@ -538,6 +538,7 @@ class AgentParts(MultiService, ABC):
                 self.context.authorizer,
                 self._registrations.exposed_checks,
                 configuration.advertise_address,
+                self._stores.signing,
                 configuration.domain.removesuffix(".").lower(),
                 alt_domain=configuration.alt_domain.removesuffix(".").lower(),
                 is_server=configuration.server,

@@ -18,6 +18,7 @@ from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
 from txconsul.endpoints.catalog.registration import prepare_check, prepare_node, prepare_service, refuse_peer
 from txconsul.endpoints.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
+from txconsul.endpoints.mesh import envoy_customizations
 from txconsul.errors import RequestRefused
 from txconsul.language.go.quote import quote
 from txconsul.records.command import Command
@@ -81,7 +82,7 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
     if op.service is not None:
         changes = _is_write_verb("service", op.service.verb)
         return TxnOp(
-            service=_prepare_service(op.service, authorizer, _write_permissions(write_context))
+            service=_prepare_service(store, op.service, authorizer, _write_permissions(write_context))
             if changes
             else op.service
         )
@@ -130,7 +131,9 @@ def _authorize_node(op: TxnNodeOp, permissions: WritePermissions) -> None:
         permissions.require_node_update(op.node)
 
 
-def _prepare_service(op: TxnServiceOp, authorizer: Authorizer, permissions: WritePermissions) -> TxnServiceOp:
+def _prepare_service(
+    store: Store, op: TxnServiceOp, authorizer: Authorizer, permissions: WritePermissions
+) -> TxnServiceOp:
     refuse_peer("apply", op.service.peer_name)
     service = prepare_service(op.service)
     if op.verb in _DELETIONS:
@@ -138,6 +141,7 @@ def _prepare_service(op: TxnServiceOp, authorizer: Authorizer, permissions: Writ
         permissions.require_stored_service(op.node, service.id)
     else:
         permissions.require_service(op.node, service)
+        envoy_customizations.require_in_catalog(store, authorizer, op.node, service)
     return msgspec.structs.replace(op, service=service)
 
 

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import ExposePath, NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.rate_limits import InstanceLevelRateLimits
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.xds.access_logs import usable_access_logs
+from txconsul.xds.builders.routes import Routing
+from txconsul.xds.envoy_json import NOT_INSTALLED, EnvoyAPI
+from txconsul.xds.extensions.preparing import customized_options
 from txconsul.xds.output import Output, Steps
 from txconsul.xds.proxy_config import ProxySettings, proxy_settings
 from txconsul.xds.proxy_options import ProxyOptions
@@ -22,6 +27,7 @@ class Proxy(Record, frozen=True):
     @ivar rate_limits: those of its C{service-defaults}.
     @ivar check_paths: the checks that its agent sends through it; None if it is only in the catalog.
     @ivar agent_address: the address that this agent advertises.
+    @ivar envoy_version: empty if it is unknown.
     """
 
     service: NodeService
@@ -32,6 +38,7 @@ class Proxy(Record, frozen=True):
     rate_limits: InstanceLevelRateLimits = InstanceLevelRateLimits()
     check_paths: tuple[ExposePath, ...] | None = None
     agent_address: str = ""
+    envoy_version: str = ""
 
 
 def make_proxy(
@@ -41,6 +48,8 @@ def make_proxy(
     datacenter: str,
     default_allow: bool,
     lacks_defaults: bool = False,
+    envoy_api: EnvoyAPI = NOT_INSTALLED,
+    envoy_version: str = "",
 ) -> Proxy:
     """Parse the settings of a registration."""
     settings = proxy_settings(service.proxy.config)
@@ -52,8 +61,16 @@ def make_proxy(
         fetch_timeout=settings.fetch_timeout,
         max_request_headers_kb=settings.max_request_headers_kb,
         access_logs=usable_access_logs(service.proxy.access_logs)[0],
+        envoy_api=envoy_api,
     )
-    return Proxy(service=service, lacks_defaults=lacks_defaults, settings=settings, roots=roots, options=options)
+    return Proxy(
+        service=service,
+        lacks_defaults=lacks_defaults,
+        settings=settings,
+        roots=roots,
+        options=options,
+        envoy_version=envoy_version,
+    )
 
 
 class ConfigSnapshot(Record, frozen=True):
@@ -65,14 +82,13 @@ class ConfigSnapshot(Record, frozen=True):
         """Add the resources. This runs at each update, so all real work belongs in parts."""
         raise NotImplementedError
 
+    def routings(self) -> Sequence[Routing]:
+        """The upstreams that extensions can name."""
+        return ()
+
     def configure(self, out: Output) -> Steps[None]:
         """Add the resources, and name the settings that have no effect."""
         proxy = self.proxy.service.proxy
-        features = {
-            "EnvoyExtensions": bool(proxy.envoy_extensions),
-        }
-        for name in [name for name, is_used in features.items() if is_used]:
-            out.missing(f"{name} is not supported")
         if self.proxy.rate_limits.is_set and self.proxy.service.kind != "connect-proxy":
             out.missing("RateLimits have no effect at a gateway")
         for name in self.proxy.settings.unused:
@@ -83,4 +99,11 @@ class ConfigSnapshot(Record, frozen=True):
             out.problem(problem)
         if proxy.expose.checks and self.proxy.check_paths is None:
             out.missing("Expose.Checks has no effect, because no agent runs this proxy's checks")
+        service, settings = self.proxy.service, self.proxy.settings
+        if proxy.envoy_extensions or settings.tracing_json is not None:
+            arguments = (service.kind, proxy.envoy_extensions or (), settings, self.proxy.envoy_version)
+            options = out.part(customized_options, "the configuration", *arguments, self.routings())
+            if options is None:
+                return
+            out.options = options
         yield from self.build(out)

@@ -50,9 +50,17 @@ _REQUEST = declare_messages(
 DeltaDiscoveryRequest: 1 node Node, 2 type_url, 3 resource_names_subscribe *, 4 resource_names_unsubscribe *, \
 5 initial_resource_versions map, 6 response_nonce, 7 error_detail Status
 Status: 1 code int32, 2 message
-Node: 1 id, 2 cluster, 3 metadata Struct
+Node: 1 id, 2 cluster, 3 metadata Struct, 8 user_agent_build_version BuildVersion
+BuildVersion: 1 version SemanticVersion
+SemanticVersion: 1 major_number int32, 2 minor_number int32, 3 patch int32
 """,
 )["DeltaDiscoveryRequest"]
+
+
+def envoy_version(node: Any) -> str:
+    """The version in Envoy's C{Node}, such as C{1.40.2}; empty if it has none."""
+    version = node.user_agent_build_version.version
+    return f"{version.major_number}.{version.minor_number}.{version.patch}" if version.major_number > 0 else ""
 
 
 def read_request(data: bytes) -> Any:

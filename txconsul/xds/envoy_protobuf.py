@@ -3,6 +3,7 @@ Encodes Envoy's messages as protobuf.
 
 A message is a dict in the shape of Envoy's JSON: real field names, enums by name, durations as C{"1.5s"}, bytes in
 base64, wrapped numbers as plain ones, and C{"@type"} in a typed config. A field whose value is None is not set.
+A name with C{#} before it has the bytes of a whole field, which the table need not have.
 
 >>> encode_message("Cluster", name="local_app", type="STATIC")[:11]
 b'\\n\\tlocal_app'
@@ -184,6 +185,8 @@ class _Writers(dict[str, _Writer]):
         self._message = message
 
     def __missing__(self, name: str) -> _Writer:
+        if name.startswith("#"):
+            return bytes
         field = MESSAGES.get(self._message, {}).get(name)
         if field is None:
             raise TypeError(f"{self._message}.{name} is not declared")
@@ -242,6 +245,11 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     while data[at] >= 0x80:
         number, shift, at = number | (data[at] & 0x7F) << shift, shift + 7, at + 1
     return number | data[at] << shift, at + 1
+
+
+def integer_field(number: int, value: int) -> bytes:
+    """A field with a number that is not negative."""
+    return _varint(number << 3 | _VARINT) + _varint(value)
 
 
 def _varint(number: int) -> bytes:

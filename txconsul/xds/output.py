@@ -77,8 +77,11 @@ class Output:
 
         @param authorizes: whether it is a listener that applies intentions.
         """
+        extensions = self.options.extensions
         try:
-            self._resources.append(encode_resource(type_url, message, authorizes=authorizes))
+            changed = message if extensions is None else extensions.apply(self, type_url, message, authorizes)
+            if changed is not None:
+                self._resources.append(encode_resource(type_url, changed, authorizes=authorizes))
         except ValueError as error:
             name = message.get("name") or message.get("cluster_name", "")
             if type_url == LISTENER:

@@ -26,12 +26,16 @@ HTTP_LIKE = frozenset({"http", "http2", "grpc"})
 _MILLISECOND = 10**6
 #: Envoy's limit for C{max_request_headers_kb}.
 _HEADERS_KB_MAX = 8192
+#: The keys with JSON for the bootstrap configuration.
+BOOTSTRAP_JSON = (
+    *("envoy_bootstrap_json_tpl", "envoy_extra_static_clusters_json", "envoy_extra_static_listeners_json"),
+    *("envoy_extra_stats_sinks_json", "envoy_stats_config_json", "envoy_tracing_json"),
+)
 #: Keys that others read: the bootstrap configuration, the built-in proxy, and the merging of config entries.
 _USED_ELSEWHERE = (
-    *("envoy_bootstrap_json_tpl", "envoy_dogstatsd_url", "envoy_extra_static_clusters_json"),
-    *("envoy_extra_static_listeners_json", "envoy_extra_stats_sinks_json", "envoy_prometheus_bind_addr"),
-    *("envoy_stats_bind_addr", "envoy_stats_config_json", "envoy_stats_flush_interval", "envoy_stats_tags"),
-    *("envoy_statsd_url", "envoy_tracing_json", "envoy_ready_bind_addr", "telemetry", "mesh_gateway"),
+    *BOOTSTRAP_JSON,
+    *("envoy_dogstatsd_url", "envoy_prometheus_bind_addr", "envoy_stats_bind_addr", "envoy_stats_flush_interval"),
+    *("envoy_stats_tags", "envoy_statsd_url", "envoy_ready_bind_addr", "telemetry", "mesh_gateway"),
 )
 
 
@@ -78,6 +82,9 @@ class ProxySettings(NamedTuple):
     exact_balance: bool
     fetch_timeout: int | None
     max_request_headers_kb: int | None
+    public_listener_json: object
+    local_cluster_json: object
+    tracing_json: object
     gateway: GatewaySettings
     problems: list[str]
     unused: list[str]
@@ -97,6 +104,8 @@ class UpstreamSettings(NamedTuple):
     ejection_counts: dict[str, int]
     ejection_times: dict[str, int]
     exact_balance: bool
+    listener_json: object
+    cluster_json: object
     problems: list[str]
     unused: list[str]
 
@@ -122,6 +131,9 @@ def proxy_settings(config: Mapping[str, object] | None) -> ProxySettings:
         exact_balance=bool(reader.read("balance_inbound_connections", _read_balance)),
         fetch_timeout=reader.read("xds_fetch_timeout_ms", _read_fetch_timeout),
         max_request_headers_kb=reader.read("max_request_headers_kb", _read_headers_kb),
+        public_listener_json=reader.read("envoy_public_listener_json", _as_given),
+        local_cluster_json=reader.read("envoy_local_cluster_json", _as_given),
+        tracing_json=reader.read("envoy_listener_tracing_json", _as_given),
         gateway=_gateway_settings(reader),
         problems=reader.problems,
         unused=reader.unused(_USED_ELSEWHERE),  # after all keys were read
@@ -183,6 +195,8 @@ def upstream_settings(config: Mapping[str, object] | None) -> UpstreamSettings:
         ejection_counts=_without_none(counts),
         ejection_times=_without_none(times),
         exact_balance=bool(reader.read("balance_outbound_connections", _read_balance)),
+        listener_json=reader.read("envoy_listener_json", _as_given),
+        cluster_json=reader.read("envoy_cluster_json", _as_given),
         problems=reader.problems,
         unused=[*reader.unused(["mesh_gateway"]), *limits.unused(), *health.unused()],  # after all keys were read
     )
@@ -266,6 +280,11 @@ def read_integer(value: Any) -> int:
         return int(value)
     except (OverflowError, TypeError, ValueError):
         raise ValueError(f"{value!r:.60} is not a number") from None
+
+
+def _as_given(value: object) -> object:
+    """For JSON, which L{txconsul.xds.envoy_json} converts."""
+    return value
 
 
 def _read_count(value: object) -> int:

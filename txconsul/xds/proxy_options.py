@@ -5,6 +5,9 @@ from __future__ import annotations
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import AccessLogsConfig
 from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.xds.envoy_json import NOT_INSTALLED, EnvoyAPI
+from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.resource_changes import Extensions
 
 
 class ProxyOptions(Record, frozen=True):
@@ -16,6 +19,7 @@ class ProxyOptions(Record, frozen=True):
     @ivar fetch_timeout: how long Envoy waits for endpoints and routes, in ns; 0 for no limit, None for its default.
     @ivar max_request_headers_kb: None for Envoy's default.
     @ivar access_logs: None if there are none.
+    @ivar tracing: the user's C{Tracing} for HTTP listeners. C{ConfigSnapshot.configure} sets it, and C{extensions}.
     """
 
     trust_domain: str
@@ -25,3 +29,6 @@ class ProxyOptions(Record, frozen=True):
     fetch_timeout: int | None
     max_request_headers_kb: int | None
     access_logs: AccessLogsConfig | None = None
+    envoy_api: EnvoyAPI = NOT_INSTALLED
+    tracing: Message | None = None
+    extensions: Extensions | None = None

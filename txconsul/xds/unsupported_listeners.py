@@ -23,7 +23,7 @@ DEFAULTS_UNKNOWN = "proxy-defaults and service-defaults are not known yet"
 
 
 def sidecar_closed_reason(proxy: ConnectProxyConfig, direction: str, protocol: str) -> str:
-    """Why a sidecar proxy opens no listener in one direction; empty if it does."""
+    """Why the built-in proxy accepts no connections in one direction; empty if it does."""
     if direction == INBOUND and settings(proxy.config).get(OWN_LISTENER):
         return f"Config.{OWN_LISTENER} is not supported"
     missing = [

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
+from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -36,6 +37,7 @@ from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.driver import TimeSlicer
+from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
 from txconsul.errors import PermissionDenied, RequestRefused
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Metrics
@@ -251,7 +253,7 @@ class AntiEntropy(Service):
         denied: list[RegisterRequest] = []
         for batch in repairs(self._local, node, self._tokens):
             # With concurrent requests, the leader needs only one disk sync.
-            responses = DeferredList([self._send(*repair[:3]) for repair in batch], consumeErrors=True)
+            responses = DeferredList([self._send_repair(repair) for repair in batch], consumeErrors=True)
             failed: Failure | None = None
             for repair, (succeeded, response) in zip(batch, await responses, strict=True):
                 if succeeded:
@@ -272,6 +274,27 @@ class AntiEntropy(Service):
             await self._remove_obstacles(denied)
         if refused is not None:
             raise refused
+
+    def _send_repair(self, repair: Repair) -> Deferred[Any]:
+        response, request = self._send(*repair[:3]), repair.request
+        if isinstance(request, RegisterRequest) and request.service is not None and any(of_service(request.service)):
+            response.addErrback(self._register_without_customizations, request, repair.token)
+        return response
+
+    def _register_without_customizations(self, reason: Failure, request: RegisterRequest, token: str) -> Deferred[Any]:
+        """
+        A proxy from a file or from an earlier release may have Envoy JSON, although its token lacks C{mesh:write}. It
+        must be in the catalog all the same. Its Envoy gets the settings from this agent.
+        """
+        if not reason.check(PermissionDenied) or "mesh:write" not in str(reason.value):
+            reason.raiseException()
+        assert request.service is not None
+        self._log.warn(
+            "A proxy is in the catalog without its Envoy JSON and extensions service={id}: {error}",
+            id=request.service.id,
+            error=reason.value,
+        )
+        return self._send("Catalog.Register", replace(request, service=without_customizations(request.service)), token)
 
     async def _remove_obstacles(self, denied: list[RegisterRequest]) -> None:
         """Remove rows of other owners that denied registrations would replace, and then register again."""

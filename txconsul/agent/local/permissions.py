@@ -17,8 +17,9 @@ from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
 from txconsul.agent.local_state import LocalState
 from txconsul.door.authorizer import Authorizer
 from txconsul.endpoints.acl.write_permissions import require_service_write
+from txconsul.endpoints.mesh.envoy_customizations import require_for_service
 from txconsul.records.agent import CheckDefinition
-from txconsul.records.catalog.services import ServiceDefinition
+from txconsul.records.catalog.services import NodeService, ServiceDefinition
 from txconsul.records.health import SERF_HEALTH
 
 
@@ -29,7 +30,11 @@ class Permissions:
     Services and checks that were removed count until the catalog has removed them, too.
     """
 
-    def __init__(self, node: str, local: LocalState) -> None:
+    def __init__(
+        self, node: str, local: LocalState, unmerged: Callable[[str], NodeService | None] = lambda id: None
+    ) -> None:
+        """@param unmerged: returns a service without the values of config entries."""
+        self._unmerged = unmerged
         self._node = node
         self._local = local
 
@@ -53,6 +58,7 @@ class Permissions:
         service = registration.service
         require_service_write(authorizer, service)
         self._require_services(service.id, authorizer)
+        require_for_service(authorizer, service, [self._local.service(service.id), self._unmerged(service.id)])
         ids = ids_of(service.id, registration.checks)
         self._require_reserved(ids, service.id, authorizer)
         if replace_checks:

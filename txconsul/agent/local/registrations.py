@@ -112,7 +112,7 @@ class Registrations(PeriodicService):
     ) -> None:
         super().__init__(clock, REAP_SECONDS, "Deregistering critical services", now=False)
         self.node = node
-        self.permissions = Permissions(node, local)
+        self.permissions = Permissions(node, local, entries.unmerged_service)
         self._local = local
         self._running = running
         self._entries = entries

@@ -12,6 +12,7 @@ from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
 from txconsul.interfaces import ICaller
 from txconsul.records.catalog.services import Locality
+from txconsul.storage.disk_thread import Worker
 
 
 class ProxySources(NamedTuple):
@@ -24,6 +25,7 @@ class ProxySources(NamedTuple):
     @ivar address: the one that the agent advertises.
     @ivar domain: the end of the names of servers and ingress gateways; C{alt_domain}: a second one, or empty.
     @ivar locality: that of this agent.
+    @ivar worker: runs what blocks in a thread.
     """
 
     local: LocalServices
@@ -35,6 +37,7 @@ class ProxySources(NamedTuple):
     authorizer: Callable[[str], Authorizer]
     exposed_checks: ExposedChecks
     address: str
+    worker: Worker
     domain: str = "consul"
     alt_domain: str = ""
     is_server: bool = False

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from txconsul.agent.mesh.envoy_api import envoy_api_for
 from txconsul.agent.mesh.kinds import api_gateway, ingress_gateway, mesh_gateway, sidecar, terminating_gateway
 from txconsul.agent.mesh.proxy_registration import Registration
 from txconsul.agent.mesh.queries import Queries
@@ -39,8 +40,9 @@ KINDS: dict[str, Callable[[Queries, Proxy], Steps[ConfigSnapshot | None]]] = {
 class ProxyState:
     """The data of one proxy."""
 
-    def __init__(self, queries: Queries) -> None:
+    def __init__(self, queries: Queries, envoy_version: str) -> None:
         self._queries = queries
+        self._envoy_version = envoy_version
         #: The latest result of the query for the central configuration, by the service's name.
         self._defaults: dict[str, ServiceConfigResponse] = {}
 
@@ -61,7 +63,7 @@ class ProxyState:
             name = service_name_of(service)
             defaults = queries.cached(_central_config, None, service) or self._defaults.get(name)
             self._defaults = {} if defaults is None else {name: defaults}
-        proxy = queries.cached(_proxy, None, registration, defaults)
+        proxy = queries.cached(_proxy, None, registration, defaults, self._envoy_version)
         return None if proxy is None else (yield from KINDS[service.kind](queries, proxy))
 
 
@@ -73,7 +75,9 @@ def _central_config(queries: Queries, service: NodeService) -> ServiceConfigResp
     return queries.read(f"the defaults of {request.name}", resolve_service_config, request)
 
 
-def _proxy(queries: Queries, registration: Registration, defaults: ServiceConfigResponse | None) -> Proxy | None:
+def _proxy(
+    queries: Queries, registration: Registration, defaults: ServiceConfigResponse | None, envoy_version: str
+) -> Proxy | None:
     roots = queries.read("the CA's roots", ca.roots, DCSpecificRequest(datacenter=queries.datacenter), required=True)
     mesh = config_entry(queries, MeshConfigEntry, "mesh", required=True)
     if roots is None or mesh is None:
@@ -82,7 +86,8 @@ def _proxy(queries: Queries, registration: Registration, defaults: ServiceConfig
     if defaults is not None:
         service = replace(service, proxy=merge_proxy(service.proxy, defaults))
     lacks_defaults = registration.needs_defaults and defaults is None
-    proxy = make_proxy(service, roots, mesh, queries.datacenter, queries.sources.default_allow, lacks_defaults)
+    default_allow, api = queries.sources.default_allow, envoy_api_for(queries, service)
+    proxy = make_proxy(service, roots, mesh, queries.datacenter, default_allow, lacks_defaults, api, envoy_version)
     if defaults is not None:
         proxy = replace(proxy, rate_limits=defaults.rate_limits.instance_level)
     return replace(proxy, check_paths=registration.check_paths, agent_address=queries.sources.address)

@@ -20,6 +20,8 @@ from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.xds.config_snapshot import ConfigSnapshot
+from txconsul.xds.delta import envoy_version
+from txconsul.xds.envoy_json import LOADING
 from txconsul.xds.output import Configuration, Output, SharedParts, Steps
 
 #: The longest time in seconds that an update waits for the first results of queries that are not required. Without
@@ -79,7 +81,7 @@ class XDSStream:
         self._refused = refused
         self._has_earlier_listeners = has_earlier_listeners
         self._queries = Queries(token, context.watches, self._schedule_update)
-        self._state = ProxyState(self._queries)
+        self._state = ProxyState(self._queries, envoy_version(node))
         self._output: Output | None = None
         self._authorizer: Authorizer | None = None
         self._registration: Registration | None = None
@@ -208,7 +210,8 @@ class XDSStream:
     def _waits_for(self, snapshot: ConfigSnapshot) -> bool:
         """Whether it is better to send nothing yet than to send this incomplete data."""
         clock = self._sources.clock
-        if snapshot.proxy.lacks_defaults and self._has_earlier_listeners():
+        is_incomplete = snapshot.proxy.lacks_defaults or snapshot.proxy.options.envoy_api is LOADING
+        if is_incomplete and self._has_earlier_listeners():
             if self._resuming is None:
                 self._resuming = clock.callLater(RESUME_SECONDS, self._schedule_update)
             if self._resuming.active():

@@ -18,6 +18,7 @@ from txconsul.door.method_registry import NoCommit, write
 from txconsul.door.pending_writes import node_of
 from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
 from txconsul.endpoints.catalog.large_removals import before_deregistration, before_registration
+from txconsul.endpoints.mesh import envoy_customizations
 from txconsul.endpoints.mesh.service_validation import check_service
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
@@ -126,6 +127,7 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
         permissions.require_node_update(node)
     if service is not None:
         permissions.require_service(request.node, service)
+        envoy_customizations.require_in_catalog(store, authorizer, request.node, service)
     for check in checks:
         _validate_check(store, request.node, service, check)
         permissions.require_check(check)

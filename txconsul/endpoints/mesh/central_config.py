@@ -20,7 +20,6 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, ServiceNode
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,
-    EnvoyExtension,
     MeshGatewayConfig,
     NodeService,
     Upstream,
@@ -81,15 +80,11 @@ def merge_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> C
     if mode == "transparent":
         present = {_upstream_name(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)}
         own += [_implicit_upstream(upstream) for name, upstream in upstreams.items() if name not in present]
-    extensions = [
-        EnvoyExtension(name=extension.name, required=extension.required, arguments=extension.arguments)
-        for extension in defaults.envoy_extensions or ()
-    ]
     return replace(
         proxy,
         access_logs=_fill_empty_fields(proxy.access_logs, defaults.access_logs),
         config=_with_defaults(proxy.config, defaults.proxy_config),
-        envoy_extensions=tuple(extensions) or None,
+        envoy_extensions=defaults.envoy_extensions or None,
         expose=_fill_empty_fields(proxy.expose, defaults.expose),
         mesh_gateway=proxy.mesh_gateway if proxy.mesh_gateway.mode else defaults.mesh_gateway,
         mode=mode,

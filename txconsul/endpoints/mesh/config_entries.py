@@ -19,6 +19,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import NoCommit, Rule, read, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
+from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.endpoints.mesh.required_release import require_upgraded_servers
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -78,6 +79,7 @@ def apply(
     # after the last step, since the stored entry may change between steps
     WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
     existing = store.config_entries.get(entry.KIND, entry.entry_name)
+    require_for_changes(authorizer, of_entry(entry), [of_entry(existing)])
     if existing is not None:
         indexes = {"create_index": existing.create_index, "modify_index": existing.modify_index}
         if replace(entry, **indexes) == existing:

@@ -10,13 +10,16 @@ from __future__ import annotations
 
 import re
 from ipaddress import ip_address
+from typing import TYPE_CHECKING
 
 from txconsul.records.catalog.services import Upstream
-from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import HostPort, Invalid
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
+
+if TYPE_CHECKING:
+    from txconsul.xds.config_snapshot import Proxy
 
 THIS_HOST = "127.0.0.1"
 _IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))

@@ -16,6 +16,8 @@ from txconsul.xds.output import Output
 
 #: A cluster that never exists.
 _NOWHERE = "nowhere"
+#: With a tracer in its bootstrap, Envoy continues the traces of clients, but starts none.
+_ONLY_FORCED_TRACES: Message = {"random_sampling": {}}
 
 
 def envoy_filter(name: str, message: str, /, **fields: object) -> Message:
@@ -45,6 +47,7 @@ def http_connection_manager(
     http_filters: Sequence[Message] = (),
     client_certificate: str = "",
     normalization: RequestNormalizationMeshConfig | None = None,
+    is_traced: bool = True,
 ) -> Message:
     """
     An HTTP proxy.
@@ -53,6 +56,7 @@ def http_connection_manager(
     @param http_filters: run before the router.
     @param client_certificate: Envoy's mode for the header C{x-forwarded-client-cert}; empty to remove the header.
     @param normalization: None to leave requests as they are.
+    @param is_traced: whether C{envoy_listener_tracing_json} applies.
     """
     options = out.options
     fields: Message = {
@@ -62,6 +66,7 @@ def http_connection_manager(
         "http2_protocol_options": {} if protocol in ("http2", "grpc") else None,
         "max_request_headers_kb": options.max_request_headers_kb,
         "access_log": filter_access_logs(options.access_logs),
+        "tracing": options.tracing if is_traced and options.tracing is not None else _ONLY_FORCED_TRACES,
     }
     if isinstance(routes, str):
         fields["rds"] = {"config_source": config_source(options.fetch_timeout), "route_config_name": routes}

@@ -14,6 +14,7 @@ from txconsul.connect.spiffe import ServiceID
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import PeeringServiceMeta, Upstream
+from txconsul.records.config_entry.envoy.extensions import LAMBDA
 from txconsul.records.config_entry.locality import ORDER_BY_LOCALITY
 from txconsul.records.mesh.discovery_chain import (
     CompiledDiscoveryChain,
@@ -29,7 +30,8 @@ from txconsul.xds.builders.clusters import (
     aggregate,
     outlier_detection,
 )
-from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.custom_resources import add_custom_cluster, add_custom_listener, parse_setting
+from txconsul.xds.builders.endpoints import Instances, add_endpoints
 from txconsul.xds.builders.filters import http_connection_manager, tcp_proxy
 from txconsul.xds.builders.routes import Routing, add_route_configuration, any_host, routes_to
 from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
@@ -166,6 +168,10 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
         out.problem(f"upstream {routing.name}: {problem}")
     for key in settings.unused:
         out.missing(f"upstream {routing.name}: Config.{key} is not supported")
+    if any(extension.name == LAMBDA for extension in routing.chain.envoy_extensions or ()):
+        out.missing(f"upstream {routing.name}: extension {LAMBDA} is not supported")
+    if settings.cluster_json is not None and (yield from _add_custom_cluster(out, upstream)):
+        return
     for node in (routing.chain.nodes or {}).values():
         resolver = node.resolver
         if resolver is None:
@@ -203,6 +209,39 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
                 add_peer_roots(out, target.peer)
             yield from add_cluster_with_instances(out, cluster, target.instances)
             yield
+
+
+def _allows_custom(out: Output, routing: Routing, setting: str) -> bool:
+    """Whether the user's JSON applies to an upstream. As in Consul, config entries have priority."""
+    if not routing.chain.default:
+        out.missing(f"upstream {routing.name}: {setting} is ignored, because it has a router, splitter or resolver")
+    return routing.chain.default
+
+
+def add_custom_upstream_listener(out: Output, upstream: ResolvedUpstream) -> bool:
+    """Add the listener of C{envoy_listener_json}. Return whether it replaces the generated one."""
+    name, setting, text = upstream.routing.name, "envoy_listener_json", upstream.settings.listener_json
+    if text is None or not _allows_custom(out, upstream.routing, setting):
+        return False
+    out.part(add_custom_listener, f"listener {name}", name, setting, text)
+    return True
+
+
+def _add_custom_cluster(out: Output, upstream: ResolvedUpstream) -> Steps[bool]:
+    """Add the cluster of C{envoy_cluster_json}, with mutual TLS and the instances. Return whether it applies."""
+    routing, setting = upstream.routing, "envoy_cluster_json"
+    if not _allows_custom(out, routing, setting):
+        return False
+    label = f"upstream {routing.name}: {setting}"
+    cluster = out.part(parse_setting, label, label, "Cluster", upstream.settings.cluster_json)
+    if cluster is None:
+        return False
+    ((id, target),) = upstream.targets.items()
+    if target.peer is not None:
+        add_peer_roots(out, target.peer)
+    if name := add_custom_cluster(out, cluster, routing.clusters[id], target.tls):
+        yield from out.part_in_steps(add_endpoints, f"cluster {name}", name, target.instances)
+    return True
 
 
 def upstream_filter(out: Output, routing: Routing, client_certificate: str = "") -> Message:

@@ -14,6 +14,7 @@ from ipaddress import ip_address, ip_network
 from txconsul.records.catalog.services import ExposePath
 from txconsul.xds.builders.addresses import THIS_HOST, address, default_host, is_ip
 from txconsul.xds.builders.clusters import Cluster, add_cluster
+from txconsul.xds.builders.custom_resources import LOCAL, LOCAL_CLUSTER, add_custom_cluster, parse_setting
 from txconsul.xds.builders.endpoints import fixed_endpoint
 from txconsul.xds.builders.filters import http_connection_manager
 from txconsul.xds.builders.listeners import add_listener, listener_name
@@ -28,8 +29,6 @@ FilterChainMatch: 6 source_prefix_ranges CidrRange*
 CidrRange: 1 address_prefix, 2 prefix_len UInt32Value
 """)
 
-#: The cluster of the service.
-LOCAL = "local_app"
 _HTTP2 = ("http2", "grpc")
 _LOOPBACK = ("127.0.0.0/8", "::1")
 _NOT_ALPHANUMERIC = re.compile("[^a-zA-Z0-9]+")
@@ -37,7 +36,10 @@ _NOT_ALPHANUMERIC = re.compile("[^a-zA-Z0-9]+")
 
 def add_local_cluster(out: Output, proxy: Proxy) -> None:
     """Add the cluster of the service."""
-    _add_cluster(out, proxy, LOCAL, _local_address(proxy), proxy.settings.protocol)
+    if (custom := parse_setting(out, LOCAL_CLUSTER, "Cluster", proxy.settings.local_cluster_json)) is not None:
+        add_custom_cluster(out, custom, LOCAL)
+    else:
+        _add_cluster(out, proxy, LOCAL, _local_address(proxy), proxy.settings.protocol)
 
 
 def _local_address(proxy: Proxy) -> Message:
@@ -89,7 +91,7 @@ def _add_exposed_path(out: Output, proxy: Proxy, path: ExposePath, cluster: str)
         return
     name = f"exposed_path_filter_{letters}_{path.listener_port}"
     routes = inline_routes(name, [{"match": {"path": path.path}, "route": {"cluster": cluster}}])
-    chain: Message = {"filters": [http_connection_manager(out, name, path.protocol, routes)]}
+    chain: Message = {"filters": [http_connection_manager(out, name, path.protocol, routes, is_traced=False)]}
     if path.parsed_from_check:
         chain["filter_chain_match"] = {"source_prefix_ranges": _agent_ranges(proxy)}
     add_listener(out, prefix, bind_address, [chain], INBOUND)

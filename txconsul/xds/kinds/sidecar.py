@@ -13,6 +13,7 @@ from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.addresses import address, default_host, upstream_address
+from txconsul.xds.builders.custom_resources import LOCAL, add_custom_listener
 from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
 from txconsul.xds.builders.jwt_providers import JWTProviders
@@ -20,15 +21,20 @@ from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.rate_limits import limited_routes, rate_limit_filters
 from txconsul.xds.builders.routes import Routing, inline_routes
 from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
-from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
+from txconsul.xds.builders.upstreams import (
+    ResolvedUpstream,
+    add_custom_upstream_listener,
+    add_upstream_clusters,
+    upstream_filter,
+)
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy
 from txconsul.xds.envoy_protobuf import duration
-from txconsul.xds.kinds.local_service import LOCAL, add_exposed_paths, add_local_cluster
+from txconsul.xds.kinds.local_service import add_exposed_paths, add_local_cluster
 from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, permissive_chains
 from txconsul.xds.kinds.transparent_proxy import Outbound, add_outbound
 from txconsul.xds.output import Output, Steps
-from txconsul.xds.proxy_config import HTTP_LIKE, Invalid
-from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND, sidecar_closed_reason
+from txconsul.xds.proxy_config import Invalid
+from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND
 
 #: The prefix of the name of the listener for the mesh.
 PUBLIC = "public_listener"
@@ -59,16 +65,16 @@ class Sidecar(ConfigSnapshot, frozen=True):
         if proxy.service.port:
             out.part(_add_public_listener, PUBLIC, proxy, self._inbound(out))
         add_exposed_paths(out, proxy, [*(config.expose.paths or ()), *(proxy.check_paths or ())])
-        closed = {
-            is_http: sidecar_closed_reason(config, OUTBOUND, "http" if is_http else "tcp") for is_http in (False, True)
-        }
         if self.outbound is not None:
-            yield from add_outbound(out, self.outbound, closed[True])
+            yield from add_outbound(out, self.outbound)
         for upstream in self.upstreams:
             yield
-            why = closed[upstream.routing.chain.protocol in HTTP_LIKE]
             name = f"upstream {upstream.routing.name} at port {upstream.upstream.local_bind_port}"
-            yield from out.part_in_steps(_add_upstream, name, upstream, why)
+            yield from out.part_in_steps(_add_upstream, name, upstream)
+
+    def routings(self) -> Sequence[Routing]:
+        implicit = [upstream.resolved for upstream in self.outbound.upstreams] if self.outbound else []
+        return [upstream.routing for upstream in (*self.upstreams, *implicit)]
 
     def _inbound(self, out: Output) -> Inbound:
         proxy = self.proxy
@@ -94,8 +100,11 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
         out.closed(PUBLIC, f"bind_port: {settings.bind_port.why}")
         return
     bind_address = address(default_host(proxy), settings.bind_port or proxy.service.port)
-    if why := sidecar_closed_reason(proxy.service.proxy, INBOUND, settings.protocol):
-        out.closed(listener_name(PUBLIC, bind_address), why)
+    if settings.public_listener_json is not None:
+        name = listener_name(PUBLIC, bind_address)
+        add_custom_listener(out, name, "Config.envoy_public_listener_json", settings.public_listener_json, inbound)
+        if proxy.rate_limits.routes:
+            out.missing("the RateLimits of routes do not apply to Config.envoy_public_listener_json")
         return
     timeouts = {"timeout": settings.local_request_timeout, "idle_timeout": settings.local_idle_timeout}
     action = {"cluster": LOCAL, **{key: duration(time) for key, time in timeouts.items() if time is not None}}
@@ -118,12 +127,10 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
     )
 
 
-def _add_upstream(out: Output, upstream: ResolvedUpstream, closed_reason: str) -> Steps[None]:
+def _add_upstream(out: Output, upstream: ResolvedUpstream) -> Steps[None]:
     yield from add_upstream_clusters(out, upstream)
     routing = upstream.routing
-    if closed_reason:
-        out.closed(routing.name, closed_reason)
-    else:
+    if not add_custom_upstream_listener(out, upstream):
         exact_balance = upstream.settings.exact_balance
         out.part(_add_upstream_listener, f"listener {routing.name}", upstream.upstream, routing, exact_balance)
 

@@ -19,7 +19,7 @@ from txconsul.xds.builders.filters import tcp_proxy
 from txconsul.xds.builders.listeners import add_listener
 from txconsul.xds.builders.routes import Routing
 from txconsul.xds.builders.secrets import UpstreamTLS
-from txconsul.xds.builders.upstreams import add_upstream_clusters, upstream_filter
+from txconsul.xds.builders.upstreams import add_custom_upstream_listener, add_upstream_clusters, upstream_filter
 from txconsul.xds.envoy_protobuf import Message, prebuilt
 from txconsul.xds.kinds.destinations import (
     Destination,
@@ -63,7 +63,7 @@ class _Reachable(NamedTuple):
     connect_timeouts: dict[str, int]
 
 
-def add_outbound(out: Output, outbound: Outbound, closed_reason: str = "") -> Steps[None]:
+def add_outbound(out: Output, outbound: Outbound) -> Steps[None]:
     """Add the outbound listener with its clusters and routes."""
     upstreams: list[_Reachable] = []
     egresses: list[Egress] = []
@@ -76,15 +76,14 @@ def add_outbound(out: Output, outbound: Outbound, closed_reason: str = "") -> St
         yield
         name = f"destination {destination.name}"
         egresses += (yield from out.part_in_steps(add_destination_clusters, name, destination)) or ()
-    if closed_reason:
-        out.closed(LISTENER, closed_reason)
-    else:
-        yield from out.part_in_steps(_add_listener, LISTENER, outbound.port or DEFAULT_PORT, upstreams, egresses)
+    yield from out.part_in_steps(_add_listener, LISTENER, outbound.port or DEFAULT_PORT, upstreams, egresses)
 
 
-def _add_upstream(out: Output, upstream: ImplicitUpstream) -> Steps[_Reachable]:
+def _add_upstream(out: Output, upstream: ImplicitUpstream) -> Steps[_Reachable | None]:
     routing = upstream.resolved.routing
     yield from add_upstream_clusters(out, upstream.resolved)
+    if add_custom_upstream_listener(out, upstream.resolved):
+        return None
     timeouts = {target.service: target.connect_timeout for target in (routing.chain.targets or {}).values()}
     return _Reachable(routing, (yield from claims_of(upstream)), timeouts)
 

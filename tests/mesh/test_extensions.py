@@ -1,0 +1,226 @@
+"""Extensions and the C{envoy_..._json} settings, with real Envoys. The examples are those of the manual."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import socket
+from typing import Any
+
+from tests.mesh.harness import Address, Application, MeshTestCase, Request, Response, Service, examples, new_address
+from tests.mesh.harness.messages import GRPC, grpc_frame
+from tests.mesh.wasm_module import MODULE
+from tests.xds.rules import HAS_RULES
+from txconsul.xds.envoy_protobuf import URLS
+
+PAGE = "extensions.md"
+#: Envoy's C{CheckResponse} with the statuses OK and PERMISSION_DENIED.
+ALLOWED, DENIED = b"\x0a\x00", b"\x0a\x02\x08\x07"
+
+
+def grpc_response(message: bytes) -> Response:
+    """A successful call."""
+    return Response(200, {"content-type": GRPC}, grpc_frame(message), {"grpc-status": "0"})
+
+
+def envoy_address(address: Address) -> dict[str, Any]:
+    """Envoy's C{Address}."""
+    return {"socket_address": {"address": address.host, "port_value": address.port}}
+
+
+def script(word: str, kind: str = "", **fields: str) -> dict[str, Any]:
+    """A Lua extension that adds a word to the header C{x-order} of outbound requests."""
+    code = f'function envoy_on_request(request) request:headers():add("x-order", "{word}") end'
+    return {"Name": "builtin/lua", "Arguments": {"ProxyType": kind, "Listener": "outbound", "Script": code}, **fields}
+
+
+class ExtensionTestCase(MeshTestCase):
+    """C{web} calls C{db}."""
+
+    def start(self, protocol: str, *upstreams_of_db: str) -> tuple[Address, Service]:
+        """Start both, and return the address of the upstream when traffic passes."""
+        db = self.cluster.service("db", protocol, upstreams=upstreams_of_db)
+        self.web = self.cluster.service("web", upstreams=["db"])
+        self.cluster.allow("web", "db")
+        upstream = self.web.upstreams["db"]
+        self.assertEventually(lambda: upstream.get().application, "db")
+        return upstream, db
+
+    def local_application(self, name: str) -> Application:
+        """An application at the only IPv4 address that a target's URI may have."""
+        self.cluster.applications.append(Application(name, listener=socket.create_server(("127.0.0.1", 0))))
+        return self.cluster.applications[-1]
+
+    def extend(self, service: str, protocol: str, name: str, **arguments: Any) -> None:
+        """Give a service one extension."""
+        extension = {"Name": f"builtin/{name}", "Arguments": arguments}
+        self.cluster.write(Kind="service-defaults", Name=service, Protocol=protocol, EnvoyExtensions=[extension])
+
+
+class ExtensionTests(ExtensionTestCase):
+    """See L{txconsul.xds.extensions}."""
+
+    def test_luaAndFields(self) -> None:
+        """A script sees the caller, and a patch removes headers. Scripts run in order, if Envoy's version fits."""
+        upstream, _ = self.start("http")
+        self.cluster.write(*examples(PAGE, "Lua").entries())
+        self.assertEventually(lambda: upstream.get().json()["headers"].get("x-caller"), "web")
+        self.assertEventuallyIn("x-debug", lambda: upstream.get("/", {"x-debug": "1"}).json()["headers"])
+        self.cluster.write(*examples(PAGE, "Single fields").entries())
+        self.assertEventually(lambda: "x-debug" in upstream.get("/", {"x-debug": "1"}).json()["headers"], False)
+
+        own = [script("old", EnvoyVersion="< 1.20"), script("own", EnvoyVersion=">= 1.20", ConsulVersion="~> 1.21")]
+        self.cluster.write(Kind="service-defaults", Name="web", EnvoyExtensions=own)
+        self.cluster.write(Kind="proxy-defaults", Name="global", EnvoyExtensions=[script("all")])
+        self.assertEventually(lambda: upstream.get().json()["headers"].get("x-order"), "all,own")
+
+    def test_apiGateway(self) -> None:
+        """Of the scripts in C{proxy-defaults}, a gateway runs only those for its kind."""
+        self.cluster.service("db", "http")
+        self.cluster.allow("edge", "db")
+        gateway = self.cluster.gateway("api-gateway", "edge", envoy=False)
+        entrance = new_address(gateway.address.host)
+        listener = {"Name": "http", "Port": entrance.port, "Protocol": "http"}
+        self.cluster.write(Kind="api-gateway", Name="edge", Listeners=[listener])
+        rule = {"Services": [{"Name": "db"}]}
+        self.cluster.write(Kind="http-route", Name="db", Parents=[{"Name": "edge"}], Rules=[rule])
+        scripts = [script("sidecar"), script("gateway", "api-gateway")]
+        self.cluster.write(Kind="proxy-defaults", Name="global", EnvoyExtensions=scripts)
+        gateway.start_envoy()
+        self.assertEventually(lambda: entrance.get().json()["headers"].get("x-order"), "gateway")
+
+    def test_authorizationAndLogs(self) -> None:
+        """An HTTP service on the same machine decides, and nothing passes without it. A collector gets the log."""
+        upstream, _ = self.start("http")
+        authority, collector = self.local_application("authority"), self.local_application("collector")
+        authority.respond = lambda request: Response(200 if request.path == "/check/open" else 401, {"x-user": "ann"})
+        page = examples(PAGE, "External authorization").replace("127.0.0.1:9191", authority.address)
+        self.cluster.write(*page.entries())
+        self.assertEventually(lambda: upstream.get("/secret").status, 401)
+        self.assertEventually(lambda: upstream.get("/open").json()["headers"].get("x-user"), "ann")
+        authority.stop()
+        self.assertEventually(lambda: upstream.get("/open").status, 503)
+
+        collector.respond = lambda request: grpc_response(b"")
+        page = examples(PAGE, "Access logs for OpenTelemetry").replace("127.0.0.1:4317", collector.address)
+        self.cluster.write(*page.entries())
+
+        def logged() -> bytes:
+            upstream.get("/logged")
+            return b"".join(request.body for request in collector.requests)
+
+        self.assertEventuallyIn(b"GET /logged 200", logged)
+        self.assertEventuallyIn(b"storage", logged)
+
+    def test_authorizationByUpstream(self) -> None:
+        """A gRPC service in the mesh decides about connections, and about requests."""
+        authority = self.cluster.service("authority", "grpc").application
+        self.cluster.allow("db", "authority")
+        upstream, _ = self.start("tcp", "authority")
+        decision = DENIED
+
+        def decide(request: Request) -> Response:
+            return grpc_response(ALLOWED if b"/open" in request.body else decision)
+
+        authority.respond = decide
+        config = {"GrpcService": {"Target": {"Service": {"Name": "authority"}, "Timeout": "20s"}}}
+        self.extend("db", "tcp", "ext-authz", Config=config)
+        self.assertEventually(lambda: (upstream.send(), bool(authority.requests)), (b"", True))
+        decision = ALLOWED
+        self.assertEventually(upstream.send, b"db: hello")
+        self.assertIn(b"/svc/web", authority.requests[-1].body)
+
+        decision = DENIED
+        self.extend("db", "http", "ext-authz", Config=config)
+        self.assertEventually(lambda: (upstream.get("/secret").status, upstream.get("/open").status), (403, 200))
+
+    def test_wasm(self) -> None:
+        """A module from a file changes connections and requests. So does one that an upstream serves."""
+        upstream, db = self.start("tcp")
+        path = self.directory / "filter.wasm"
+        path.write_bytes(MODULE)
+        plugin = {"Configuration": "{}", "VmConfig": {"Code": {"Local": {"Filename": str(path)}}}}
+        self.extend("db", "tcp", "wasm", Protocol="tcp", ListenerType="inbound", PluginConfig=plugin)
+        self.assertEventually(upstream.send, b"db: x-wasmhello")
+        self.cluster.write(*examples(PAGE, "WebAssembly").replace("/etc/envoy/filter.wasm", path).entries())
+        self.assertEventually(lambda: upstream.get().json()["headers"].get("x-wasm"), "wasm")
+
+        echo = db.application.respond
+        db.application.respond = lambda request: Response(body=MODULE) if "wasm" in request.path else echo(request)
+        source = {"Service": {"Name": "db"}, "URI": "https://db/filter.wasm", "Timeout": "20s"}
+        remote = {"HttpURI": source, "SHA256": hashlib.sha256(MODULE).hexdigest(), "RetryPolicy": {"NumRetries": 5}}
+        plugin = {"VmConfig": {"Code": {"Remote": remote}}}
+        self.extend("web", "tcp", "wasm", Protocol="http", ListenerType="outbound", PluginConfig=plugin)
+        self.assertEventually(lambda: upstream.get().json()["headers"].get("x-wasm"), "wasm,wasm")
+
+
+class OwnJSONTests(ExtensionTestCase):
+    """See L{txconsul.xds.builders.custom_resources}."""
+
+    def test_tracing(self) -> None:
+        """The spans of both proxies reach Zipkin."""
+        zipkin = self.cluster.application("zipkin")
+        zipkin.respond = lambda request: Response(202)
+        page = examples(PAGE, "Tracing").replace("9411", zipkin.address.port).replace("192.0.2.1", zipkin.address.host)
+        self.cluster.write(*page.entries())
+        upstream, _ = self.start("http")
+
+        def spans() -> set[tuple[str, str]]:
+            upstream.get("/traced")
+            received = [span for request in zipkin.requests for span in json.loads(request.body)]
+            return {(span["localEndpoint"]["serviceName"], span["tags"]["team"]) for span in received}
+
+        self.assertEventually(spans, {("web", "shop"), ("db", "shop")})
+
+    def test_listenersAndClusters(self) -> None:
+        """Traffic takes the user's four resources. Each chain of the public listener has TLS and the intentions."""
+        if not HAS_RULES:
+            self.skipTest("xds-protos is not installed")
+        upstream, db = self.start("http")
+        other, entrance = self.cluster.application("other"), new_address()
+
+        def http_chain(word: str) -> dict[str, Any]:
+            route = {"match": {"prefix": "/"}, "route": {"cluster": "local_app"}}
+            manager = {
+                "@type": URLS["HttpConnectionManager"],
+                "statPrefix": word,
+                "via": word,  # only the extra knows this field
+                "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [route]}]},
+                "http_filters": [{"name": "router", "typed_config": {"@type": URLS["Router"]}}],
+            }
+            return {"filters": [{"name": "http", "typed_config": manager}]}
+
+        def configure(service: Service, of_upstream: bool, **messages: dict[str, Any]) -> None:
+            proxy = service.definition["Connect"]["SidecarService"]["Proxy"]
+            config = {name: json.dumps(message) for name, message in messages.items()}
+            (proxy["Upstreams"][0] if of_upstream else proxy)["Config"] = config
+            self.cluster.register(service.definition)
+
+        public = {
+            "@type": URLS["Listener"],
+            "address": envoy_address(db.address),
+            "filter_chains": [{**http_chain("unused"), "filter_chain_match": {"destination_port": 1}}],
+            "default_filter_chain": http_chain("default"),
+        }
+        endpoints = [{"lb_endpoints": [{"endpoint": {"address": envoy_address(other.address)}}]}]
+        local = {"name": "local_app", "load_assignment": {"cluster_name": "local_app", "endpoints": endpoints}}
+        configure(
+            db, False, envoy_public_listener_json=public, envoy_local_cluster_json={"@type": URLS["Cluster"], **local}
+        )
+        self.assertEventually(lambda: upstream.get().application, "other")
+        self.assertEventually(lambda: upstream.get().headers.get("via"), "default")
+
+        forward = {"@type": URLS["TcpProxy"], "stat_prefix": "own", "cluster": "own"}
+        chains = [{"filters": [{"name": "tcp", "typed_config": forward}]}]
+        listener = {"name": "own", "address": envoy_address(entrance), "filter_chains": chains}
+        cluster = {"name": "own", "type": "EDS", "eds_cluster_config": {"eds_config": {"ads": {}}}}
+        configure(
+            self.web,
+            True,
+            envoy_listener_json={"@type": URLS["Listener"], **listener},
+            envoy_cluster_json={"@type": URLS["Cluster"], **cluster},
+        )
+        self.assertEventually(lambda: entrance.get().application, "other")
+        self.assertRaises(OSError, db.address.get)
+        self.cluster.deny("web", "db")
+        self.assertEventually(lambda: entrance.get().status, 403)

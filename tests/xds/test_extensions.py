@@ -1,0 +1,303 @@
+"""The resources with extensions and with the user's JSON."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from google.protobuf.json_format import MessageToDict, ParseDict
+from google.protobuf.message_factory import GetMessageClass
+from msgspec.structs import replace
+from twisted.trial.unittest import SkipTest, SynchronousTestCase
+
+from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.xds.reading import content
+from tests.xds.rules import HAS_RULES, real_descriptor
+from tests.xds.snapshots import DB, configuration, found, generated, instance, known, reach
+from txconsul.agent.mesh.envoy_api import load_envoy_api
+from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.peering import PeerTrust
+from txconsul.xds.envoy_json import JSON_CHARACTERS_MAX, NOT_INSTALLED, EnvoyAPI, parse_json
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, URLS, encode
+from txconsul.xds.extensions.versions import satisfies
+from txconsul.xds.kinds.sidecar import Sidecar
+from txconsul.xds.kinds.transparent_proxy import Outbound
+
+PUBLIC, UPSTREAM = "public_listener:0.0.0.0:20000", "db:127.0.0.1:9000"
+LOCAL = {"Target": {"URI": "127.0.0.1:9191"}}
+TCP = {"name": "tcp", "typed_config": {"@type": URLS["TcpProxy"], "stat_prefix": "own", "cluster": "local_app"}}
+ADDRESS = {"socket_address": {"address": "127.0.0.1", "port_value": 1}}
+
+
+def extension(name: str, required: bool = False, **arguments: Any) -> EnvoyExtension:
+    """A built-in extension."""
+    return EnvoyExtension(name=f"builtin/{name}", required=required, arguments=arguments)
+
+
+def sidecar(*extensions: EnvoyExtension, protocol: str = "http", **proxy: Any) -> Sidecar:
+    """A sidecar with the upstream C{db}. Both have this protocol."""
+    db = reach(compiled("db", HTTP) if protocol == "http" else compiled("db"), instance("10.0.0.1"))
+    return known(db, envoy_extensions=extensions, config={"protocol": protocol}, **proxy)
+
+
+def filter_names(chain: Any) -> list[str]:
+    """The last words of the names of a chain's HTTP filters, or else of its network filters."""
+    filters = found(chain, "http_filters") or [chain.get("filters", [])]
+    return [one["name"].rpartition(".")[2] for one in filters[0]]
+
+
+def patch(kind: str, path: str, value: object = None, direction: str = "outbound", *services: str) -> dict[str, Any]:
+    """A patch, which removes the field if there is no value."""
+    chosen = {"ResourceType": kind, "TrafficDirection": direction, "Services": [{"Name": name} for name in services]}
+    return {"ResourceFilter": chosen, "Op": "remove" if value is None else "add", "Path": path, "Value": value}
+
+
+def real_api() -> EnvoyAPI:
+    """Envoy's own definitions."""
+    if not HAS_RULES:
+        raise SkipTest("xds-protos is not installed")
+    return load_envoy_api()
+
+
+def as_envoy_reads(url: str, data: bytes) -> Any:
+    """Decode a message with Envoy's own definitions."""
+    return MessageToDict(GetMessageClass(real_descriptor(url)).FromString(data), preserving_proto_field_name=True)
+
+
+class FilterTests(SynchronousTestCase):
+    """Extensions that add filters and logs."""
+
+    def test_closed(self) -> None:
+        """Listeners stay closed if an extension that can restrict them, or a required one, cannot be applied."""
+        no_upstream = {"GrpcService": {"Target": {"Service": {"Name": "other"}}}}
+        nowhere = {"Location": "AfterLastMatch", "FilterName": "other"}
+        script = extension("lua", Listener="inbound", Script="x")
+        for one, protocol, closed in (
+            (extension("ext-authz"), "tcp", [PUBLIC]),
+            (extension("ext-authz", Config={"HttpService": LOCAL}), "tcp", [PUBLIC]),
+            (extension("ext-authz", Config=no_upstream, ListenerType="outbound"), "http", [UPSTREAM]),
+            (extension("ext-authz", Config={"HttpService": LOCAL}, InsertOptions=nowhere), "http", [PUBLIC]),
+            (extension("wasm", ListenerType="sideways"), "tcp", [PUBLIC, UPSTREAM]),
+            (replace(script, envoy_version="> 1"), "http", [PUBLIC]),
+            (replace(script, consul_version="< 1", required=True), "http", []),
+            (replace(script, required=True), "tcp", []),
+            (extension("otel-access-logging", Config=no_upstream), "http", []),
+            (extension("aws/lambda", ARN="a"), "http", []),
+            (extension("aws/lambda", True, ARN="a"), "http", [PUBLIC, UPSTREAM]),
+        ):
+            result = configuration(sidecar(one, protocol=protocol))
+            self.assertEqual([line.partition(": ")[0] for line in result.closed], closed, one)
+            self.assertEqual(result.resources[LISTENER].keys(), {PUBLIC, UPSTREAM} - {*closed})
+            self.assertIn(one.name, str(result.closed or result.missing))
+
+    def test_positions(self) -> None:
+        """A filter goes where C{InsertOptions} say, but never after the router."""
+        for location, at in (("", 2), ("First", 0), ("Last", 2), ("BeforeFirstMatch", 0), ("AfterLastMatch", 1)):
+            options = {"Location": location, "FilterName": "envoy.filters.http.rbac"}
+            one = extension("ext-authz", Config={"GrpcService": LOCAL}, InsertOptions=options)
+            self.assertEqual(filter_names(generated(sidecar(one))[LISTENER][PUBLIC]).index("ext_authz"), at)
+
+    def test_transparentProxy(self) -> None:
+        """Chains without TLS, and the chain for addresses outside the mesh, get the filter or are closed."""
+        for service, expected in (("GrpcService", ["ext_authz", "tcp_proxy"]), ("HttpService", [])):
+            both = [extension("ext-authz", Config={service: LOCAL}, ListenerType=to) for to in ("inbound", "outbound")]
+            snapshot = sidecar(*both, mode="transparent", mutual_tls_mode="permissive")
+            listeners = generated(replace(snapshot, outbound=Outbound()))[LISTENER]
+            with_tls, without_tls = listeners[PUBLIC]["filter_chains"]
+            self.assertIn("ext_authz", filter_names(with_tls))
+            self.assertEqual(filter_names(without_tls), expected)
+            outbound = listeners.get("outbound_listener:127.0.0.1:15001", {})
+            self.assertEqual(filter_names(outbound.get("default_filter_chain", {})), expected)
+
+    def test_kinds(self) -> None:
+        """A script for API gateways does not apply to a sidecar."""
+        script = extension("lua", ProxyType="api-gateway", Listener="outbound", Script="x")
+        self.assertEqual(generated(sidecar(script)), generated(sidecar()))
+
+    def test_twoTargets(self) -> None:
+        """Each address has a cluster of its own."""
+        both = [extension("ext-authz", Config={"HttpService": {"Target": {"URI": f":{port}"}}}) for port in (1, 2)]
+        resources = generated(sidecar(*both))
+        clusters = [uri["cluster"] for uri in found(resources[LISTENER][PUBLIC], "server_uri")]
+        self.assertEqual([found(resources[CLUSTER][name], "port_value") for name in clusters], [[1], [2]])
+
+    def test_arguments(self) -> None:
+        """All arguments reach Envoy."""
+        real_api()
+        headers, matchers = [{"Key": "k", "Value": "v"}], [{"Prefix": "x-", "IgnoreCase": True}, {"SafeRegex": "a+"}]
+        http = {**LOCAL, "AuthorizationRequest": {"AllowedHeaders": matchers, "HeadersToAdd": headers}}
+        body = {"MaxRequestBytes": 9, "AllowPartialMessage": True}
+        authz = {"HttpService": http, "StatusOnError": 417, "WithRequestBody": body, "MetadataContextNamespaces": ["n"]}
+        grpc = {"Target": {"Service": {"Name": "db"}}, "Authority": "logs", "InitialMetadata": headers}
+        retries = {"NumRetries": 3, "RetryBackOff": {"BaseInterval": "2s"}}
+        log = {"GrpcService": grpc, "BufferFlushInterval": 10**8, "RetryPolicy": retries, "Attributes": {"a": 1.5}}
+        remote = {"HttpURI": {"Service": {"Name": "db"}, "URI": "http://db/m"}, "SHA256": "00", "RetryPolicy": retries}
+        machine = {"VmID": "vm", "Code": {"Remote": remote}, "EnvironmentVariables": {"KeyValues": {"A": "b"}}}
+        capabilities = {"AllowedCapabilities": {"proxy_log": {}}}
+        plugin = {"RootID": "root", "VmConfig": machine, "CapabilityRestrictionConfiguration": capabilities}
+        snapshot = sidecar(
+            extension("ext-authz", Config=authz),
+            extension("otel-access-logging", Config=log),
+            extension("wasm", Protocol="http", ListenerType="inbound", PluginConfig={**plugin, "Configuration": "c"}),
+        )
+        generated(snapshot)
+        listener = as_envoy_reads(LISTENER, content(configuration(snapshot).resources[LISTENER][PUBLIC]))
+        for key, expected in {
+            "status_on_error": [{"code": "ExpectationFailed"}],
+            "failure_mode_allow": [],
+            "patterns": [[{"prefix": "x-", "ignore_case": True}, {"safe_regex": {"regex": "a+"}}]],
+            "headers_to_add": [[{"key": "k", "value": "v"}]],
+            "with_request_body": [{"max_request_bytes": 9, "allow_partial_message": True}],
+            "metadata_context_namespaces": [["n", "consul"]],
+            "envoy_grpc": [{"cluster_name": DB, "authority": "logs"}],
+            "buffer_flush_interval": ["0.100s"],
+            "base_interval": ["2s", "2s"],
+            "double_value": [1.5],
+            "http_uri": [{"uri": "http://db/m", "cluster": DB, "timeout": "1s"}],
+            "vm_id": ["vm"],
+            "root_id": ["root"],
+            "key_values": [{"A": "b"}],
+            "allowed_capabilities": [{"proxy_log": {}}],
+            "configuration": [{"@type": URLS["TypedString"], "value": "c"}],
+        }.items():
+            self.assertEqual(found(listener, key), expected, key)
+
+    def test_versions(self) -> None:
+        """Constraints are those of go-version."""
+        for constraint in ("1.21.4", "= v1.21.4", "!= 1.21", "> 1.9, <= 2", "~> 1.20", "~> 1.21.1", "> 1.21.4-rc1"):
+            self.assertTrue(satisfies("1.21.4", constraint), constraint)
+        for constraint in ("1.21", "> 1.21.4", ">= 1, < 1.3", "~> 1.20.0", "~> 1.22", "1.21.4-rc1"):
+            self.assertFalse(satisfies("1.21.4", constraint), constraint)
+
+
+class PropertyOverrideTests(SynchronousTestCase):
+    """See L{txconsul.xds.extensions.property_override}."""
+
+    def test_patches(self) -> None:
+        """Each patch changes only the resources that it selects."""
+        patches = [
+            patch("cluster", "/outlier_detection/max_ejection_percent", 17.0, "outbound", "db"),
+            patch("cluster", "/connect_timeout/nanos", 5 * 10**8),
+            patch("cluster", "/lb_policy", "RANDOM", "outbound", "other"),
+            patch("cluster", "/common_lb_config"),
+            patch("cluster", "/upstream_connection_options/tcp_keepalive", {"keepalive_probes": 2}, "inbound"),
+            patch("listener", "/stat_prefix", "own", "outbound", "db"),
+            patch("route", "/validate_clusters/value", True, "inbound"),
+        ]
+        expected = generated(sidecar())
+        expected[CLUSTER][DB] |= {"outlier_detection": {"max_ejection_percent": 17}, "connect_timeout": "5.500000000s"}
+        del expected[CLUSTER][DB]["common_lb_config"]
+        expected[CLUSTER]["local_app"]["upstream_connection_options"] = {"tcp_keepalive": {"keepalive_probes": 2}}
+        expected[LISTENER][UPSTREAM]["stat_prefix"] = "own"
+        found(expected[LISTENER][PUBLIC], "route_config")[0]["validate_clusters"] = True
+        self.assertEqual(generated(sidecar(extension("property-override", Patches=patches))), expected)
+
+    def test_otherFields(self) -> None:
+        """Fields that the table lacks need the extra. Without it, no patch applies."""
+        patches = [
+            patch("cluster", "/lb_policy", "RANDOM"),
+            patch("cluster", "/common_http_protocol_options", {"max_headers_count": 7.0}),
+            patch("cluster", "/common_http_protocol_options/idle_timeout/seconds", 3),
+            patch("cluster", "/common_http_protocol_options/max_headers_count"),
+            patch("cluster-load-assignment", "/policy/endpoint_stale_after", {"seconds": 9}),
+            patch("route", "/internal_only_headers", ["x-a"]),
+        ]
+        snapshot = sidecar(extension("property-override", Patches=patches))
+        self.assertEqual(generated(snapshot), generated(sidecar()))
+        self.assertIn("txconsul[envoy-json]", configuration(snapshot).missing[0])
+
+        proxy = replace(snapshot.proxy, options=replace(snapshot.proxy.options, envoy_api=real_api()))
+        resources = configuration(replace(snapshot, proxy=proxy)).resources
+        cluster, endpoints, routes = (
+            as_envoy_reads(url, content(resources[url][name]))
+            for url, name in ((CLUSTER, DB), (ENDPOINT, DB), (ROUTE, "db"))
+        )
+        self.assertEqual(cluster["common_http_protocol_options"], {"idle_timeout": "3s"})
+        self.assertEqual(endpoints["policy"], {"endpoint_stale_after": "9s"})
+        self.assertEqual(routes["internal_only_headers"], ["x-a"])
+
+
+class OwnJSONTests(SynchronousTestCase):
+    """The C{envoy_..._json} settings."""
+
+    def listener(self, **fields: Any) -> str:
+        """The JSON of a listener with the name C{own}."""
+        return json.dumps({"@type": LISTENER, "name": "own", "address": ADDRESS, **fields})
+
+    def test_publicListener(self) -> None:
+        """Every filter chain, and every list of HTTP filters, starts with the intentions. Its own TLS is replaced."""
+        router = [{"name": "router", "typed_config": {"@type": URLS["Router"]}}]
+        manager = {"@type": URLS["HttpConnectionManager"], "stat_prefix": "own", "route_config": {}}
+        manager |= {"http_filters": router, "upgrade_configs": [{"upgrade_type": "websocket", "filters": router}]}
+        chains = [{"filters": [{"name": "http", "typed_config": manager}]}, {"filters": [TCP]}]
+        default = {"filters": [TCP], "transport_socket": {"name": "raw_buffer"}}
+        text = self.listener(filter_chains=chains, default_filter_chain=default)
+        script = extension("lua", Listener="inbound", Script="x")
+        config = {"protocol": "http", "Envoy_Public_Listener_JSON": text}
+        listener = generated(known(config=config, envoy_extensions=(script,)))[LISTENER]["own"]
+        chains = [*listener["filter_chains"], listener["default_filter_chain"]]
+        self.assertEqual([*map(filter_names, chains)], [["rbac", "lua", "router"], ["rbac", "tcp"], ["rbac", "tcp"]])
+        self.assertEqual(filter_names(found(listener, "upgrade_configs")[0][0]), ["rbac", "lua", "router"])
+        self.assertEqual(found(chains, "require_client_certificate"), [True] * 3)
+        self.assertEqual(found(chains, "normalize_path"), [True])
+
+    def test_peers(self) -> None:
+        """Intentions recognize the services of peers by a header, which the user's listener must not remove."""
+        manager = {"@type": URLS["HttpConnectionManager"], "stat_prefix": "own", "route_config": {}}
+        text = self.listener(filter_chains=[{"filters": [{"name": "http", "typed_config": manager}]}])
+        peer = PeerTrust(name="far", trust_domain="far.consul", root_pems=("ROOT",))
+        snapshot = replace(known(config={"protocol": "http", "envoy_public_listener_json": text}), peers=[peer])
+        self.assertEqual(found(generated(snapshot)[LISTENER], "forward_client_cert_details"), ["APPEND_FORWARD"])
+
+    def test_invalid(self) -> None:
+        """Listeners stay closed, and the log says why."""
+        for text, why in (
+            ("{}", "@type"),
+            ({"name": "own"}, "expected a string"),
+            ("[" * 50_000, "recursion"),
+            (" " * (JSON_CHARACTERS_MAX + 1), "longer than"),
+            (self.listener(filter_chains={}), "Listener.filter_chains: expected a list"),
+            (self.listener(per_connection_buffer_limit_bytes=-1), "out of range"),
+            (self.listener(statPrefix="a", stat_prefix="b"), "twice"),
+            (self.listener(freebind=True), "txconsul[envoy-json]"),
+        ):
+            db = reach(compiled("db"), config={"envoy_listener_json": text})
+            result = configuration(known(db, config={"envoy_public_listener_json": text}))
+            self.assertEqual(result.resources[LISTENER], {})
+            self.assertEqual([why in line for line in result.closed], [True, True], result.closed)
+
+    def test_upstream(self) -> None:
+        """The cluster gets TLS and the instances. A resolver has priority."""
+        cluster = {"@type": CLUSTER, "name": "own", "type": 3, "edsClusterConfig": {"edsConfig": {"ads": {}}}}
+        config = {"envoy_cluster_json": json.dumps(cluster), "envoy_listener_json": self.listener()}
+        resources = generated(known(reach(compiled("db"), instance("10.0.0.1"), config=config)))
+        self.assertEqual([{*resources[url]} for url in (CLUSTER, LISTENER)], [{"local_app", "own"}, {PUBLIC, "own"}])
+        self.assertEqual(found(resources[CLUSTER]["own"], "sni"), [DB])
+        self.assertEqual(found(resources[ENDPOINT]["own"], "port_value"), [21000])
+
+        resolver = {"Kind": "service-resolver", "Name": "db", "ConnectTimeout": "1s"}
+        result = configuration(known(reach(compiled("db", resolver), config=config)))
+        self.assertEqual(({*result.resources[LISTENER]}, len(result.missing)), ({PUBLIC, UPSTREAM}, 2))
+
+    def test_sameAsLibrary(self) -> None:
+        """Declared and other fields, at any depth, give the message that Google's library reads from the JSON."""
+        api = real_api()
+        cors = {
+            "name": "cors",
+            "typedConfig": {"@type": "type.googleapis.com/envoy.extensions.filters.http.cors.v3.Cors"},
+        }
+        routes = {"virtual_hosts": [{"name": "a", "routes": [{"direct_response": {"status": 204}}]}]}
+        manager = {"@type": URLS["HttpConnectionManager"], "codec_type": "HTTP3", "http_filters": [cors]}
+        manager |= {"route_config": routes, "requestTimeout": "1.5s", "max_request_headers_kb": "60", "via": None}
+        fields = {"freebind": True, "filterChains": [{"name": "a", "filters": [{"typed_config": manager}, TCP]}]}
+        text = json.dumps({"@type": LISTENER, **fields})
+        real = ParseDict(fields, GetMessageClass(real_descriptor(LISTENER))())
+        self.assertEqual(
+            as_envoy_reads(LISTENER, encode("Listener", parse_json(api, "Listener", text))),
+            as_envoy_reads(LISTENER, real.SerializeToString()),
+        )
+        self.assertRaises(ValueError, parse_json, NOT_INSTALLED, "Listener", text)
+        error = self.assertRaises(
+            ValueError, parse_json, api, "Listener", self.listener(filter_chains=[{"filtres": []}])
+        )
+        self.assertIn("Listener.filter_chains.filtres", str(error))

@@ -1,0 +1,133 @@
+"""
+Envoy extensions and the C{envoy_..._json} settings can run code in a proxy, read its files, and remove its intentions.
+So new and changed ones need C{mesh:write}. Keeping or removing them does not.
+
+Source: Consul's changelog, 2.0.4.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.endpoints.mesh.central_config import merge_service
+from txconsul.errors import PermissionDenied
+from txconsul.records.catalog.services import EnvoyExtension, NodeService
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+
+class Customizations(NamedTuple):
+    """
+    The customizations in a registration or a config entry.
+
+    @ivar settings: the name of each, what it applies to, and its value.
+    """
+
+    extensions: Sequence[EnvoyExtension] = ()
+    settings: Sequence[tuple[str, object, object]] = ()
+
+
+def is_json_setting(name: str) -> bool:
+    """Whether a key of C{Config} has Envoy's JSON. Readers ignore its letter case and its underscores."""
+    letters = name.casefold().replace("_", "")
+    return letters.startswith("envoy") and letters.endswith(("json", "jsontpl"))
+
+
+def _json_settings(config: Mapping[str, object] | None, owner: object) -> list[tuple[str, object, object]]:
+    items = (config or {}).items()
+    return [(name, owner, value) for name, value in items if value not in (None, "") and is_json_setting(name)]
+
+
+def of_service(service: NodeService) -> Customizations:
+    """Those of a proxy and of its upstreams."""
+    proxy = service.proxy
+    settings = _json_settings(proxy.config, None)
+    for upstream in proxy.upstreams or ():
+        settings += _json_settings(upstream.config, (upstream.destination_peer, upstream.destination_name))
+    return Customizations(proxy.envoy_extensions or (), settings)
+
+
+def of_entry(entry: ConfigEntry | None) -> Customizations:
+    """Those of a C{service-defaults} entry. C{proxy-defaults} need C{mesh:write} anyway."""
+    if not isinstance(entry, ServiceConfigEntry):
+        return Customizations()
+    settings = []
+    if entry.upstream_config is not None:
+        for upstream in filter(None, (entry.upstream_config.defaults, *(entry.upstream_config.overrides or ()))):
+            config = {
+                "EnvoyListenerJSON": upstream.envoy_listener_json,
+                "EnvoyClusterJSON": upstream.envoy_cluster_json,
+            }
+            settings += _json_settings(config, (upstream.peer, upstream.name))
+    return Customizations(entry.envoy_extensions or (), settings)
+
+
+def without_customizations(service: NodeService) -> NodeService:
+    """The service without extensions and JSON settings."""
+
+    def others(config: Mapping[str, object] | None) -> dict[str, object] | None:
+        return {name: value for name, value in (config or {}).items() if not is_json_setting(name)} or None
+
+    proxy = service.proxy
+    upstreams = tuple([replace(upstream, config=others(upstream.config)) for upstream in proxy.upstreams or ()])
+    proxy = replace(proxy, config=others(proxy.config), upstreams=upstreams or None, envoy_extensions=None)
+    return replace(service, proxy=proxy)
+
+
+def _without_version_constraints(service: NodeService) -> NodeService:
+    """The service as Consul's agents and earlier releases merge it."""
+    extensions = [replace(one, consul_version="", envoy_version="") for one in service.proxy.envoy_extensions or ()]
+    return replace(service, proxy=replace(service.proxy, envoy_extensions=tuple(extensions) or None))
+
+
+def require_in_catalog(store: Store, authorizer: Authorizer, node: str, service: NodeService) -> None:
+    """Like L{require_for_changes}. The stored service counts, and what an agent merges from config entries."""
+    if any(of_service(service)):
+        merged = merge_service(without_customizations(service), store.config_entries.get)
+        stored = store.catalog.service(node, service.id)
+        require_for_service(authorizer, service, [stored, merged, _without_version_constraints(merged)])
+
+
+def require_for_service(authorizer: Authorizer, service: NodeService, earlier: Iterable[NodeService | None]) -> None:
+    """
+    Like L{require_for_changes}, for a registration.
+
+    @param earlier: its versions that need no permission. They count only if they are proxies for the same service.
+    """
+    new = of_service(service)
+    if any(new):
+        same = [one for one in earlier if one is not None and _identity(one) == _identity(service)]
+        require_for_changes(authorizer, new, [of_service(one) for one in same])
+
+
+def _identity(service: NodeService) -> tuple[str, str]:
+    return service.kind, service.proxy.destination_service_name if service.kind == "connect-proxy" else service.service
+
+
+def require_for_changes(authorizer: Authorizer, new: Customizations, earlier: Sequence[Customizations]) -> None:
+    """@raise PermissionDenied: something is in none of the earlier versions, and the token lacks C{mesh:write}."""
+    if authorizer.may("write", "mesh"):
+        return
+    # As text, so that the search does not grow with the square of their number.
+    known = {repr(setting) for old in earlier for setting in old.settings}
+    changed = [setting[0] for setting in new.settings if repr(setting) not in known]
+    if new.extensions and not any(_are_among(new.extensions, old.extensions) for old in earlier):
+        changed.append("EnvoyExtensions")
+    if changed:
+        try:
+            authorizer.require("write", "mesh")
+        except PermissionDenied as error:
+            raise PermissionDenied(f"{error}. It is needed to set or change {changed[0]:.100}") from None
+
+
+def _are_among(extensions: Sequence[EnvoyExtension], earlier: Sequence[EnvoyExtension]) -> bool:
+    """Whether all are there, in this order."""
+    remaining = iter(earlier)
+    return all(extension in remaining for extension in extensions)

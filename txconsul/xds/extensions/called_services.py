@@ -1,0 +1,93 @@
+"""
+The services that extensions call: upstreams of the proxy, or ports of its machine.
+
+Source: Consul's documentation of Envoy extensions; Envoy's API reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from txconsul.language.duration import parse_duration
+from txconsul.records.config_entry.envoy.arguments import CalledService, Header, Target
+from txconsul.xds.builders.addresses import address
+from txconsul.xds.builders.clusters import Cluster, add_cluster
+from txconsul.xds.builders.endpoints import fixed_endpoint
+from txconsul.xds.builders.routes import Routing
+from txconsul.xds.envoy_protobuf import Message, declare, duration
+from txconsul.xds.output import Output
+from txconsul.xds.resource_changes import CannotApply
+
+declare("""
+GrpcService: 1 envoy_grpc EnvoyGrpc, 3 timeout Duration, 5 initial_metadata HeaderValue*
+EnvoyGrpc: 1 cluster_name, 2 authority
+HttpUri: 1 uri, 2 cluster, 3 timeout Duration
+CoreRetryPolicy: 1 retry_back_off BackoffStrategy, 2 num_retries UInt32Value
+BackoffStrategy: 1 base_interval Duration, 2 max_interval Duration
+OpenTelemetryTracer = envoy.config.trace.v3.OpenTelemetryConfig: 1 grpc_service GrpcService, 2 service_name
+""")
+
+
+class CalledServices:
+    """Finds or adds the clusters for the extensions of one proxy."""
+
+    def __init__(self, out: Output, upstreams: Sequence[Routing]) -> None:
+        self._out = out
+        self._upstreams = upstreams
+        self._added: dict[str, list[tuple[Target, str]]] = {}
+
+    def upstreams_of(self, service: str) -> list[Routing]:
+        """The upstreams with this destination. One in this datacenter comes first."""
+        found = [routing for routing in self._upstreams if routing.chain.service_name == service]
+        return sorted(found, key=lambda routing: routing.name != service)
+
+    def upstream_cluster(self, service: str) -> str:
+        """The cluster of an upstream. Routers and splitters do not apply, but their targets are the only clusters."""
+        for routing in self.upstreams_of(service):
+            nodes, targets = routing.chain.nodes or {}, routing.chain.targets or {}
+            ids = sorted(node.resolver.target for node in nodes.values() if node.resolver is not None)
+            return routing.clusters[min(ids, key=lambda id: (targets[id].service != service, len(id)))]
+        raise CannotApply(f"{service} is no upstream of the proxy, or its discovery chain is not known")
+
+    def cluster(self, target: Target, name: str, protocol: str) -> str:
+        """
+        The cluster of a target.
+
+        @param name: for a new cluster. Further ones get a number.
+        """
+        if target.service.name:
+            return self.upstream_cluster(target.service.name)
+        added = self._added.setdefault(name, [])
+        if (target, protocol) not in added:
+            added.append((target, protocol))
+        if position := added.index((target, protocol)):
+            name = f"{name}_{position + 1}"
+        host, _, port = target.uri.rpartition("://")[2].rpartition(":")
+        cluster = Cluster(name=name, protocol=protocol, connect_timeout=parse_duration(target.timeout or "0"))
+        add_cluster(self._out, cluster, fixed_endpoint(name, address(host or "localhost", int(port))))
+        return name
+
+    def grpc_service(self, service: CalledService, name: str) -> Message:
+        """Envoy's C{GrpcService}; see L{cluster}."""
+        assert service.target is not None
+        return {
+            "envoy_grpc": {
+                "cluster_name": self.cluster(service.target, name, "grpc"),
+                "authority": service.authority or None,
+            },
+            "timeout": optional_duration(service.target.timeout),
+            "initial_metadata": header_values(service.initial_metadata),
+        }
+
+
+def header_values(headers: Iterable[Header]) -> list[Message]:
+    """Envoy's C{HeaderValue}s."""
+    return [{"key": header.key, "value": header.value} for header in headers]
+
+
+def optional_duration(value: object) -> str | None:
+    """A duration from a string such as C{10s}, or a number of ns; None if it is not set or not positive."""
+    if value is not None and not isinstance(value, str | int | float):
+        raise ValueError(f"{value!r:.60} is no duration")
+    time = parse_duration(value or "0") if isinstance(value, str) else int(value or 0)
+    return duration(time) if time > 0 else None

@@ -1,0 +1,114 @@
+"""
+Decides which extensions apply to a proxy, and reads their arguments.
+
+An extension that cannot be applied closes its listeners if it is C{Required}, or if it could refuse traffic.
+
+Source: Consul's documentation of Envoy extensions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from txconsul import CONSUL_VERSION
+from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.config_entry.envoy.arguments import AccessLogging, ExtAuthz, Lua, Wasm
+from txconsul.records.config_entry.envoy.extensions import LAMBDA, read_arguments
+from txconsul.records.config_entry.envoy.property_override import PropertyOverride
+from txconsul.xds.builders.custom_resources import LOCAL, LOCAL_CLUSTER, parse_setting
+from txconsul.xds.builders.routes import Routing
+from txconsul.xds.envoy_protobuf import prebuilt
+from txconsul.xds.extensions.access_logging import otel_access_logging
+from txconsul.xds.extensions.called_services import CalledServices
+from txconsul.xds.extensions.filters import ext_authz, lua, wasm
+from txconsul.xds.extensions.property_override import property_override
+from txconsul.xds.extensions.versions import satisfies
+from txconsul.xds.output import Output
+from txconsul.xds.proxy_config import ProxySettings, settings
+from txconsul.xds.proxy_options import ProxyOptions
+from txconsul.xds.resource_changes import INBOUND, OUTBOUND, CannotApply, Extension, Extensions, Failed
+
+SIDECAR, _API_GATEWAY = "connect-proxy", "api-gateway"
+#: Extensions that can refuse requests or connections.
+FILTERS = frozenset({"builtin/ext-authz", "builtin/lua", "builtin/wasm"})
+
+
+def customized_options(
+    out: Output,
+    kind: str,
+    extensions: Sequence[EnvoyExtension],
+    config: ProxySettings,
+    envoy_version: str,
+    upstreams: Sequence[Routing],
+) -> ProxyOptions:
+    """The options of a proxy with its tracing and its extensions."""
+    tracing = parse_setting(out, "Config.envoy_listener_tracing_json", "Tracing", config.tracing_json)
+    prepared = _prepare_all(out, extensions, kind, envoy_version, upstreams)
+    local = parse_setting(out, LOCAL_CLUSTER, "Cluster", config.local_cluster_json) if kind == SIDECAR else None
+    local_name = (local or {}).get("name") or LOCAL if kind == SIDECAR else ""
+    return replace(
+        out.options,
+        tracing=None if tracing is None else prebuilt("Tracing", tracing),
+        extensions=Extensions(ordered=prepared, local_cluster=local_name) if prepared else None,
+    )
+
+
+def _prepare_all(
+    out: Output, extensions: Sequence[EnvoyExtension], kind: str, envoy_version: str, upstreams: Sequence[Routing]
+) -> tuple[Extension, ...]:
+    """
+    Return the extensions for a kind of proxy, and add the clusters that they call.
+
+    @param envoy_version: empty if Envoy has not named it.
+    """
+    services, prepared = CalledServices(out, upstreams), []
+    for extension in extensions:
+        raw = settings(extension.arguments)
+        wanted_kind = raw.get("proxytype") or raw.get("proxy_type")
+        if kind != (_API_GATEWAY if wanted_kind == _API_GATEWAY else SIDECAR):
+            continue
+        try:
+            if unmet := _unmet_constraint(extension, envoy_version):
+                out.missing(f"extension {extension.name} is skipped: {unmet}")
+            else:
+                prepared.append(_prepare(out, extension, services))
+        except Exception as error:  # also a fault of ours must not cost the other extensions, or the intentions
+            why = " ".join(str(error).split())
+            chosen = raw.get("listenertype") or raw.get("listener_type") or raw.get("listener") or INBOUND
+            is_known = extension.name in FILTERS and kind == SIDECAR and chosen in (INBOUND, OUTBOUND)
+            if extension.required or extension.name in FILTERS:
+                directions = (str(chosen),) if is_known else (INBOUND, OUTBOUND)
+                prepared.append(Failed(name=extension.name, directions=directions, why=why))
+            else:
+                out.missing(f"extension {extension.name} is skipped: {why}")
+    return tuple(prepared)
+
+
+def _unmet_constraint(extension: EnvoyExtension, envoy_version: str) -> str:
+    if extension.consul_version and not satisfies(CONSUL_VERSION, extension.consul_version):
+        return f"ConsulVersion {CONSUL_VERSION} is not {extension.consul_version}"
+    if extension.envoy_version and not envoy_version:
+        raise CannotApply("it has an EnvoyVersion, but Envoy has not named its version")
+    if extension.envoy_version and not satisfies(envoy_version, extension.envoy_version):
+        return f"EnvoyVersion {envoy_version} is not {extension.envoy_version}"
+    return ""
+
+
+def _prepare(out: Output, extension: EnvoyExtension, services: CalledServices) -> Extension:
+    name = extension.name
+    match None if name == LAMBDA else read_arguments(extension):
+        case Lua() as script:
+            if (script.proxy_type, script.listener) == (_API_GATEWAY, INBOUND):
+                out.missing(f"extension {name} has no effect: the listeners of an API gateway are {OUTBOUND}")
+            return lua(name, script)
+        case ExtAuthz() as authorization:
+            return ext_authz(name, authorization, services)
+        case Wasm() as module:
+            return wasm(name, module, services)
+        case AccessLogging() as logging:
+            return otel_access_logging(name, logging, services)
+        case PropertyOverride() as override:
+            return property_override(name, override, services, out.options.envoy_api)
+    raise CannotApply("it is not supported")

@@ -1,0 +1,132 @@
+"""
+Applies prepared extensions to resources. Messages are shared, so each change makes a copy of what contains it.
+
+Source: Consul's documentation of Envoy extensions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from txconsul.records.base import Record
+from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, SECRET, URLS, Message
+
+INBOUND, OUTBOUND = "inbound", "outbound"
+HTTP_MANAGER, TCP_PROXY = URLS["HttpConnectionManager"], URLS["TcpProxy"]
+
+
+class CannotApply(ValueError):
+    """An extension cannot be applied. The message says why."""
+
+
+class Log(Protocol):
+    """See L{txconsul.xds.output.Output}."""
+
+    def closed(self, listener: str, why: str) -> None: ...
+
+    def missing(self, setting: str) -> None: ...
+
+
+class Extension(Record, frozen=True):
+    """An extension whose arguments were read. By default it changes nothing."""
+
+    name: str
+
+    def change_resource(self, type_url: str, direction: str, message: Message) -> Message:
+        """Return the changed resource."""
+        return message
+
+    def change_chain(self, direction: str, chain: Message) -> Message | None:
+        """
+        Return the changed filter chain; None if the extension is for another protocol.
+
+        @raise CannotApply: the chain must not accept connections.
+        """
+        return chain
+
+
+class Failed(Extension, frozen=True):
+    """Stands for an extension without which no traffic may pass in some directions."""
+
+    directions: tuple[str, ...]
+    why: str
+
+    def change_chain(self, direction: str, chain: Message) -> Message:
+        if direction in self.directions:
+            raise CannotApply(self.why)
+        return chain
+
+
+class Extensions(Record, frozen=True):
+    """
+    The extensions of a proxy, in their order.
+
+    @ivar local_cluster: the name of a sidecar's inbound cluster; empty for a gateway, where everything is outbound.
+    """
+
+    ordered: tuple[Extension, ...]
+    local_cluster: str = ""
+
+    def apply(self, log: Log, type_url: str, message: Message, authorizes: bool) -> Message | None:
+        """Return the changed resource; None for a listener that stays closed."""
+        if type_url == SECRET:
+            return message
+        if type_url != LISTENER:
+            is_local = type_url == CLUSTER and message["name"] == self.local_cluster
+            for extension in self.ordered:
+                message = extension.change_resource(type_url, INBOUND if is_local else OUTBOUND, message)
+            return message
+        direction = INBOUND if self.local_cluster and authorizes else OUTBOUND
+        if self.local_cluster and message["name"].startswith("exposed_path_") and not authorizes:
+            return message
+        name = message["name"]
+        for extension in self.ordered:
+            message = extension.change_resource(type_url, direction, message)
+        chains = [self._change_chain(log, name, direction, chain) for chain in message.get("filter_chains") or ()]
+        default = message.get("default_filter_chain")
+        default = default and self._change_chain(log, name, direction, default)
+        if not any(chain and chain.get("filters") for chain in (*chains, default)) and _has_filters(message):
+            return None
+        return {**message, "filter_chains": chains, "default_filter_chain": default}
+
+    def _change_chain(self, log: Log, listener: str, direction: str, chain: Message) -> Message:
+        """A closed chain stays, without filters. Otherwise another one could get its connections."""
+        for extension in self.ordered:
+            try:
+                changed = extension.change_chain(direction, chain)
+            except CannotApply as error:
+                log.closed(listener, f"extension {extension.name}: {error}")
+                return {**chain, "filters": []}
+            if changed is not None:
+                chain = changed
+            elif direction == INBOUND:
+                log.missing(f"extension {extension.name} does not apply to the protocol of {listener}")
+        return chain
+
+
+def _has_filters(listener: Message) -> bool:
+    chains = (*(listener.get("filter_chains") or ()), listener.get("default_filter_chain") or {})
+    return any(chain.get("filters") for chain in chains)
+
+
+def config_of(chain: Message, type_url: str) -> Message | None:
+    """The typed config of a chain's last filter, if it has this type."""
+    filters = chain.get("filters") or [{}]
+    config: Message = filters[-1].get("typed_config") or {}
+    return config if config.get("@type") == type_url else None
+
+
+def with_config(chain: Message, config: Message) -> Message:
+    """A chain whose last filter has another typed config."""
+    *others, last = chain["filters"]
+    return {**chain, "filters": [*others, {**last, "typed_config": config}]}
+
+
+def with_http_filters(manager: Message, change: Callable[[list[Message]], list[Message]]) -> Message:
+    """An HTTP connection manager with changed filters. An upgrade with filters of its own does not use the others."""
+    upgrades = [
+        {**upgrade, "filters": change(upgrade["filters"])} if upgrade.get("filters") else upgrade
+        for upgrade in manager.get("upgrade_configs") or ()
+    ]
+    return {**manager, "http_filters": change(manager.get("http_filters") or []), "upgrade_configs": upgrades}
