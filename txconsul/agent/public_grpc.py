@@ -19,7 +19,7 @@ from txconsul.dns.server import DNSServer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.rate_limits import RateLimiter
 from txconsul.grpc.server import Converse, GRPCServer
-from txconsul.rpc_api.grpc_methods import GRPCMethods
+from txconsul.rpc_api.grpc_methods import CONFIG_ENTRY_SERVICE, GRPCMethods
 
 if TYPE_CHECKING:
     from txconsul.agent.server.server import Server
@@ -41,7 +41,7 @@ class PublicServices:
         self._node_name = configuration.node_name
         self._from_catalog: Callable[[str, str, Callable[[], object]], RegistrationSource] | None = None
         internal = GRPCMethods(door).methods
-        self._methods = {path: serve for path, serve in internal.items() if ".ConfigEntryService/" in path}
+        self._methods = {path: serve for path, serve in internal.items() if path.startswith(CONFIG_ENTRY_SERVICE)}
         self._methods |= forwarded_methods(door, agent) | dns_methods(dns)
         self._conversations: dict[str, Converse] = {}
         if server is not None:

@@ -21,6 +21,7 @@ from txconsul.door.request_routing import Destination
 from txconsul.door.retries import blocking_seconds
 from txconsul.driver import finish
 from txconsul.endpoints import peering
+from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import snapshot
 from txconsul.endpoints.operator.cluster import transfer_leader
@@ -53,9 +54,14 @@ _BY_GRPC = frozenset(
     method.name
     for method in (
         *(peering.list_, peering.generate_token, peering.establish, peering.delete),
-        *(peering.trust_bundle, peering.trust_bundles_of_service, transfer_leader),
+        *(peering.trust_bundle, peering.trust_bundles_of_service, exported_services, transfer_leader),
     )
 )
+
+
+def _needs_grpc(server: Server, method: str) -> bool:
+    """For a server without frames. Older releases of txconsul transfer their leadership only by RPC."""
+    return method in _BY_GRPC and not (method == transfer_leader.name and any(getattr(server, "release", ())))
 
 
 class Calls(Protocol):
@@ -142,7 +148,7 @@ class Forwarder:
             if snapshot_call is None:
                 raise errors.NoLeader()  # only the leader itself can serve it
             return snapshot_call(peer, request, context.token).addErrback(self._on_failure, server)
-        if not framed and self._call_by_grpc is not None and method in _BY_GRPC:
+        if not framed and self._call_by_grpc is not None and _needs_grpc(server, method):
             result = self._call_by_grpc(peer, method, request, context.token, self._timeout(request))
             return result.addErrback(self._on_failure, server)
         read = None

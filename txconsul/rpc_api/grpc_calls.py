@@ -1,5 +1,5 @@
 """
-Calls the methods that Consul's servers offer only by gRPC: those for cluster peering, and leadership transfer.
+Calls the methods that Consul's servers offer only by gRPC: cluster peering, exported services, leadership transfer.
 
 This module imports protobuf and hpack, which takes long. So it is imported in a thread, for the first call.
 
@@ -18,9 +18,10 @@ from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peering import coder
-from txconsul.codec.protobuf import Coder, parse_message
+from txconsul.codec.protobuf import Coder, parse_message, reader
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints import peering as methods
+from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.operator.cluster import transfer_leader
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, Unreachable
 from txconsul.grpc.channel import Channel, StreamingCall
@@ -29,12 +30,13 @@ from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.grpc.server import Status
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record
+from txconsul.records.config_entry.exported_services import ResolvedExportedService
 from txconsul.records.operator.raft import TransferLeaderResponse
 from txconsul.records.peering import Peering, PeeringQuery, PeeringTrustBundle
 from txconsul.records.query import ReadRequest
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc_api.grpc_methods import MESSAGES, PEERING_SERVICE
+from txconsul.rpc_api.grpc_methods import CONFIG_ENTRY_SERVICE, MESSAGES, PEERING_SERVICE
 
 #: The size limit of a response, as in Consul's agents.
 _RESPONSE_BYTES_MAX = 8 << 20
@@ -57,6 +59,11 @@ def _bundles(data: bytes) -> list[Record]:
     return [coder(PeeringTrustBundle).decode(item) for item in parse_message(MESSAGES["Bundles"], data).Items]
 
 
+def _exports(data: bytes) -> list[ResolvedExportedService]:
+    read = reader(MESSAGES["ResolvedExportedService"], ResolvedExportedService)
+    return [read(item) for item in parse_message(MESSAGES["Resolved"], data).Services]
+
+
 _READ_ONE = _Row("PeeringRead", _peerings, has_index=True)
 _ROWS = {
     methods.list_.name: _Row("PeeringList", _peerings, has_index=True),
@@ -65,6 +72,7 @@ _ROWS = {
     methods.generate_token.name: _Row("GenerateToken", lambda data: parse_message(MESSAGES["Text"], data).Text),
     methods.establish.name: _Row("Establish", lambda data: None),
     methods.delete.name: _Row("PeeringDelete", lambda data: None),
+    exported_services.name: _Row("GetResolvedExportedServices", _exports, has_index=True, service=CONFIG_ENTRY_SERVICE),
     transfer_leader.name: _Row(
         "TransferLeader",
         lambda data: TransferLeaderResponse(success=True),  # a failure has an error status

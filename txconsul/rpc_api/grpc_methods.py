@@ -85,6 +85,7 @@ def _encode_bundles(bundles: list[PeeringTrustBundle]) -> bytes:
 _write_exported = writer(MESSAGES["ResolvedExportedService"], ResolvedExportedService)
 
 PEERING_SERVICE = "/hashicorp.consul.internal.peering.PeeringService/"
+CONFIG_ENTRY_SERVICE = "/hashicorp.consul.internal.configentry.ConfigEntryService/"
 _ROWS = {
     f"{PEERING_SERVICE}PeeringList": _Row(peering_methods.list_, PeeringQuery, _encode_peerings),
     f"{PEERING_SERVICE}PeeringRead": _Row(peering_methods.list_, PeeringQuery, _encode_peerings),
@@ -99,7 +100,7 @@ _ROWS = {
     f"{PEERING_SERVICE}TrustBundleListByService": _Row(
         peering_methods.trust_bundles_of_service, TrustBundleListByServiceRequest, _encode_bundles
     ),
-    "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices": _Row(
+    f"{CONFIG_ENTRY_SERVICE}GetResolvedExportedServices": _Row(
         config_entries.exported_services,
         DCSpecificRequest,
         lambda services: _message("Resolved", Services=[_write_exported(service) for service in services]),

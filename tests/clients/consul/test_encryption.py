@@ -6,6 +6,8 @@ C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is
 
 from __future__ import annotations
 
+import json
+
 from tests.clients.consul.test_agents import consul
 from tests.real.encrypted import VERIFIED, EncryptedTestCase, RealAgent
 
@@ -67,6 +69,11 @@ class MixedTests(EncryptedTestCase):
         self.together(server, client)
         self.snapshot(client)
         self.follows_health(client)
+        services = [{"Name": "web", "Consumers": [{"Peer": "a"}]}]
+        entry = json.dumps({"Kind": "exported-services", "Name": "default", "Services": services})
+        self.assertEqual(server.ask("PUT", "config", entry), (200, True))
+        exported = [{"Service": "web", "Consumers": {"Peers": ["a"]}}]
+        self.assertEqual(client.ask("GET", "exported-services"), (200, exported))  # their server has it only by gRPC
 
     def test_datacenters(self) -> None:
         """A datacenter of ours and one of Consul forward requests to each other, and verify the server names."""
