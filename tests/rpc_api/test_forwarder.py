@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.defer import CancelledError, succeed
@@ -30,6 +31,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context, QueryOptions, Relayed
+from txconsul.rpc_api.forwarder import _needs_grpc
 from txconsul.rpc_api.methods import SERVED
 
 
@@ -258,6 +260,17 @@ class LeaderTests(SynchronousTestCase):
         """A malformed reply is reported as an error of the other server."""
         self.leader.serving.serve = lambda method, body, source="": pack([1])  # type: ignore[method-assign]
         self.failureResultOf(self.follower.call("KVS.Get", get()), PeerMisbehaved)
+
+
+class NeedsGRPCTests(SynchronousTestCase):
+    """Which calls go by gRPC to a server without frames."""
+
+    def test_transferLeader(self) -> None:
+        """Consul has this method only by gRPC, and older releases of txconsul only by RPC."""
+        for release, expected in (((0, 0, 0), True), ((0, 2, 0), False)):
+            server: Any = SimpleNamespace(release=release)
+            self.assertEqual(_needs_grpc(server, "Operator.TransferLeader"), expected)
+            self.assertFalse(_needs_grpc(server, "KVS.Get"))
 
 
 class ClientTests(SynchronousTestCase):
