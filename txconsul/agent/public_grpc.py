@@ -11,6 +11,7 @@ from txconsul.agent.grpc_services.catalog_registration import CatalogRegistratio
 from txconsul.agent.grpc_services.dataplane import DataplaneService
 from txconsul.agent.grpc_services.dns import dns_methods
 from txconsul.agent.grpc_services.forwarded import forwarded_methods
+from txconsul.agent.grpc_services.leader_contact import LeaderContact
 from txconsul.agent.grpc_services.server_discovery import ServerDiscoveryService
 from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
 from txconsul.agent.mesh.proxy_registration import RegistrationSource
@@ -48,7 +49,7 @@ class PublicServices:
             self._add_methods_of_server(door, server)
             is_balanced = configuration.performance.enable_xds_load_balancing
             capacity = XDSCapacity(server.context, server.consensus.id, routing, enabled=is_balanced)
-            self._from_catalog = partial(CatalogRegistration, server.store, capacity)
+            self._from_catalog = partial(CatalogRegistration, server.store, capacity, LeaderContact(server.context))
 
     def _add_methods_of_server(self, door: RateLimiter, server: Server) -> None:
         from txconsul.agent.server.cluster_peering_port import serve_secret_exchange

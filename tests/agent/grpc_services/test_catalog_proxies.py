@@ -16,6 +16,7 @@ from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS, regis
 from tests.xds.envoy import Envoy
 from txconsul.agent.grpc_services.broadcast import _Subscriber
 from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
+from txconsul.agent.grpc_services.leader_contact import CONTACT_SECONDS_MAX
 from txconsul.grpc.client import Call
 from txconsul.grpc.framing import CallFailed
 from txconsul.grpc.server import Status
@@ -177,6 +178,56 @@ class ConfigurationTests(GRPCTestCase):
         self.assertEqual(count(), before)
 
 
+class OutdatedServerTests(GRPCTestCase):
+    """A server whose state is old sends proxies to another one."""
+
+    def setUp(self) -> None:
+        self.start(clients=0)
+        self.http("PUT", "catalog/register", registration("web"))
+        self.cluster.advance(60)
+
+    def cut_off(self, server: MemoryAgent) -> None:
+        """Separate a server from the others."""
+        self.cluster.part([server.name], [other.name for other in self.cluster.servers if other is not server])
+
+    def check_cut_off(self, server: MemoryAgent) -> None:
+        """Streams outlast an election. Then they end, also without a registration, and new ones get nothing."""
+        streams = [Stream(self, server, id) for id in ("web-1-proxy", "unknown")]
+        self.cluster.advance(3)
+        self.cut_off(server)
+        self.cluster.advance(CONTACT_SECONDS_MAX - 5)
+        self.assertEqual((streams[0].is_served, streams[1].status), (True, None))
+        self.cluster.advance(15)
+        streams.append(Stream(self, server, "web-1-proxy"))
+        self.cluster.advance(3)
+        self.assertEqual([stream.status for stream in streams], [Status.RESOURCE_EXHAUSTED] * 3)
+        self.assertEqual(streams[-1].envoy.received, [])
+        self.cluster.mend()
+        self.cluster.advance(60)
+        stream = Stream(self, server, "web-1-proxy")
+        self.cluster.advance(3)
+        self.assertTrue(stream.is_served)
+
+    def test_follower(self) -> None:
+        """See L{check_cut_off}."""
+        self.check_cut_off(self.follower)
+
+    def test_leader(self) -> None:
+        """See L{check_cut_off}: its time counts from the end of its leadership."""
+        self.check_cut_off(self.leader)
+
+    def test_restarted(self) -> None:
+        """A server that has not caught up since its start refuses at once."""
+        server = self.follower
+        server.kill()
+        self.cut_off(server)
+        server.start()
+        self.cluster.advance(3)
+        stream = Stream(self, server, "web-1-proxy")
+        self.cluster.advance(1)
+        self.assertEqual((stream.status, stream.envoy.received), (Status.RESOURCE_EXHAUSTED, []))
+
+
 class SpreadingTests(GRPCTestCase):
     """Twelve proxies. Each of three servers accepts five, and each of two seven."""
 
@@ -224,6 +275,7 @@ class SpreadingTests(GRPCTestCase):
             Stream(self, self.leader, f"unknown-{id}")
         self.cluster.advance(1)
         self.assertEqual(self.outcomes(self.connect(self.leader, self.ids[:5])), {"served": 5})
+        self.cluster.advance(0.5)  # between two rounds of draining
         for id in self.ids[:2]:
             self.http("PUT", "catalog/deregister", {"Node": "pods", "ServiceID": id})
         self.cluster.advance(1)  # the share of ten proxies is four
@@ -247,6 +299,13 @@ class SpreadingTests(GRPCTestCase):
     def test_powerLost(self) -> None:
         """See L{check_failure}: its host does not respond."""
         self.check_failure(silent=True)
+
+    def test_otherOutdated(self) -> None:
+        """A server that responds, but refuses proxies since it has no leader, has no share."""
+        self.begin()
+        assert self.follower.agent is not None
+        self.patch(self.follower.agent.server.consensus, "last_contact", lambda: CONTACT_SECONDS_MAX + 1)
+        self.assertEqual(self.outcomes(self.connect(self.leader, self.ids[:7])), {"served": 7})
 
     def test_drained(self) -> None:
         """When servers join, the streams above the new share end, one each second."""

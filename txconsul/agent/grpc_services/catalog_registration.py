@@ -6,6 +6,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
+from txconsul.agent.grpc_services.leader_contact import LeaderContact
 from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
 from txconsul.agent.mesh.proxy_registration import Registration
 from txconsul.agent.mesh.proxy_state import service_name_of
@@ -39,11 +40,25 @@ class CatalogRegistration:
     Its stream counts for the server's capacity only while the proxy is registered, and the token may configure it.
     """
 
-    def __init__(self, store: Store, capacity: XDSCapacity, node: str, id: str, changed: Callable[[], object]) -> None:
-        """@param changed: called at each change of the service, and of its admission."""
+    def __init__(
+        self,
+        store: Store,
+        capacity: XDSCapacity,
+        contact: LeaderContact,
+        node: str,
+        id: str,
+        changed: Callable[[], object],
+    ) -> None:
+        """
+        @param changed: called at each change of the service, and of its admission.
+        @raise ServerOutdated: the proxy must use another server.
+        """
+        contact.require()
+        contact.subscribe(changed)
         self.missing = ""
         self._store = store
         self._capacity = capacity
+        self._contact = contact
         self._node = node
         self._id = id
         self._changed = changed
@@ -56,7 +71,9 @@ class CatalogRegistration:
         See L{txconsul.agent.mesh.proxy_registration.RegistrationSource}.
 
         @raise ServerFull: the proxy must use another server.
+        @raise ServerOutdated: likewise.
         """
+        self._contact.require()
         service = self._service
         if self._admission is not _Admission.REJECTED and service is None:
             self._capacity.remove(self)
@@ -77,6 +94,7 @@ class CatalogRegistration:
         """The proxy has disconnected."""
         self._store.watches.cancel(self._wait)
         self._capacity.remove(self)
+        self._contact.unsubscribe(self._changed)
         del self._wait  # it refers to this object
 
     def admitted(self) -> None:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from twisted.internet.defer import DeferredList, maybeDeferred
 
+from txconsul.agent.grpc_services.leader_contact import is_recent
 from txconsul.agent.grpc_services.server_discovery import ready_servers
 from txconsul.agent.requests.routing import Routing
 from txconsul.driver import Alarm
@@ -135,7 +136,7 @@ class XDSCapacity:
             self._ask_servers()
 
     def _ask_servers(self) -> None:
-        """Count the servers that respond. The result applies only to streams that came before the question."""
+        """Count the servers that respond, and have a leader. This applies only to streams that came before."""
         if self._is_asking:
             return
         self._is_asking = True
@@ -145,7 +146,9 @@ class XDSCapacity:
             for server in self._other_servers()
         ]
         DeferredList(requests, consumeErrors=True).addCallback(
-            lambda results: self._decide(sessions, sum(responded for responded, _ in results))
+            lambda results: self._decide(
+                sessions, sum(responded and is_recent(stats.last_contact) for responded, stats in results)
+            )
         )
 
     def _decide(self, sessions: list[Session], others: int) -> None:

@@ -71,7 +71,9 @@ class XDSStream:
         @param configured: called with the whole configuration after each update; returns whether it has changed.
         @param refused: called if the proxy cannot get a configuration.
         @param has_earlier_listeners: returns whether Envoy has listeners from an earlier stream only.
+        @raise TooManyRequests: the proxy must use another server.
         """
+        self._source = context.registration_source(node, self._schedule_update)
         self._id: str = node.id
         self._token = token
         self._sources = context.sources
@@ -94,7 +96,6 @@ class XDSStream:
         self._logged_failures: set[str] = set()
         self._waiting: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
-        self._source = context.registration_source(node, self._schedule_update)
         self._authorizing = context.sources.clock.callLater(0, self._resolve_token)
 
     def stop(self) -> None:
