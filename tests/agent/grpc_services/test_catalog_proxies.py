@@ -91,6 +91,26 @@ class ConfigurationTests(GRPCTestCase):
         self.assertIn("http_connection_manager", str(envoy.has[LISTENER]["public_listener:10.9.0.1:20001"]))
         self.assertEqual([*envoy.has[ROUTE]], ["api"])
 
+    def test_localityOfNode(self) -> None:
+        """A proxy without a locality has that of its node."""
+        self.start(1, 0)
+        self.register()
+        self.http(
+            "PUT", "config", {"Kind": "service-resolver", "Name": "api", "PrioritizeByLocality": {"Mode": "failover"}}
+        )
+        for zone, address in (("a", "10.9.0.2"), ("b", "10.9.0.3")):
+            place = {"Node": zone, "ID": "", "Locality": {"Region": "r", "Zone": zone}}
+            self.http("PUT", "catalog/register", registration("api", address) | place)
+        envoy = Stream(self, self.leader, "web-1-proxy").envoy
+        for zone, nearest in (("a", "10.9.0.2"), ("b", "10.9.0.3")):
+            self.http(
+                "PUT",
+                "catalog/register",
+                {"Node": "pods", "Address": "10.9.0.1", "Locality": {"Region": "r", "Zone": zone}},
+            )
+            self.cluster.advance(3)
+            self.assertEqual(hosts(envoy), [nearest])
+
     def test_registeredLater(self) -> None:
         """Envoy waits for its registration, and the log says so. After a deregistration it still gets intentions."""
         self.start(1, 0)
@@ -275,7 +295,6 @@ class SpreadingTests(GRPCTestCase):
             Stream(self, self.leader, f"unknown-{id}")
         self.cluster.advance(1)
         self.assertEqual(self.outcomes(self.connect(self.leader, self.ids[:5])), {"served": 5})
-        self.cluster.advance(0.5)  # between two rounds of draining
         for id in self.ids[:2]:
             self.http("PUT", "catalog/deregister", {"Node": "pods", "ServiceID": id})
         self.cluster.advance(1)  # the share of ten proxies is four

@@ -39,6 +39,16 @@ class WatchServersTests(GRPCTestCase):
         others = [address for address in everyone if address != lost.address]
         self.assertEqual((addresses(responses), responses.status), ([everyone, others, everyone], None))
 
+    def test_cutOff(self) -> None:
+        """A server that has lost all others still names them, since its clients may reach them."""
+        self.start(clients=0)
+        alone = self.follower
+        responses = self.open(alone, WATCH_SERVERS, ROOT)
+        self.cluster.part([alone.name], [server.name for server in self.cluster.servers if server is not alone])
+        self.cluster.advance(120)
+        self.assertEqual(addresses(responses)[-1], [server.address for server in self.cluster.servers])
+        self.assertNotIn([alone.address], addresses(responses))
+
     def test_order(self) -> None:
         """Every server is the first one for some clients."""
         self.start(clients=0)

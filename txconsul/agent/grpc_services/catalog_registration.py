@@ -13,7 +13,6 @@ from txconsul.agent.mesh.proxy_state import service_name_of
 from txconsul.agent.mesh.queries import Queries
 from txconsul.errors import TooManyRequests
 from txconsul.language.go.quote import quote
-from txconsul.records.catalog.services import NodeService
 from txconsul.state.db.watches import Wait, node_services
 
 if TYPE_CHECKING:
@@ -64,7 +63,7 @@ class CatalogRegistration:
         self._changed = changed
         self._admission = _Admission.NOT_REQUESTED
         self._is_getting = False
-        self._service = self._read_and_watch()
+        self._registration = self._read_and_watch()
 
     def get(self, queries: Queries) -> Registration | None:
         """
@@ -74,11 +73,8 @@ class CatalogRegistration:
         @raise ServerOutdated: likewise.
         """
         self._contact.require()
-        service = self._service
-        if self._admission is not _Admission.REJECTED and service is None:
-            self._capacity.remove(self)
-            self._admission = _Admission.NOT_REQUESTED
-        elif self._admission is _Admission.NOT_REQUESTED and service is not None:
+        service = None if self._registration is None else self._registration.service
+        if self._admission is _Admission.NOT_REQUESTED and service is not None:
             queries.authorizer.require("write", "service", service_name_of(service))
             self._admission, self._is_getting = _Admission.REQUESTED, True
             self._capacity.add(self)
@@ -86,9 +82,7 @@ class CatalogRegistration:
         if self._admission is _Admission.REJECTED:
             raise ServerFull()
         self.missing = "" if service else f"its proxy is not in the catalog of node {quote(self._node)}"
-        return (
-            Registration(service, needs_defaults=True) if service and self._admission is _Admission.ADMITTED else None
-        )
+        return self._registration if self._admission is _Admission.ADMITTED else None
 
     def stop(self) -> None:
         """The proxy has disconnected."""
@@ -108,11 +102,18 @@ class CatalogRegistration:
         self._admission = _Admission.REJECTED
         self._changed()
 
-    def _read_and_watch(self) -> NodeService | None:
+    def _read_and_watch(self) -> Registration | None:
         self._wait: Wait = self._store.watches.wait([node_services(self._node)], self._on_node_changed)
-        return self._store.catalog.service(self._node, self._id)
+        service = self._store.catalog.service(self._node, self._id)
+        if service is None:
+            return None
+        node = self._store.tables.nodes.rows[self._node.lower()]
+        return Registration(service, needs_defaults=True, node_locality=node.locality)
 
     def _on_node_changed(self) -> None:
-        before, self._service = self._service, self._read_and_watch()
-        if self._service != before:
+        before, self._registration = self._registration, self._read_and_watch()
+        if self._registration is None and self._admission is not _Admission.REJECTED:
+            self._capacity.remove(self)  # now, since the server's share has just become smaller
+            self._admission = _Admission.NOT_REQUESTED
+        if self._registration != before:
             self._changed()

@@ -46,10 +46,15 @@ def ready_servers(server: ServerContext) -> list[ReadyServer]:
     """
     The servers that autopilot finds healthy, sorted by their IDs. Voters that are alive count too: a voter that falls
     behind for a moment must not cause a message to every dataplane.
+
+    A server that reaches no majority may be cut off itself. It names all servers, so that its dataplanes can leave it.
     """
+    servers = server.autopilot.reply().servers or ()
+    alive = {health.id for health in servers if health.voter and health.serf_status == Status.ALIVE.value}
+    is_minority = 2 * len(alive) <= sum(health.voter for health in servers)
     ready = []
-    for health in server.autopilot.reply().servers or ():
-        if health.healthy or (health.voter and health.serf_status == Status.ALIVE.value):
+    for health in servers:
+        if health.healthy or health.id in alive or is_minority:
             host = split_address(health.address)[0]
             node = server.store.tables.node_by_id(health.id)
             tagged = {} if node is None else node.tagged_addresses or {}
