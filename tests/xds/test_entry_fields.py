@@ -1,80 +1,251 @@
 """
 Every field of every config entry takes effect, is refused, or is named in the log.
 
-A field counts as taking effect if the code that configures the mesh reads an attribute or a key of its name. So this
-finds a forgotten field unless another one has the same name; the tests of each feature show the effect itself.
+A cluster in memory runs a proxy of each kind. Each field of the examples in L{tests.xds.example_entries} is removed or
+given another value. It passes if that changes Envoy's resources or one of the other results, if the log names it, or if
+it is refused as a feature of Consul Enterprise. A refusal for another reason proves nothing: a field can be validated
+and still be ignored. The tests of each feature show that the effect is the right one.
 """
 
 from __future__ import annotations
 
-import ast
-from collections.abc import Iterator
-from pathlib import Path
-from typing import get_args
+import json
+import re
+from collections.abc import Iterable, Iterator
+from copy import deepcopy
+from fnmatch import fnmatchcase
+from typing import Any, NamedTuple, get_args, get_origin
 
-from msgspec.structs import fields
-from twisted.trial.unittest import SynchronousTestCase
+from msgspec.structs import fields, replace
 
-import txconsul
-from txconsul.records.base import Record
+from tests.agent.test_proxy_failures import MeshTestCase
+from tests.xds.example_entries import BASE, EXAMPLES, EXCEPTIONS, SERVICES, VALUES, Entry
+from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream
+from txconsul.records.base import DURATION_INPUT, DURATION_TEXT, Record
 from txconsul.records.config_entry.kinds import KINDS
+from txconsul.xds.builders import filters
+from txconsul.xds.output import Configuration
 
-#: The packages that give config entries their effect.
-ACTING = ("xds", "connect", "agent/mesh", "leader/mesh", "leader/peering", "state")
-#: What only describes an entry, or is written by the servers.
-DESCRIPTIVE = {
-    *("create_index", "modify_index", "hash", "meta", "description"),
-    *("Condition.last_transition_time", "Condition.reason"),
-}
-#: Records and fields without an effect, with all that they contain, and how a user learns that.
-WITHOUT_EFFECT = {
-    "APIGatewayConfigEntry": "the stream of an API gateway is refused",
-    "FileSystemCertificateConfigEntry": "the stream of an API gateway is refused",
-    "GatewayTLSSDSConfig": "the log says that the port stays closed",
-    "HTTPRouteConfigEntry": "the stream of an API gateway is refused",
-    "InlineCertificateConfigEntry": "the stream of an API gateway is refused",
-    "JWKSTLSCertificate.ca_certificate_provider_instance": "the log says that Envoy does not implement it",
-    "SamenessGroupConfigEntry": "the entry is refused",
-    "TransparentProxyMeshConfig": "the log names the Mode of a transparent proxy",
-}
+#: The fields that identify an entry, and those that the servers write.
+NOT_SETTINGS = ("Kind", "Name", "CreateIndex", "ModifyIndex", "Hash", "Status")
+#: The kinds that nobody may write, with the errors.
+REFUSED_KINDS = {"bound-api-gateway": "only writeable by controller", "sameness-group": "enterprise"}
+#: The keys and indexes that lead to an object in an entry.
+Place = tuple[str | int, ...]
 
 
-def names_in_use() -> set[str]:
-    """Return the attributes and the literal strings in the acting code."""
-    names = set()
-    for path in (path for package in ACTING for path in (Path(txconsul.__file__).parent / package).rglob("*.py")):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Attribute):
-                names.add(node.attr)
-            elif isinstance(node, ast.Constant) and isinstance(node.value, str):
-                names.add(node.value)
-    return names
+class Field(NamedTuple):
+    """
+    A field that contains no others.
+
+    @ivar steps: the names from the entry to it, each with C{tuple} or C{dict} if it has several values.
+    @ivar types: those in its annotation.
+    """
+
+    steps: tuple[tuple[str, type | None], ...]
+    types: tuple[object, ...]
+
+    @property
+    def path(self) -> str:
+        """Such as C{Routes.Match.HTTP.Methods}."""
+        return ".".join(name for name, _ in self.steps)
 
 
-def records_in(annotation: object) -> Iterator[type[Record]]:
-    """Return the records in the type of a field."""
-    if isinstance(annotation, type) and issubclass(annotation, Record):
-        yield annotation
+class Outcome(NamedTuple):
+    """What follows from an entry. C{missing}: the log's lines about settings that are left out."""
+
+    refusal: str = ""
+    results: object = None
+    missing: frozenset[str] = frozenset()
+
+
+def types_in(annotation: object) -> Iterator[object]:
+    """Yield all parts of an annotation."""
+    yield get_origin(annotation) or annotation
     for argument in get_args(annotation):
-        yield from records_in(argument)
+        yield from types_in(argument)
 
 
-def ignored_fields(record: type[Record], used: set[str]) -> Iterator[str]:
-    """Return the fields of a record, at any depth, that nothing accounts for."""
-    for field in () if record.__name__ in WITHOUT_EFFECT else fields(record):
-        name = f"{record.__name__}.{field.name}"
-        if name in WITHOUT_EFFECT or {name, field.name} & DESCRIPTIVE:
+def fields_of(record: type[Record], steps: tuple[tuple[str, type | None], ...] = ()) -> Iterator[Field]:
+    """Yield the fields of a record, at any depth."""
+    for field in fields(record):
+        types = tuple(types_in(field.type))
+        here = (*steps, (field.encode_name, next((one for one in (tuple, dict) if one in types), None)))
+        inner = next((one for one in types if isinstance(one, type) and issubclass(one, Record)), None)
+        if not steps and field.encode_name in NOT_SETTINGS:
             continue
-        if field.name not in used:
-            yield name
-        for inner in records_in(field.type):
-            yield from ignored_fields(inner, used)
+        if inner is not None and fields(inner):
+            yield from fields_of(inner, here)
+        else:
+            yield Field(here, types)
 
 
-class EntryFieldTests(SynchronousTestCase):
-    """The fields of all kinds of entries."""
+def places(value: Entry, steps: tuple[tuple[str, type | None], ...]) -> list[Place]:
+    """Return the places of the objects that have a field. They may be missing, except in lists and maps."""
+    if len(steps) == 1:
+        return [()]
+    name, container = steps[0]
+    inner = value.get(name, {})
+    if container is None:
+        return [(name, *rest) for rest in places(inner, steps[1:])]
+    items = inner.items() if isinstance(inner, dict) else enumerate(inner)
+    return [(name, key, *rest) for key, item in items for rest in places(item, steps[1:])]
 
-    def test_noneIsIgnored(self) -> None:
-        """Each is read, or is listed here with the way in which it is refused or logged."""
-        used = names_in_use()
-        self.assertEqual(sorted({name for entry in KINDS.values() for name in ignored_fields(entry, used)}), [])
+
+def object_at(value: Any, place: Place) -> Any:
+    """Return an object in an entry, which is added if it is missing."""
+    for key in place:
+        value = value[key] if isinstance(key, int) else value.setdefault(key, {})
+    return value
+
+
+def other_values(field: Field, present: Any) -> list[object]:
+    """Return the values to try; None removes the field."""
+    key = max((key for key in VALUES if f".{field.path}".endswith(f".{key}")), key=len, default=None)
+    container = field.steps[-1][1]
+    value: object
+    if key is not None:
+        value = VALUES[key]
+    elif container is dict:
+        value = {"x-other": "other"}
+    elif DURATION_TEXT in field.types or DURATION_INPUT in field.types:
+        value = "7s"
+    elif bool in field.types:
+        value = True
+    elif int in field.types or float in field.types:
+        value = [507] if container else (present if isinstance(present, int) else 0) + 7
+    elif str in field.types:
+        value = ["other"] if container else f"{present or ''}other"
+    else:
+        value = {}
+    return [one for one in (value, None) if one != present]
+
+
+def variants(example: Entry, field: Field) -> Iterator[tuple[Entry, Entry]]:
+    """Yield pairs of entries that differ only in a field."""
+    name, everywhere = field.steps[-1][0], places(example, field.steps)
+    for place in everywhere:
+        before = json.loads(json.dumps(example))  # deepcopy would keep shared parts shared
+        for value in other_values(field, object_at(before, place).get(name)):
+            after = deepcopy(before)
+            for where, one in zip(everywhere, value, strict=True) if isinstance(value, tuple) else [(place, value)]:
+                object_at(after, where)[name] = one
+            yield before, after
+
+
+def is_named(name: str, lines: Iterable[str]) -> bool:
+    """Whether a line of the log has the name of a field, in any spelling."""
+    return any(re.search(rf"\b{name}\b", line.replace("_", ""), re.IGNORECASE) for line in lines)
+
+
+class EntryFieldTests(MeshTestCase):
+    """One test for each kind of entry."""
+
+    def setUp(self) -> None:
+        """Write the entries and register the services that the examples refer to."""
+        self.start()
+        self.configurations: dict[XDSStream, Configuration] = {}
+        self.outcomes: dict[str, Outcome] = {}
+        log_problems = XDSStream._log_problems
+
+        def record(stream: XDSStream, configuration: Configuration) -> None:
+            self.configurations[stream] = configuration
+            log_problems(stream, configuration)
+
+        self.patch(XDSStream, "_log_problems", record)
+        for entry in BASE:
+            self.ask("PUT", "config", entry)
+        for service in SERVICES:
+            self.ask("PUT", "agent/service/register", service)
+
+    def put(self, entry: Entry) -> str:
+        """Write an entry, and return the error."""
+        response = self.cluster["server1"].ask("PUT", "/v1/config", entry)
+        return "" if response.status == 200 else response.text
+
+    def observe(self) -> Outcome:
+        """Return the present results."""
+        self.cluster.advance(PENDING_SECONDS + 1)
+        permissive = {"Kind": "service-defaults", "Name": "unused", "MutualTLSMode": "permissive"}
+        refusal = self.put(permissive)
+        if not refusal:
+            self.ask("DELETE", "config/service-defaults/unused")
+        configurations = self.configurations.values()
+        results = [one.resources for one in configurations], self.ask("GET", "exported-services").text, refusal
+        self.assertEqual(self.logged("internal error"), 0, self.log)
+        return Outcome(
+            results=results, missing=frozenset(line for one in configurations for line in one.missing + one.problems)
+        )
+
+    def outcome(self, entry: Entry) -> Outcome:
+        """Write an entry, unless it was tried before."""
+        key = json.dumps(entry, sort_keys=True)
+        if key not in self.outcomes:
+            self.log.clear()
+            refusal = self.put(entry)
+            warnings = {line for line in self.log if line.startswith("Fields of a config entry have no effect")}
+            outcome = Outcome(refusal) if refusal else self.observe()
+            self.outcomes[key] = outcome._replace(missing=outcome.missing | warnings)
+        return self.outcomes[key]
+
+    def is_noticed(self, field: Field, before: Entry, after: Entry, usual: Outcome) -> bool:
+        """Whether a user can tell what the change of a field does. C{usual}: without the example."""
+        changed = self.outcome(after)
+        if changed.refusal:
+            return "enterprise" in changed.refusal.lower() and "enterprise" not in self.outcome(before).refusal.lower()
+        unchanged = self.outcome(before)
+        *parents, name = (name for name, _ in field.steps)
+        if unchanged.refusal:
+            return False
+        return (
+            changed.results != unchanged.results
+            or is_named(name, changed.missing - unchanged.missing)
+            or any(is_named(parent, unchanged.missing - usual.missing) for parent in parents)
+        )
+
+    def ignored_fields(self, kind: str, only: str = "*") -> set[str]:
+        """Return the paths of the fields whose changes nobody would notice."""
+        proxies, examples = EXAMPLES[kind]
+        for id in proxies:
+            self.connect(id)
+        self.assertEqual(len(self.configurations), len(proxies))
+        usual = self.observe()
+        left = [field for field in fields_of(KINDS[kind]) if fnmatchcase(field.path, only)]
+        for example in ({"Kind": kind, **example} for example in examples):
+            self.assertEqual(self.outcome(example).refusal, "", example)
+            left = [
+                field
+                for field in left
+                if not any(self.is_noticed(field, *pair, usual) for pair in variants(example, field))
+            ]
+            name = example.get("Name", kind)
+            if base := next((one for one in BASE if (one["Kind"], one.get("Name", kind)) == (kind, name)), None):
+                self.ask("PUT", "config", base)
+            else:
+                self.ask("DELETE", f"config/{kind}/{name}")
+            self.assertEqual(self.observe(), usual, "the results depend on more than the entries")
+        return {field.path for field in left}
+
+    def check(self, kind: str) -> None:
+        """Only the listed fields go unnoticed, and all of them do."""
+        if kind in REFUSED_KINDS:
+            self.assertIn(REFUSED_KINDS[kind], self.put({"Kind": kind, "Name": "other"}))
+        else:
+            self.assertEqual(sorted(self.ignored_fields(kind)), sorted(["Meta", *EXCEPTIONS.get(kind, ())]))
+
+    def test_findsIgnoredField(self) -> None:
+        """The search finds a field that is valid, stored and passed on, but lost in the last step."""
+        convert = filters._normalization_fields
+        self.patch(filters, "_normalization_fields", lambda rules: convert(replace(rules, merge_slashes=False)))
+        ignored = self.ignored_fields("mesh", "HTTP.*")
+        self.assertEqual(ignored, {"HTTP.Incoming.RequestNormalization.MergeSlashes"})
+
+    def test_tablesAreCurrent(self) -> None:
+        """Each row is about an existing kind or field."""
+        self.assertLessEqual({*EXAMPLES, *EXCEPTIONS, *REFUSED_KINDS}, {*KINDS})
+        paths = [f".{field.path}" for record in KINDS.values() for field in fields_of(record)]
+        self.assertEqual([key for key in VALUES if not any(path.endswith(f".{key}") for path in paths)], [])
+
+
+for _kind in KINDS:
+    setattr(EntryFieldTests, f"test_{_kind.replace('-', '_')}", lambda self, kind=_kind: self.check(kind))

@@ -10,6 +10,10 @@ from tests.agent.test_proxy_failures import ACL, PUBLIC, MeshTestCase
 from tests.xds.envoy import Envoy
 from tests.xds.snapshots import found
 from txconsul.agent.pools import tags
+from txconsul.records.catalog.services import Locality
+from txconsul.records.command import Command
+from txconsul.records.peering import Peering, PeeringWriteRequest, RemoteInfo
+from txconsul.state.commands import encode_command
 from txconsul.testing import MemoryAgent
 from txconsul.xds.builders import endpoints
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
@@ -25,6 +29,12 @@ def priorities(envoy: Envoy) -> list[list[int]]:
     """The ports of the instances of the only upstream, by priority."""
     (assignment,) = envoy.has[ENDPOINT].values()
     return [found(group, "port_value") for group in assignment["endpoints"]]
+
+
+def failover_order(envoy: Envoy) -> str:
+    """The numbers of the only upstream's targets, in the order of their use."""
+    (members,) = found(envoy.has[CLUSTER], "clusters")
+    return "".join(name.split("~")[1] for name in members)
 
 
 class LimitsTestCase(MeshTestCase):
@@ -116,9 +126,25 @@ class LocalityTests(LimitsTestCase):
         ):
             self.write("proxy-defaults", "global", FailoverPolicy=policy)
             self.cluster.advance(2)
-            (members,) = found(envoy.has[CLUSTER], "clusters")
-            self.assertEqual("".join(name.split("~")[1] for name in members), expected, policy)
+            self.assertEqual(failover_order(envoy), expected, policy)
         self.assertEqual(self.logged("Regions of a failover policy have no effect"), 1)
+
+    def test_orderOfPeers(self) -> None:
+        """A peer has the region of its servers, also if the peering comes after the entry."""
+        self.start(locality={"region": "eu"})
+        targets = [{"Peer": "west"}, {"Peer": "east"}]
+        self.write(
+            "service-resolver", "db", Failover={"*": {"Targets": targets, "Policy": {"Mode": "order-by-locality"}}}
+        )
+        self.web()
+        envoy, _ = self.connect()
+        self.assertEqual(failover_order(envoy), "012")
+        peering = Peering(id=SECRET, name="east", remote=RemoteInfo(locality=Locality(region="eu")))
+        request = PeeringWriteRequest(peering=peering)
+        server = self.cluster["server1"].agent.server
+        self.cluster.result(server.consensus.propose(encode_command(Command.PEERING_WRITE, request), request))
+        self.cluster.advance(3)
+        self.assertEqual(failover_order(envoy), "021")
 
     def test_agentGetsLocality(self) -> None:
         """An agent is restarted with a locality. The catalog gets it, and keeps it when the leader sees the agent."""

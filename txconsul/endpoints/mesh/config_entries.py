@@ -21,6 +21,7 @@ from txconsul.door.method_registry import NoCommit, Rule, read, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.endpoints.mesh.required_release import require_upgraded_servers
+from txconsul.endpoints.mesh.unused_fields import log_unused_fields
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -85,6 +86,7 @@ def apply(
         if replace(entry, **indexes) == existing:
             return NoCommit(True)
     require_upgraded_servers(entry, leader)
+    log_unused_fields(request.entry)
     op = "upsert-cas" if request.op == "upsert-cas" else "upsert"
     return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
 
