@@ -5,13 +5,14 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from twisted.internet.defer import CancelledError, succeed
+from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc.linked import Agent, Known, datacenter
 from txconsul.codec.config_entry import entry_from
 from txconsul.codec.gomsgpack import pack
 from txconsul.door.method_registry import ReadResponse
+from txconsul.door.request_routing import Destination
 from txconsul.errors import (
     BadRequest,
     CallLost,
@@ -22,6 +23,8 @@ from txconsul.errors import (
     NoLeader,
     NoPathToDatacenter,
     PeerMisbehaved,
+    PermissionDenied,
+    RemoteError,
     Unreachable,
 )
 from txconsul.records.catalog.nodes import RegisterRequest
@@ -30,8 +33,9 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
+from txconsul.records.operator.raft import TransferLeaderRequest
 from txconsul.records.query import Context, QueryOptions, Relayed
-from txconsul.rpc_api.forwarder import _needs_grpc
+from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import SERVED
 
 
@@ -262,15 +266,33 @@ class LeaderTests(SynchronousTestCase):
         self.failureResultOf(self.follower.call("KVS.Get", get()), PeerMisbehaved)
 
 
-class NeedsGRPCTests(SynchronousTestCase):
-    """Which calls go by gRPC to a server without frames."""
+class TransferTests(SynchronousTestCase):
+    """A transfer of the leadership, at a leader without frames."""
 
-    def test_transferLeader(self) -> None:
-        """Consul has this method only by gRPC, and older releases of txconsul only by RPC."""
-        for release, expected in (((0, 0, 0), True), ((0, 2, 0), False)):
-            server: Any = SimpleNamespace(release=release)
-            self.assertEqual(_needs_grpc(server, "Operator.TransferLeader"), expected)
-            self.assertFalse(_needs_grpc(server, "KVS.Get"))
+    def transfer(self, reply: Deferred[bytes]) -> Any:
+        """Forward a transfer to a leader with this reply by RPC, and another one by gRPC."""
+        leader, follower, _ = datacenter(3, {})
+        forwarder = Forwarder(
+            SimpleNamespace(call=lambda *arguments: reply),
+            follower.router,
+            lambda server: server,
+            leader_address=lambda: leader.address,
+            call_by_grpc=lambda *arguments: succeed("by gRPC"),
+        )
+        return forwarder.send(Destination.LEADER, "Operator.TransferLeader", TransferLeaderRequest(), Context())
+
+    def test_olderRelease(self) -> None:
+        """Older releases of txconsul have the method only by RPC."""
+        self.assertTrue(self.successResultOf(self.transfer(succeed(pack({"Success": True})))).success)
+
+    def test_consul(self) -> None:
+        """Consul has it only by gRPC."""
+        unknown = RemoteError("rpc: can't find method Operator.TransferLeader")
+        self.assertEqual(self.successResultOf(self.transfer(fail(unknown))), "by gRPC")
+
+    def test_refused(self) -> None:
+        """After another error, it is not tried again."""
+        self.failureResultOf(self.transfer(fail(RemoteError("Permission denied"))), PermissionDenied)
 
 
 class ClientTests(SynchronousTestCase):

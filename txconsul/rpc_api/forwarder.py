@@ -54,14 +54,9 @@ _BY_GRPC = frozenset(
     method.name
     for method in (
         *(peering.list_, peering.generate_token, peering.establish, peering.delete),
-        *(peering.trust_bundle, peering.trust_bundles_of_service, exported_services, transfer_leader),
+        *(peering.trust_bundle, peering.trust_bundles_of_service, exported_services),
     )
 )
-
-
-def _needs_grpc(server: Server, method: str) -> bool:
-    """For a server without frames. Older releases of txconsul transfer their leadership only by RPC."""
-    return method in _BY_GRPC and not (method == transfer_leader.name and any(getattr(server, "release", ())))
 
 
 class Calls(Protocol):
@@ -148,9 +143,8 @@ class Forwarder:
             if snapshot_call is None:
                 raise errors.NoLeader()  # only the leader itself can serve it
             return snapshot_call(peer, request, context.token).addErrback(self._on_failure, server)
-        if not framed and self._call_by_grpc is not None and _needs_grpc(server, method):
-            result = self._call_by_grpc(peer, method, request, context.token, self._timeout(request))
-            return result.addErrback(self._on_failure, server)
+        if not framed and self._call_by_grpc is not None and method in _BY_GRPC:
+            return self._send_by_grpc(server, method, request, context)
         read = None
         if type(context) is Relayed:
             name, body = context.method, context.body
@@ -169,9 +163,22 @@ class Forwarder:
             callbackArgs=(row, request, read),
             errbackArgs=(server,),
         )
+        if not framed and method == transfer_leader.name:
+            response.addErrback(self._transfer_by_grpc, server, request, context)
         if context.token in ("", ANONYMOUS_SECRET):
             response.addCallback(_without_filtered_flag)
         return response
+
+    def _send_by_grpc(self, server: Server, method: str, request: Record, context: Context) -> Deferred[object]:
+        assert self._call_by_grpc is not None
+        result = self._call_by_grpc(self._peer_of(server), method, request, context.token, self._timeout(request))
+        return result.addErrback(self._on_failure, server)
+
+    def _transfer_by_grpc(self, failure: Failure, server: Server, request: Record, context: Context) -> object:
+        """Consul transfers its leadership only by gRPC. txconsul 0.1.0 may look the same, but has only RPC."""
+        if self._call_by_grpc is None or not str(failure.value).endswith(f"can't find method {transfer_leader.name}"):
+            return failure
+        return self._send_by_grpc(server, transfer_leader.name, request, context)
 
     def ask(self, server: Server, method: str, request: Record, token: str = "") -> Deferred[Any]:
         """
