@@ -138,7 +138,7 @@ class RepairTests(SynchronousTestCase):
         self.assertEqual([len(batch) for batch in batches], [1, REPAIRS_AT_ONCE, 2])
         self.assertEqual([skipped for batch in batches for _, _, skipped in batch], [False] + [True] * 66)
         self.assertEqual([check.check_id for check in batches[1][1][1]], ["own"])
-        self.assertEqual([check.check_id for check in batches[3][0][1]], ["node"])
+        self.assertEqual([check.check_id for check in batches[0][0][1]], ["node"])
         self.assertEqual(list(repairs(local, NODE)), [])
 
     def test_manyServices(self) -> None:
