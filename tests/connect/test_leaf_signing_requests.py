@@ -65,6 +65,7 @@ class WantedTests(SynchronousTestCase):
             ((), "invalid number of URIs: 0"),
             ((uri, other), "invalid number of URIs: 2"),
             ((uri, x509.RFC822Name("a@b.c")), "email addresses"),
+            ((uri, x509.DNSName(f"a;URI={WEB}")), "invalid DNS name"),
             ((uri, x509.DNSName("server.dc1.consul")), "the name of a server"),
             ((uri, x509.DNSName("n1.Server.dc2.CONSUL")), "the name of a server"),
             ((uri, x509.DNSName(f"server.dc1.peering.{TRUST}")), "the name of a server"),

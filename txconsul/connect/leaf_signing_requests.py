@@ -72,6 +72,9 @@ def read_leaf_subject(pem: str, datacenter: str, domain: str, trust: str) -> Lea
     for name in others:
         if isinstance(name, x509.DNSName) and server.fullmatch(name.value):
             raise BadCertificate(f"CSR SAN does not allow the name of a server: {name.value}")
+        # In the header x-forwarded-client-cert, such a name could add another service's URI.
+        if isinstance(name, x509.DNSName) and any(separator in name.value for separator in '=;,"'):
+            raise BadCertificate(f"CSR SAN contains an invalid DNS name: {name.value!r:.100}")
     return LeafSubject(request, id, others)
 
 
