@@ -157,6 +157,33 @@ class ProxyTests(SynchronousTestCase):
                 self.assertEqual(self.agent.ask("DELETE", f"/v1/config/{entry['Kind']}/{name}").status, 200)
             self.cluster.advance(1)
 
+    def test_registeredProtocols(self) -> None:
+        """A script for requests counts if the registration says that the service, or the upstream, has HTTP."""
+
+        def register(name: str, port: int, **proxy: Any) -> None:
+            proxy |= {"DestinationServiceName": name, "LocalServicePort": 80}
+            service = {"Kind": "connect-proxy", "Name": f"{name}-proxy", "Port": port, "Proxy": proxy}
+            answer = self.agent.ask("PUT", "/v1/agent/service/register", {**service, "Address": "10.9.0.1"})
+            self.assertEqual(answer.status, 200, answer.body)
+            self.cluster.advance(3)
+
+        for name, listener in (("db", "inbound"), ("web", "outbound")):
+            script = {"Name": "builtin/lua", "Arguments": {"Listener": listener, "Script": "x"}}
+            self.write({"Kind": "service-defaults", "Name": name, "EnvoyExtensions": [script]})
+        upstream, http = {"DestinationName": "db", "LocalBindPort": 8181}, {"protocol": "http"}
+        register("db", 8443)
+        register("web", 8444, Upstreams=[upstream])
+        self.run_proxy(self.db, id="db-proxy")
+        self.run_proxy(self.web, id="web-proxy")
+        self.assertEqual(self.visit(b"hello").heard, b"HELLO")  # scripts do not apply to TCP
+        register("db", 8443, Config=http)
+        self.assertEqual(self.visit(b"hello").heard, b"")
+        self.assertIn("inbound connections are refused: extension builtin/lua", str(self.logged))
+        register("db", 8443)
+        register("web", 8444, Upstreams=[{**upstream, "Config": http}])
+        self.assertEqual(self.visit(b"hello").heard, b"")
+        self.assertIn("outbound connections are refused: extension builtin/lua", str(self.logged))
+
     def write(self, entry: dict[str, Any]) -> None:
         """Write a configuration entry, and wait until the proxies have it."""
         answer = self.agent.ask("PUT", "/v1/config", entry)

@@ -105,6 +105,15 @@ class ServiceTests(SynchronousTestCase):
         self.assertIsNone(settings.public)
         self.assertEqual(problems, ["envoy_public_listener_json is not supported: no incoming connections"])
 
+    def test_onlyForEnvoy(self) -> None:
+        """Settings without effect are named. An upstream with a listener of its own stays closed."""
+        rows = [{"DestinationName": "a", "LocalBindPort": 80, "Config": {"envoy_listener_json": "{}"}}]
+        config = {"protocol": "http", "local_request_timeout_ms": 5}
+        service = registration(Mode="transparent", Expose={"Checks": True}, Config=config, Upstreams=rows)
+        settings, (ignored, upstream) = read_service(service)
+        self.assertIn("ignores Mode transparent, Expose, Config.local_request_timeout_ms;", ignored)
+        self.assertEqual((settings.upstreams, upstream), ((), "upstream a: envoy_listener_json is not supported"))
+
     def test_noProxy(self) -> None:
         """A service that is not a proxy has no settings."""
         for service in ({}, {"Kind": "connect-proxy"}, {**registration(), "Kind": "mesh-gateway"}):

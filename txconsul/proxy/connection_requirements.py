@@ -9,17 +9,18 @@ Source: Consul's documentation of C{mesh}, C{service-defaults}, C{proxy-defaults
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import DEFAULT, ServiceID, SpiffeID
 from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
-from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension
+from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.watches.plan import Plan
 from txconsul.watches.result_fields import AS_IS
 from txconsul.xds.proxy_config import HTTP_LIKE, settings
 from txconsul.xds.tls import cipher_name
-from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, sidecar_closed_reason
+from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, extensions_problem
 
 _MESH, _GLOBAL, _SERVICE, _INTENTIONS = "mesh", "proxy-defaults", "service-defaults", "intentions"
 #: The wildcard for all services.
@@ -32,6 +33,8 @@ class Requirements:
     def __init__(self, service: str) -> None:
         self._service = service
         self._entries: dict[str, Any] = {}
+        #: C{Proxy} of the registration, for the protocols of the service and its upstreams.
+        self.registered: Mapping[str, Any] = {}
 
     def plans(self) -> list[Plan]:
         """The watches to run. Each response must be passed to L{update}."""
@@ -79,12 +82,12 @@ class Requirements:
             tuple(map(cipher_name, tls.get("CipherSuites") or ())),
         )
 
-    def refusal_reason(self, direction: str) -> str:
-        """Why all connections in one direction are refused; empty if they are not."""
+    def refusal_reason(self, direction: str, upstream: str = "") -> str:
+        """Why all connections to the service, or to an upstream, are refused; empty if they are not."""
         common, service_defaults = self._entries.get(_GLOBAL, {}), self._entries.get(_SERVICE, {})
-        protocol = str(
-            service_defaults.get("Protocol") or settings(common.get("Config")).get("protocol") or "tcp"
-        ).lower()
+        rows = [row for row in self.registered.get("Upstreams") or () if row.get("DestinationName") == upstream]
+        protocols = [service_defaults.get("Protocol") or _protocol(common), *map(_protocol, (self.registered, *rows))]
+        is_http = any(protocol.lower() in HTTP_LIKE for protocol in protocols)
         extensions = tuple(
             EnvoyExtension(
                 name=extension["Name"], required=extension.get("Required", False), arguments=extension.get("Arguments")
@@ -92,9 +95,9 @@ class Requirements:
             for entry in (common, service_defaults)
             for extension in entry.get("EnvoyExtensions") or ()
         )
-        reason = sidecar_closed_reason(ConnectProxyConfig(envoy_extensions=extensions), direction, protocol)
+        reason = extensions_problem(extensions, direction, is_http=is_http)
         sanitize = (self._entries[_MESH].get("HTTP") or {}).get("SanitizeXForwardedClientCert")
-        if not reason and sanitize and direction == INBOUND and protocol in HTTP_LIKE:
+        if not reason and sanitize and direction == INBOUND and is_http:
             return "SanitizeXForwardedClientCert of the mesh entry is not supported"
         return reason
 
@@ -107,6 +110,10 @@ class Requirements:
             if intention["SourceName"] in names and not intention.get("SourcePeer"):
                 return bool(intention.get("JWT"))
         return False
+
+
+def _protocol(owner: Mapping[str, Any]) -> str:
+    return str(settings(owner.get("Config")).get("protocol") or "")
 
 
 def _tls_version(name: str | None) -> object:

@@ -30,9 +30,9 @@ async def _connect(agent: AgentClient, target: Target, seconds: float) -> RelayP
     return relay
 
 
-def _check_direction(identity: MeshIdentity, direction: str) -> None:
+def _check_direction(identity: MeshIdentity, direction: str, upstream: str = "") -> None:
     """@raise PermissionDenied: the proxy does not support a requirement for connections in this direction."""
-    reason = identity.requirements.refusal_reason(direction)
+    reason = identity.requirements.refusal_reason(direction, upstream)
     if reason:
         raise PermissionDenied(f"{direction.lower()} connections are refused: {reason}")
 
@@ -115,7 +115,7 @@ class Outbound:
         return factory
 
     async def _connect_onward(self, transport: object) -> RelayProtocol:
-        _check_direction(self._identity, OUTBOUND)
+        _check_direction(self._identity, OUTBOUND, self._upstream.name)
         instances = await self._healthy_instances()
         if not instances:
             raise Unavailable("no healthy instances found")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from random import Random
+from typing import Any
 
 from twisted.application.service import MultiService
 from twisted.internet.defer import CancelledError, Deferred, DeferredLock, maybeDeferred
@@ -72,7 +73,7 @@ class Proxy(MultiService):
         self._had_rate_limits = False
         self._awaits_defaults = True
         #: The latest valid registration, and its problems, which were logged.
-        self._registration: Mapping[str, object] | None = None
+        self._registration: Mapping[str, Any] | None = None
         self._problems: list[str] = []
         self._watch: Deferred[None] | None = None
 
@@ -144,6 +145,7 @@ class Proxy(MultiService):
             self._defaults_alarm.start(DEFAULTS_SECONDS)
             identity.ready.addCallback(lambda _: self._update_listeners())
             identity.setServiceParent(self)
+        self._identity.requirements.registered = (self._registration or {}).get("Proxy") or {}
         self._update_listeners()
 
     def _create_metrics(self, settings: Settings) -> Metrics:

@@ -20,6 +20,11 @@ from txconsul.xds.unsupported_listeners import OWN_LISTENER
 #: Timeouts in seconds: for connecting to an upstream, for connecting to the program, and for a client's TLS handshake.
 UPSTREAM_SECONDS, LOCAL_SECONDS, HANDSHAKE_SECONDS = 10.0, 1.0, 10.0
 _QUERY = "prepared_query"
+#: The keys of C{Config} that the built-in proxy reads.
+_KNOWN_KEYS = (
+    *("bind_address", "bind_port", "handshake_timeout_ms", "local_connect_timeout_ms", "max_inbound_connections"),
+    *("protocol", "telemetry", OWN_LISTENER),
+)
 
 
 class Upstream(Record, frozen=True):
@@ -126,8 +131,23 @@ def read_service(
         problems.append(f"{OWN_LISTENER} is not supported: no incoming connections")
     elif service.get("Port"):
         public = _read_public_listener(service, config, problems)
+    if ignored := _only_for_envoy(proxy, config):
+        problems.append(f"the built-in proxy ignores {', '.join(ignored)}; use Envoy")
     upstreams = [*_read_upstreams(proxy.get("Upstreams") or (), problems)]
     return Settings(proxy["DestinationServiceName"], public, tuple(upstreams), config.get("telemetry")), problems
+
+
+def _only_for_envoy(proxy: Mapping[str, Any], config: Mapping[str, object]) -> list[str]:
+    """The names of the settings that have no effect."""
+    expose = proxy.get("Expose") or {}
+    is_set = {
+        "Mode transparent": proxy.get("Mode") == "transparent",
+        "Expose": expose.get("Checks") or expose.get("Paths"),
+        "AccessLogs": (proxy.get("AccessLogs") or {}).get("Enabled"),
+        "MeshGateway": (proxy.get("MeshGateway") or {}).get("Mode") in ("local", "remote"),
+        **{f"Config.{name}": value for name, value in config.items() if name not in _KNOWN_KEYS},
+    }
+    return [name for name, value in is_set.items() if value]
 
 
 def _read_public_listener(service: Mapping[str, Any], config: dict[str, object], problems: list[str]) -> Public | None:
@@ -155,7 +175,9 @@ def _read_public_listener(service: Mapping[str, Any], config: dict[str, object],
 def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> Iterable[Upstream]:
     for row in rows:
         name = row.get("DestinationName", "")
+        config = upstream_settings(row.get("Config"))
         conditions = {
+            "envoy_listener_json is not supported": config.listener_json is not None,
             "local_bind_socket_path is not supported": row.get("LocalBindSocketPath"),
             "services of cluster peers are not supported": row.get("DestinationPeer"),
             "local_bind_port is missing": not row.get("LocalBindPort"),
@@ -165,7 +187,8 @@ def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> I
         if problem:
             problems.append(f"upstream {name}: {problem}")
             continue
-        config = upstream_settings(row.get("Config"))
+        if config.limits or config.ejection_counts or config.ejection_times or config.cluster_json is not None:
+            problems.append(f"upstream {name}: limits, passive_health_check and envoy_cluster_json have no effect")
         problems += [f"upstream {name}: {problem}" for problem in config.problems]
         yield Upstream(
             name=name,

@@ -7,8 +7,10 @@ Source: Consul's documentation of Envoy extensions and of escape hatches.
 
 from __future__ import annotations
 
-from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension
-from txconsul.xds.proxy_config import HTTP_LIKE, settings
+from collections.abc import Iterable
+
+from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.xds.proxy_config import settings
 
 INBOUND, OUTBOUND = "INBOUND", "OUTBOUND"
 
@@ -22,22 +24,19 @@ OWN_LISTENER = "envoy_public_listener_json"
 DEFAULTS_UNKNOWN = "proxy-defaults and service-defaults are not known yet"
 
 
-def sidecar_closed_reason(proxy: ConnectProxyConfig, direction: str, protocol: str) -> str:
+def extensions_problem(extensions: Iterable[EnvoyExtension], direction: str, *, is_http: bool) -> str:
     """Why the built-in proxy accepts no connections in one direction; empty if it does."""
-    if direction == INBOUND and settings(proxy.config).get(OWN_LISTENER):
-        return f"Config.{OWN_LISTENER} is not supported"
-    missing = [
-        extension.name for extension in proxy.envoy_extensions or () if _is_needed(extension, direction, protocol)
-    ]
-    return f"extension {', '.join(missing)} is not supported" if missing else ""
+    missing = {extension.name for extension in extensions if _is_needed(extension, direction, is_http)}
+    return f"extension {', '.join(sorted(missing))} is not supported" if missing else ""
 
 
-def _is_needed(extension: EnvoyExtension, direction: str, protocol: str) -> bool:
+def _is_needed(extension: EnvoyExtension, direction: str, is_http: bool) -> bool:
     """Whether traffic must not pass without this extension."""
     if extension.required:
         return True
-    if extension.name not in _FILTERS or (extension.name in _OF_REQUESTS and protocol not in HTTP_LIKE):
+    if extension.name not in _FILTERS or (extension.name in _OF_REQUESTS and not is_http):
         return False
     arguments = settings(extension.arguments)
-    chosen = str(arguments.get("listenertype") or arguments.get("listener") or INBOUND).upper()
+    given = arguments.get("listenertype") or arguments.get("listener_type") or arguments.get("listener")
+    chosen = str(given or INBOUND).upper()
     return chosen == direction or chosen not in (INBOUND, OUTBOUND)
