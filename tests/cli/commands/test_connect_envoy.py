@@ -222,6 +222,21 @@ class EnvoyTests(SynchronousTestCase):
                 self.envoy("-proxy-id=p", "-envoy-binary=/opt/envoy", "--", *given, proxy=proxy)
             self.assertEqual(ran.pop(), ("/opt/envoy", "--config-path", "p", added + given))
 
+    def test_runWithoutLogFile(self) -> None:
+        """Envoy would not start with an access log that it cannot open."""
+        has_log = []
+
+        def become(program: str, words: list[str], environment: dict[str, str]) -> None:
+            with open(words[2], encoding="utf-8") as file:
+                has_log.append("access_log" in json.load(file)["admin"])
+
+        for path in (self.mktemp(), f"{self.mktemp()}/below", "."):
+            logs = {"Enabled": True, "Type": "file", "Path": path}
+            with patch("os.execvpe", become):
+                result = self.envoy("-proxy-id=p", proxy={**self.PROXY, "Service": "x", "Proxy": {"AccessLogs": logs}})
+            self.assertEqual("starts without access logs" in result.err, not has_log[-1])
+        self.assertEqual(has_log, [True, False, False])
+
     def test_mistakes(self) -> None:
         """Wrong flags and registrations are errors."""
         for flags, more, words in (

@@ -129,6 +129,10 @@ def _read_options(call: Call) -> BootstrapOptions:
     if prometheus != Prometheus() and PROMETHEUS not in addresses:
         warn(call, f"the proxy has no {PROMETHEUS}. The flags -prometheus-... are ignored")
     access_logs = proxy.get("AccessLogs") or {}
+    file = access_logs.get("Path") if access_logs.get("Enabled") and access_logs.get("Type") == "file" else None
+    if file and not flags["bootstrap"] and not _is_writable(file):  # a printed bootstrap may be for another machine
+        warn(call, f"cannot write to {file}, the Path of AccessLogs. Envoy starts without access logs")
+        access_logs = {}
     log_path = "" if flags["admin-access-log-path"] == os.devnull else flags["admin-access-log-path"]
     if log_path and access_logs.get("Enabled"):
         warn(call, "the proxy has AccessLogs. The flag -admin-access-log-path is ignored")
@@ -148,6 +152,14 @@ def _read_options(call: Call) -> BootstrapOptions:
         prometheus=prometheus,
         omit_deprecated_tags=flags["omit-deprecated-tags"],
     )
+
+
+def _is_writable(path: str) -> bool:
+    """Whether a file can be opened or created. Trying it would block with a named pipe."""
+    if os.path.exists(path):
+        return not os.path.isdir(path) and os.access(path, os.W_OK)
+    directory = os.path.dirname(path) or os.curdir
+    return os.path.isdir(directory) and os.access(directory, os.W_OK | os.X_OK)
 
 
 def _read_registration(call: Call, id: str) -> dict[str, Any]:
