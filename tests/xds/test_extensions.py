@@ -90,6 +90,13 @@ class FilterTests(SynchronousTestCase):
             self.assertEqual(result.resources[LISTENER].keys(), {PUBLIC, UPSTREAM} - {*closed})
             self.assertIn(one.name, str(result.closed or result.missing))
 
+    def test_nameOfExposedPath(self) -> None:
+        """An upstream does not evade extensions by its name."""
+        one = extension("ext-authz", Config={"GrpcService": LOCAL}, ListenerType="outbound")
+        listeners = generated(known(reach(compiled("exposed_path_a")), envoy_extensions=(one,)))[LISTENER]
+        (chain,) = listeners["exposed_path_a:127.0.0.1:9000"]["filter_chains"]
+        self.assertEqual(filter_names(chain), ["ext_authz", "tcp_proxy"])
+
     def test_positions(self) -> None:
         """A filter goes where C{InsertOptions} say, but never after the router."""
         for location, at in (("", 2), ("First", 0), ("Last", 2), ("BeforeFirstMatch", 0), ("AfterLastMatch", 1)):
@@ -248,6 +255,32 @@ class OwnJSONTests(SynchronousTestCase):
         peer = PeerTrust(name="far", trust_domain="far.consul", root_pems=("ROOT",))
         snapshot = replace(known(config={"protocol": "http", "envoy_public_listener_json": text}), peers=[peer])
         self.assertEqual(found(generated(snapshot)[LISTENER], "forward_client_cert_details"), ["APPEND_FORWARD"])
+
+    def test_callersHeader(self) -> None:
+        """With peers too, the service gets a caller's C{x-forwarded-client-cert} only if the listener forwards it."""
+        peer = PeerTrust(name="east", trust_domain="far", root_pems=("ROOT",))
+        for given, mode, is_removed in (
+            (None, "APPEND_FORWARD", True),
+            ("SANITIZE", "APPEND_FORWARD", True),
+            (0, "APPEND_FORWARD", True),
+            ("SANITIZE_SET", "SANITIZE_SET", False),
+            ("APPEND_FORWARD", "APPEND_FORWARD", False),
+            ("ALWAYS_FORWARD_ONLY", "APPEND_FORWARD", False),
+        ):
+            manager = {"@type": URLS["HttpConnectionManager"], "stat_prefix": "own", "route_config": {}}
+            filters = [{"name": "http", "typed_config": {**manager, "forward_client_cert_details": given}}]
+            text = self.listener(filter_chains=[{"filters": filters}])
+            snapshot = replace(known(config={"protocol": "http", "envoy_public_listener_json": text}), peers=[peer])
+            listeners = generated(snapshot)[LISTENER]
+            self.assertEqual(found(listeners, "forward_client_cert_details"), [mode])
+            self.assertEqual(filter_names(listeners), ["rbac", "header_mutation"] if is_removed else ["rbac"])
+            self.assertEqual("SANITIZE_SET" in str(configuration(snapshot).problems), given == "SANITIZE_SET")
+
+    def test_replacedSettings(self) -> None:
+        """The log names the settings that the user's public listener lacks."""
+        config = {"envoy_public_listener_json": self.listener(), "max_inbound_connections": 5}
+        (line,) = configuration(known(config=config, mode="transparent", mutual_tls_mode="permissive")).missing
+        self.assertIn("does not get MutualTLSMode permissive, max_inbound_connections", line)
 
     def test_invalid(self) -> None:
         """Listeners stay closed, and the log says why."""

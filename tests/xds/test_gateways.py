@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.test_discovery_chain import HTTP, compiled
-from tests.xds.snapshots import DB, LEAF, TRUST, found, generated, instance, known, proxy_of, reach
+from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated, instance, known, proxy_of, reach
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,
@@ -100,6 +100,7 @@ class TerminatingTests(SynchronousTestCase):
             leaf=IssuedCert(cert_pem="EXT", private_key_pem="KEY"),
             intentions=(Intention(source_name="web", action="allow"),),
             protocol=protocol,
+            extensions=["builtin/lua"],
             service=ServiceSubsets(
                 name="ext",
                 resolver=ServiceResolverConfigEntry(load_balancer=balancer, request_timeout=3 * 10**9),
@@ -107,7 +108,9 @@ class TerminatingTests(SynchronousTestCase):
             ),
         )
         service = NodeService(kind="terminating-gateway", service="out", address="10.0.0.9", port=8889)
-        return generated(TerminatingGateway(proxy=proxy_of(service), linked=(linked,)))
+        snapshot = TerminatingGateway(proxy=proxy_of(service), linked=(linked,))
+        self.assertIn("service ext: extension builtin/lua is not supported", configuration(snapshot).missing[0])
+        return generated(snapshot)
 
     def test_bytes(self) -> None:
         """

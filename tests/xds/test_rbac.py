@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from itertools import product
 from typing import Any
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.connect.spiffe import ServiceID
@@ -33,8 +35,8 @@ Request = dict[str, str]
 
 
 def lets_in(found: dict[str, Any], source: str, request: Request) -> bool:
-    """Return whether a service's request is allowed."""
-    uri = str(ServiceID(TRUST, "dc2", source))
+    """Return whether a request is allowed. @param source: a SPIFFE ID, or the name of a service."""
+    uri = source if source.startswith("spiffe:") else str(ServiceID(TRUST, "dc2", source))
     matches = any(
         any(_permitted(one, request) for one in policy["permissions"])
         and any(_is(one, uri, request) for one in policy["principals"])
@@ -49,7 +51,7 @@ def _is(principal: dict[str, Any], uri: str, request: Request) -> bool:
         return all(_is(one, uri, request) for one in value["ids"])
     if kind == "or_ids":
         return any(_is(one, uri, request) for one in value["ids"])
-    if kind in ("any", "metadata"):
+    if kind in ("any", "metadata", "header"):
         return _permitted(principal, request)
     if kind == "not_id":
         return not _is(value, uri, request)
@@ -71,7 +73,7 @@ def _permitted(permission: dict[str, Any], request: Request) -> bool:
     if kind == "header":
         there = request.get(value["name"])
         if there is None:
-            return bool(value.get("invert_match", False))
+            return bool(value.get("invert_match") and value.get("present_match"))
         is_meant = bool(value.get("present_match")) or _matches(value["string_match"], there)
         return is_meant is not value.get("invert_match", False)
     return bool(value)
@@ -103,7 +105,7 @@ def is_allowed(intentions: list[Intention], source: str, request: Request | None
             assert request is not None
             for permission in one.permissions:
                 assert permission is not None
-                if permission.http is None or _is_meant(permission.http, request):
+                if permission.http is None or _is_meant(permission.http, request, permission.action):
                     return permission.action == "allow" and not _lacks_token(permission.jwt, request)
             return default
     return default
@@ -114,23 +116,33 @@ def _lacks_token(jwt: IntentionJWTRequirement | None, request: Request | None) -
     return bool(names) and (request or {}).get("token") not in ISSUERS.keys() & names
 
 
-def _is_meant(http: IntentionHTTPPermission, request: Request) -> bool:
+def _is_meant(http: IntentionHTTPPermission, request: Request, action: str) -> bool:
     path = request[":path"]
     if (http.path_exact and path != http.path_exact) or not path.startswith(http.path_prefix):
         return False
     if http.methods and request[":method"] not in http.methods:
         return False
-    return all(one is not None and (one.name in request) != one.invert for one in http.header or ())
+    return all(one is not None and _has_header(one, request.get(one.name), action) for one in http.header or ())
+
+
+def _has_header(header: IntentionHTTPHeaderPermission, value: str | None, action: str) -> bool:
+    if header.present:
+        return (value is not None) != header.invert
+    if value is None:
+        return header.invert and action == "deny"
+    return (value == header.exact) != header.invert
 
 
 ACTIONS = st.sampled_from(("allow", "deny"))
+HEADERS = st.sampled_from(
+    [IntentionHTTPHeaderPermission(name="x", present=True, invert=invert) for invert in (False, True)]
+    + [IntentionHTTPHeaderPermission(name="x", exact="1", invert=invert) for invert in (False, True)]
+)
 HTTP = st.builds(
     IntentionHTTPPermission,
     path_exact=st.sampled_from(("", "/a")),
     methods=st.sampled_from((None, ("GET",), ("GET", "PUT"))),
-    header=st.sampled_from(
-        (None, *((IntentionHTTPHeaderPermission(name="x", present=True, invert=no),) for no in (False, True)))
-    ),
+    header=st.none() | st.tuples(HEADERS),
 ) | st.builds(IntentionHTTPPermission, path_prefix=st.sampled_from(("/a", "/ab")))
 PROVIDERS = st.lists(st.builds(IntentionJWTProvider, name=st.sampled_from((*ISSUERS, "unknown"))), max_size=2)
 JWT = st.none() | st.builds(IntentionJWTRequirement, providers=PROVIDERS.map(tuple))
@@ -146,13 +158,14 @@ REQUESTS = [
     {":path": path, ":method": method} | more
     for path in ("/", "/a", "/abc")
     for method in ("GET", "PUT", "POST")
-    for more in ({}, {"x": "1"}, {"token": "one"}, {"x": "1", "token": "two"})
+    for more in ({}, {"x": "1"}, {"token": "one"}, {"x": "2", "token": "two"})
 ]
 
 
 class RulesTests(SynchronousTestCase):
     """See L{rbac_rules}."""
 
+    @settings(derandomize=True)
     @given(INTENTIONS, st.booleans())
     def test_requests(self, intentions: list[Intention], default: bool) -> None:
         """Compare requests."""
@@ -163,6 +176,7 @@ class RulesTests(SynchronousTestCase):
                 expected = is_allowed(intentions, source, request, default)
                 self.assertEqual(lets_in(found, source, request), expected, (source, request, found))
 
+    @settings(derandomize=True)
     @given(INTENTIONS, st.booleans())
     def test_bytes(self, intentions: list[Intention], default: bool) -> None:
         """Compare connections."""
@@ -171,6 +185,38 @@ class RulesTests(SynchronousTestCase):
         for source in (*NAMES, "other"):
             expected = is_allowed(intentions, source, None, default)
             self.assertEqual(lets_in(found, source, {}), expected, (source, found))
+
+    @settings(derandomize=True)
+    @given(INTENTIONS, st.lists(st.sampled_from(("", "east", "west")), min_size=4, max_size=4), st.booleans())
+    def test_forwardedCallers(self, intentions: list[Intention], peers: list[str], default: bool) -> None:
+        """A peer's service gets the same decision directly and behind a gateway. A header that it sends is ignored."""
+        intentions = [replace(one, source_peer=peer) for one, peer in zip(intentions, peers, strict=False)]
+        domains = {"east": "2.consul", "west": "3.consul"}
+        found = rbac_rules(
+            intentions, TRUST, default_allow=default, is_http=True, peers=domains, datacenter="dc1", issuers=ISSUERS
+        )
+        gateway = f"spiffe://{TRUST}/gateway/mesh/dc/dc1"
+        other = ServiceID(domains["west"], "dc2", "web")
+
+        def element(uri: object) -> str:
+            return f'By={gateway};Hash=0a;Cert="x";Subject="CN=\\";URI={other};DNS=";URI={uri}'
+
+        for peer, trust in {"": TRUST, **domains}.items():
+            own = [one for one in intentions if one.source_peer == peer]
+            for source in ("web", "db"):
+                uri = str(ServiceID(trust, "dc2", source))
+                routes = [(uri, f"{element(other)},{element(uri)}")]
+                routes += [(gateway, f"{element(uri)},{element(gateway)}")] if peer else []
+                for (client, header), request in product(routes, REQUESTS[::5]):
+                    allowed = lets_in(found, client, {**request, "x-forwarded-client-cert": header})
+                    self.assertEqual(allowed, is_allowed(own, source, request, default), (uri, client, request))
+
+    def test_missingHeader(self) -> None:
+        """It does not evade an inverted denial."""
+        http = IntentionHTTPPermission(header=(IntentionHTTPHeaderPermission(name="x", exact="1", invert=True),))
+        intention = Intention(source_name="web", permissions=(IntentionPermission(action="deny", http=http),))
+        found = rbac_rules([intention], TRUST, default_allow=True, is_http=True)
+        self.assertEqual([lets_in(found, "web", one) for one in ({}, {"x": "2"}, {"x": "1"})], [False, False, True])
 
     def test_exactly(self) -> None:
         """A name is not a pattern, and another trust domain does not match."""

@@ -78,9 +78,10 @@ class Extensions(Record, frozen=True):
                 message = extension.change_resource(type_url, INBOUND if is_local else OUTBOUND, message)
             return message
         direction = INBOUND if self.local_cluster and authorizes else OUTBOUND
-        if self.local_cluster and message["name"].startswith("exposed_path_") and not authorizes:
-            return message
         name = message["name"]
+        is_exposed_path = name.startswith("exposed_path_") and message.get("traffic_direction") == "INBOUND"
+        if self.local_cluster and is_exposed_path and not authorizes:
+            return message
         for extension in self.ordered:
             message = extension.change_resource(type_url, direction, message)
         chains = [self._change_chain(log, name, direction, chain) for chain in message.get("filter_chains") or ()]

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain
 from txconsul.xds.builders.secrets import UpstreamTLS, upstream_tls
 from txconsul.xds.envoy_json import parse_json
@@ -19,6 +20,7 @@ from txconsul.xds.resource_changes import HTTP_MANAGER, config_of, with_config, 
 
 #: The cluster of a sidecar's service, and the setting that replaces it.
 LOCAL, LOCAL_CLUSTER = "local_app", "Config.envoy_local_cluster_json"
+PUBLIC_LISTENER = "Config.envoy_public_listener_json"
 #: The generated HTTP filters that have nothing to do with access.
 _NOT_INJECTED = {
     f"envoy.filters.http.{name}" for name in ("router", "grpc_stats", "grpc_http1_bridge", "header_to_metadata")
@@ -27,6 +29,8 @@ _NOT_INJECTED = {
 _NORMALIZATION = ("normalize_path", "merge_slashes", "path_with_escaped_slashes_action", "common_http_protocol_options")
 #: The settings for the header by which intentions recognize the services of peers.
 _CLIENT_CERTIFICATE = ("forward_client_cert_details", "set_current_client_cert_details")
+#: The modes in which the service never sees what a caller has put into this header.
+_REMOVES_HEADER, _REPLACES_HEADER = (None, "SANITIZE"), ("SANITIZE_SET",)
 
 
 def parse_setting(out: Output, setting: str, message: str, text: object) -> Message | None:
@@ -74,6 +78,8 @@ def add_custom_listener(out: Output, name: str, setting: str, text: object, inbo
 def _protected(out: Output, inbound: Inbound, chain: Message) -> Message:
     """The user's filter chain with the checks of a generated one. Without HTTP, intentions about requests deny."""
     own = config_of(chain, HTTP_MANAGER)
+    if own is None and inbound.rate_limit:
+        out.missing(f"RateLimits do not apply to the filter chains of {PUBLIC_LISTENER} without HTTP")
     inbound = replace(inbound, protocol="tcp") if own is None else inbound
     generated = out.part(_generated_chain, f"the intentions for {inbound.protocol}", inbound)
     if generated is None:
@@ -84,8 +90,13 @@ def _protected(out: Output, inbound: Inbound, chain: Message) -> Message:
     else:
         first = [one for one in ours["http_filters"] if one["name"] not in _NOT_INJECTED]
         manager = {**{name: ours.get(name) for name in _NORMALIZATION}, **own}
-        if inbound.peers:
+        mode = own.get("forward_client_cert_details")
+        if inbound.peers and mode in _REPLACES_HEADER:
+            out.problem(f"callers from peers are not recognized: {PUBLIC_LISTENER} has SANITIZE_SET")
+        elif inbound.peers:
             manager |= {name: ours.get(name) for name in _CLIENT_CERTIFICATE}
+            if mode in _REMOVES_HEADER and REMOVE_HEADER not in first:
+                first.append(REMOVE_HEADER)
         chain = with_config(chain, with_http_filters(manager, lambda filters: [*first, *filters]))
     return {**chain, "transport_socket": generated["transport_socket"]}
 

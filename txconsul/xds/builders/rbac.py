@@ -16,9 +16,11 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
+from msgspec.structs import replace
+
 from txconsul.connect.envoy_validation import permissions_problem
 from txconsul.connect.spiffe import escape_name
-from txconsul.records.config_entry.intentions import IntentionPermission
+from txconsul.records.config_entry.intentions import IntentionHTTPHeaderPermission, IntentionPermission
 from txconsul.records.mesh.intentions import Intention
 from txconsul.xds.builders.forwarded_callers import forwarded_caller, unknown_callers
 from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, path_matcher
@@ -142,9 +144,16 @@ def _request_matcher(permission: IntentionPermission) -> dict[str, object]:
     path = path_matcher(http)
     if path:
         parts.append({"url_path": {"path": path}})
-    parts += [{"header": header_matcher(header)} for header in http.header or () if header is not None]
+    parts += [_header_rule(header, permission.action) for header in http.header or () if header is not None]
     parts += [{"header": method} for method in method_matchers(http.methods)]
     return _all_of(parts)
+
+
+def _header_rule(header: IntentionHTTPHeaderPermission, action: str) -> dict[str, object]:
+    """Envoy's inverted comparison does not match a missing header. A caller must not evade a denial by omitting it."""
+    if header.invert and action == "deny":
+        return {"not_rule": {"header": header_matcher(replace(header, invert=False))}}
+    return {"header": header_matcher(header)}
 
 
 def _all_of(parts: list[dict[str, object]]) -> dict[str, object]:

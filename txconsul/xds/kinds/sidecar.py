@@ -13,7 +13,7 @@ from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.addresses import address, default_host, upstream_address
-from txconsul.xds.builders.custom_resources import LOCAL, add_custom_listener
+from txconsul.xds.builders.custom_resources import LOCAL, PUBLIC_LISTENER, add_custom_listener
 from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
 from txconsul.xds.builders.jwt_providers import JWTProviders
@@ -102,9 +102,8 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
     bind_address = address(default_host(proxy), settings.bind_port or proxy.service.port)
     if settings.public_listener_json is not None:
         name = listener_name(PUBLIC, bind_address)
-        add_custom_listener(out, name, "Config.envoy_public_listener_json", settings.public_listener_json, inbound)
-        if proxy.rate_limits.routes:
-            out.missing("the RateLimits of routes do not apply to Config.envoy_public_listener_json")
+        add_custom_listener(out, name, PUBLIC_LISTENER, settings.public_listener_json, inbound)
+        _log_replaced_settings(out, proxy)
         return
     timeouts = {"timeout": settings.local_request_timeout, "idle_timeout": settings.local_idle_timeout}
     action = {"cluster": LOCAL, **{key: duration(time) for key, time in timeouts.items() if time is not None}}
@@ -125,6 +124,22 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
         exact_balance=settings.exact_balance,
         authorizes=True,
     )
+
+
+def _log_replaced_settings(out: Output, proxy: Proxy) -> None:
+    """Name the settings that only the generated public listener has."""
+    settings = proxy.settings
+    is_set = {
+        "the RateLimits of routes": proxy.rate_limits.routes,
+        "MutualTLSMode permissive": proxy.service.proxy.mutual_tls_mode == "permissive",
+        "AccessLogs": out.options.access_logs,
+        "max_inbound_connections": settings.max_inbound_connections,
+        "balance_inbound_connections": settings.exact_balance,
+        "local_request_timeout_ms": settings.local_request_timeout is not None,
+        "local_idle_timeout_ms": settings.local_idle_timeout is not None,
+    }
+    if names := [name for name, value in is_set.items() if value]:
+        out.missing(f"the listener of {PUBLIC_LISTENER} does not get {', '.join(names)}")
 
 
 def _add_upstream(out: Output, upstream: ResolvedUpstream) -> Steps[None]:

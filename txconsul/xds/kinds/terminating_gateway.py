@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from txconsul.connect.sni import exported_name, internal_server_name
 from txconsul.records.base import Record
-from txconsul.records.config_entry.envoy.extensions import LAMBDA
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import DestinationConfig
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
@@ -51,6 +50,7 @@ class LinkedService(Record, frozen=True):
     @ivar leaf: the service's certificate, which the gateway presents.
     @ivar peers: those that can reach the service.
     @ivar destination: its addresses, if its config entry has them in the place of instances.
+    @ivar extensions: the names of its Envoy extensions, which the gateway does not apply.
     """
 
     link: GatewayService
@@ -59,7 +59,7 @@ class LinkedService(Record, frozen=True):
     protocol: str
     service: ServiceSubsets
     peers: Sequence[PeerTrust] = ()
-    is_lambda: bool = False
+    extensions: Sequence[str] = ()
     destination: DestinationConfig | None = None
     has_rate_limits: bool = False
     jwt_providers: JWTProviders = {}
@@ -118,8 +118,8 @@ def _add_service(
         peers={peer.name: peer.trust_domain for peer in peers},
     )
     add_leaf(out, linked.leaf, inbound.leaf)
-    if linked.is_lambda:
-        out.missing(f"service {service.name}: extension {LAMBDA} is not supported")
+    for extension in linked.extensions:
+        out.missing(f"service {service.name}: extension {extension} is not supported at a terminating gateway")
     if linked.destination is not None:
         return (yield from _add_destination(out, linked, linked.destination, inbound, settings))
     chains = {}

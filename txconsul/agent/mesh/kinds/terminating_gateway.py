@@ -15,7 +15,6 @@ from txconsul.agent.mesh.service_queries import (
 from txconsul.agent.mesh.upstreams import compiled_chain
 from txconsul.door.long_reads import Steps
 from txconsul.records.catalog.services import Upstream
-from txconsul.records.config_entry.envoy.extensions import LAMBDA
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
@@ -58,5 +57,5 @@ def _linked_service(queries: Queries, link: GatewayService) -> LinkedService | N
         peers=peers,
         destination=defaults.destination if link.service_kind == "destination" else None,
         has_rate_limits=defaults.rate_limits is not None,
-        is_lambda=any(extension.name == LAMBDA for extension in chain.envoy_extensions or ()),
+        extensions=[extension.name for extension in chain.envoy_extensions or ()],
     )
