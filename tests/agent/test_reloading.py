@@ -130,6 +130,7 @@ class DeclaredTests(Files):
     COMPUTED = frozenset(("acl.tokens", "telemetry.allowed_prefixes", "telemetry.blocked_prefixes"))
     #: Read from the new configuration only when they are needed.
     LATER = frozenset(("audit.sinks", "enable_debug", "tls.https.verify_incoming", "tls.internal_rpc.verify_outgoing"))
+    LATER |= {"auto_config.intro_token", "auto_config.intro_token_file", "auto_config.server_addresses"}
 
     def test_read(self) -> None:
         """A reload reads exactly the settings that are declared so."""

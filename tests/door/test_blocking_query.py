@@ -61,7 +61,7 @@ from txconsul.records.mesh.intentions import (
     IntentionQueryRequest,
 )
 from txconsul.records.mesh.service_config import ServiceConfigRequest
-from txconsul.records.peering import PeeringQuery
+from txconsul.records.peering import PeeringQuery, TrustBundleListByServiceRequest
 from txconsul.records.query import QueryOptions
 from txconsul.records.txn import TxnReadRequest
 from txconsul.state.catalog.list_rows import Row
@@ -102,6 +102,10 @@ REQUESTS: dict[type[Record], list[Any]] = {
     SessionSpecificRequest: [SessionSpecificRequest(session_id=id) for id in ALL_SESSIONS],
     ConfigEntryQuery: [ConfigEntryQuery(kind="service-defaults", name="web")],
     ConfigEntryListAllRequest: [ConfigEntryListAllRequest()],
+    TrustBundleListByServiceRequest: [
+        TrustBundleListByServiceRequest(service_name="web"),
+        TrustBundleListByServiceRequest(kind="mesh-gateway"),
+    ],
     TxnReadRequest: [TxnReadRequest(ops=tuple(key_op("get", key) for key in ALL_KEYS))],
     ACLAuthMethodGetRequest: [ACLAuthMethodGetRequest(auth_method_name="a")],
     ACLAuthMethodListRequest: [ACLAuthMethodListRequest()],

@@ -52,8 +52,12 @@ _TABLE = """
     cache.fetch_success | counter | result_not_modified | Successful fetches of cache entries
     cache.health-services.* | counter | | Hits, misses and fetches of cached health of services
     cache.intention-match.* | counter | | Hits, misses and fetches of cached intentions
+    cache.intention-upstreams.* | counter | | Hits, misses and fetches of cached upstreams of transparent proxies
+    cache.intention-upstreams-destination.* | counter | | Hits, misses and fetches of cached upstreams outside the mesh
     cache.node-services.* | counter | | Hits, misses and fetches of cached services of nodes
+    cache.peered-upstreams.* | counter | | Hits, misses and fetches of cached upstreams from cluster peers
     cache.prepared-query.* | counter | | Hits, misses and fetches of cached results of prepared queries
+    cache.service-gateways.* | counter | | Hits, misses and fetches of cached gateways of services
     catalog.connect.query | counter | service | Catalog queries for the mesh's instances of a service
     catalog.connect.query-tags | counter | service tag | Catalog queries for mesh instances of a service, with a tag
     catalog.connect.not-found | counter | service | Catalog queries for mesh instances of a service, with no result

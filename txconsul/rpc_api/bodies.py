@@ -111,7 +111,19 @@ class RequestForm:
             fields |= {field.wire: (field.shape, f"r.options.{field.attribute}") for field in fields_of(QueryOptions)}
         if self._has_options or "Token" in fields:
             fields["Token"] = (_STRING, "t")
-        return compile_map_encoder(fields, "r, t")
+        encode = compile_map_encoder(fields, "r, t")
+        optional = {field.wire for field in fields_of(self.record) if field.omit_wire}
+        if not optional:
+            return encode
+
+        def encode_without_empty(request: Record, token: str) -> dict[str, object]:
+            values: dict[str, object] = encode(request, token)
+            for name in optional:
+                if not values[name]:
+                    del values[name]
+            return values
+
+        return encode_without_empty
 
     @cached_property
     def _decoder(self) -> Callable[[object], Record]:

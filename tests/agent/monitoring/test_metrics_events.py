@@ -10,6 +10,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 
 from tests.agent.monitoring.changing import MetricsTestCase, changes
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
+from txconsul.records.query import Context, QueryOptions
 from txconsul.rpc.server_port_protocols import FirstByte
 
 try:
@@ -133,6 +136,24 @@ class RequestTests(MetricsTestCase):
         self.ask("GET", "agent/connect/ca/roots", agent="client1")
         asked = {"Target": "web", "ClientCertURI": "spiffe://x/ns/default/dc/dc1/svc/api", "ClientCertSerial": "1"}
         self.ask("POST", "agent/connect/authorize", asked, agent="client1")
+
+    @changes(
+        "cache.intention-upstreams.* cache.intention-upstreams-destination.*",
+        "cache.peered-upstreams.* cache.service-gateways.*",
+    )
+    def test_cacheOfTransparentProxies(self) -> None:
+        """A client agent caches the queries of transparent proxies, which have no routes."""
+        common: dict[str, Any] = {"datacenter": "dc1", "options": QueryOptions(use_cache=True)}
+        for method, request in (
+            ("IntentionUpstreams", IntentionUpstreamsRequest(service_name="web", **common)),
+            ("IntentionUpstreamsDestination", IntentionUpstreamsRequest(service_name="web", **common)),
+            ("PeeredUpstreams", PartitionSpecificRequest(**common)),
+            (
+                "ServiceGateways",
+                ServiceSpecificRequest(service_name="db", service_kind="terminating-gateway", **common),
+            ),
+        ):
+            self.cluster.result(self.cluster["client1"].agent.door.call(f"Internal.{method}", request, Context()))
 
     @changes("dns.query dns.domain_query dns.ptr_query cache.node-services.*")
     def test_dns(self) -> None:
