@@ -153,7 +153,7 @@ class RequestTests(MetricsTestCase):
                 ServiceSpecificRequest(service_name="db", service_kind="terminating-gateway", **common),
             ),
         ):
-            self.cluster.result(self.cluster["client1"].agent.door.call(f"Internal.{method}", request, Context()))
+            self.cluster.result(self.cluster["client1"].agent.cache.call(f"Internal.{method}", request, Context()))
 
     @changes("dns.query dns.domain_query dns.ptr_query cache.node-services.*")
     def test_dns(self) -> None:
