@@ -50,6 +50,18 @@ class PreparedQueryTests(MeshTestCase):
         self.assertEqual(self.healthy(envoy), [])
         self.assertNotIn(LISTENER, envoy.received)
 
+    def test_serverName(self) -> None:
+        """It is that of the query. A terminating gateway needs that of the service."""
+        self.ask("POST", "query", {"Name": "q", "Service": {"Service": "db"}})
+        envoy, _ = self.connect()
+        self.healthy(envoy)
+        self.assertRegex(" ".join(found(envoy.has[CLUSTER], "sni")), r"^q\.default\.dc1\.query\.\S+$")
+        self.write("terminating-gateway", "out", Services=[{"Name": "db"}])
+        gateway = {"Kind": "terminating-gateway", "Service": "out", "Port": 1}
+        self.ask("PUT", "catalog/register", {"Node": "n4", "Address": "192.0.2.4", "Service": gateway})
+        self.assertIn("192.0.2.4", self.healthy(envoy))
+        self.assertRegex(" ".join(found(envoy.has[CLUSTER], "sni")), r"^db\.default\.dc1\.internal\.\S+$")
+
     def test_sameResult(self) -> None:
         """The random order of the instances causes no update."""
         self.create()

@@ -127,6 +127,7 @@ class FilterTests(SynchronousTestCase):
         resources = generated(sidecar(*both))
         clusters = [uri["cluster"] for uri in found(resources[LISTENER][PUBLIC], "server_uri")]
         self.assertEqual([found(resources[CLUSTER][name], "port_value") for name in clusters], [[1], [2]])
+        self.assertNotIn("connect_timeout", resources[CLUSTER][clusters[0]])
 
     def test_arguments(self) -> None:
         """All arguments reach Envoy."""

@@ -23,6 +23,7 @@ from txconsul.records.config_entry.ingress_gateway import (
     IngressListener,
     IngressService,
 )
+from txconsul.records.config_entry.intentions import IntentionHTTPPermission, IntentionPermission
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
@@ -92,13 +93,15 @@ class IngressTests(SynchronousTestCase):
 class TerminatingTests(SynchronousTestCase):
     """Terminating gateways."""
 
+    intention = Intention(source_name="web", action="allow")
+
     def gateway(self, *instances: CheckServiceNode, protocol: str = "tcp", **link: Any) -> dict[str, dict[str, Any]]:
         """Return Envoy's configuration for a service C{ext} with a subset C{v1}."""
         balancer = LoadBalancer(policy="maglev", hash_policies=(HashPolicy(source_ip=True),))
         linked = LinkedService(
             link=GatewayService(service=ServiceName(name="ext"), **link),
             leaf=IssuedCert(cert_pem="EXT", private_key_pem="KEY"),
-            intentions=(Intention(source_name="web", action="allow"),),
+            intentions=(self.intention,),
             protocol=protocol,
             extensions=["builtin/lua"],
             service=ServiceSubsets(
@@ -139,6 +142,14 @@ class TerminatingTests(SynchronousTestCase):
         self.assertEqual(
             route["route"], {"cluster": EXT, "auto_host_rewrite": True, "timeout": "3s", "hash_policy": by_source}
         )
+
+    def test_normalization(self) -> None:
+        """Paths are normalized only where they could evade an intention. There is no ALPN."""
+        listeners = self.gateway(protocol="http")[LISTENER]
+        self.assertEqual((found(listeners, "normalize_path"), found(listeners, "alpn_protocols")), ([], []))
+        permission = IntentionPermission(action="allow", http=IntentionHTTPPermission(path_prefix="/public"))
+        self.intention = Intention(source_name="web", permissions=(permission,))
+        self.assertEqual(found(self.gateway(protocol="http")[LISTENER], "normalize_path"), [True, True])
 
     def test_byName(self) -> None:
         """Envoy resolves an instance whose address is a name; a healthy one is preferred."""

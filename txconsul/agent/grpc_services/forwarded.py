@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from txconsul.agent.grpc_services.acl import ACLService
 from txconsul.agent.grpc_services.connect_ca import ConnectCAService
 from txconsul.agent.grpc_services.leadership import operator_methods
 from txconsul.door.door_context import DoorContext
 from txconsul.door.rate_limits import RateLimiter
 from txconsul.grpc.server import Serve
-
-if TYPE_CHECKING:
-    pass
 
 
 def forwarded_methods(door: RateLimiter, agent: DoorContext) -> dict[str, Serve]:

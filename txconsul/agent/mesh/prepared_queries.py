@@ -22,6 +22,7 @@ from txconsul.records.catalog.services import Upstream
 from txconsul.records.health import WARNING, HealthCheck
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.records.query import Context, QueryOptions
+from txconsul.state.schema.gateways import TERMINATING
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.upstreams import (
     ResolvedUpstream,
@@ -49,7 +50,8 @@ def query_upstream(
 ) -> ResolvedUpstream:
     """
     Return the upstream; without instances while the query has no result. Its cluster keeps its name after a failover,
-    but has the server name and the identity of the service in the datacenter that has responded.
+    but has the identity of the service in the datacenter that has responded. As in Consul, the server name (SNI) is the
+    cluster's. Terminating gateways do not know that one, and get the service's.
 
     @param resolve_target: for a failover to a peer, which is reached through its gateways.
     """
@@ -60,16 +62,17 @@ def query_upstream(
     result = result or _NOT_FOUND
     service, found_in = _service_name(result) or name, result.datacenter or datacenter
     target = DiscoveryTarget(id=name, service=service, datacenter=found_in)
+    cluster = f"{name}.default.{datacenter}.query.{trust_domain}"
     if result.peer_name and result.nodes:
         imported = replace(target, peer=result.peer_name, mesh_gateway=upstream.mesh_gateway)
         resolved = resolve_target(queries, imported, trust_domain)
     else:
         instances = Instances(nodes=result.nodes or (), use_wan=found_in != queries.datacenter)
-        sni = internal_server_name(trust_domain, found_in, service)
+        has_gateway = any(node.service and node.service.kind == TERMINATING for node in instances.nodes)
+        sni = internal_server_name(trust_domain, found_in, service) if has_gateway else cluster
         resolved = service_target(trust_domain, replace(target, sni=sni), instances)
     # The chain is part of the listener, which must not change with the result.
     chain = single_target_chain(DiscoveryTarget(id=name, service=name), settings.protocol, settings.connect_timeout)
-    cluster = f"{name}.default.{datacenter}.query.{trust_domain}"
     return resolved_upstream(upstream, settings, chain, {name: replace(resolved, cluster=cluster)})
 
 

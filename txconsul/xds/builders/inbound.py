@@ -34,7 +34,7 @@ class Inbound(Record, frozen=True):
     @ivar intentions: those for the service, by precedence.
     @ivar leaf: the name of the secret with its certificate; C{roots}: of that which verifies clients.
     @ivar peers: the trust domains of the peers whose services may connect, by the peers' names.
-    @ivar identity_metadata: whether later HTTP filters get the client's identity as metadata.
+    @ivar is_sidecar: as in Consul, only a sidecar offers ALPN, and gives later HTTP filters the client's identity.
     @ivar rate_limit: the HTTP filter that limits the requests that the intentions allow, if any.
     @ivar jwt_providers: those that the intentions name.
     """
@@ -44,7 +44,7 @@ class Inbound(Record, frozen=True):
     leaf: str
     roots: str
     peers: dict[str, str] = {}
-    identity_metadata: bool = False
+    is_sidecar: bool = False
     rate_limit: Sequence[Message] = ()
     jwt_providers: JWTProviders = {}
 
@@ -88,7 +88,7 @@ def inbound_filter_chain(
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
         filters = [rbac, tcp_proxy(out, stat_prefix, cluster)]
-    tls = downstream_tls(out, inbound.protocol, inbound.leaf, inbound.roots)
+    tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots)
     return {"filters": [*first, *filters], "transport_socket": tls}
 
 
@@ -99,7 +99,7 @@ def _http_filter(
     mesh = out.options.mesh.http or MeshHTTPConfig()
     forwards = inbound.protocol != "grpc" and not mesh.sanitize_x_forwarded_client_cert
     filters = [*authorization, *inbound.rate_limit]
-    if forwards and inbound.identity_metadata:
+    if forwards and inbound.is_sidecar:
         filters.append(_identity_metadata_filter())
     if inbound.peers and not forwards:  # the intentions need the header, which names the callers from peers
         filters.append(REMOVE_HEADER)
@@ -110,8 +110,15 @@ def _http_filter(
         routes,
         http_filters=filters,
         client_certificate="APPEND_FORWARD" if forwards or inbound.peers else "",
-        normalization=(mesh.incoming and mesh.incoming.request_normalization) or RequestNormalizationMeshConfig(),
+        normalization=_normalization(inbound, mesh),
     )
+
+
+def _normalization(inbound: Inbound, mesh: MeshHTTPConfig) -> RequestNormalizationMeshConfig | None:
+    """A terminating gateway leaves requests as they are, unless they could evade an intention with permissions."""
+    if not inbound.is_sidecar and not any(intention.permissions for intention in inbound.intentions):
+        return None
+    return (mesh.incoming and mesh.incoming.request_normalization) or RequestNormalizationMeshConfig()
 
 
 def _identity_metadata_filter() -> Message:

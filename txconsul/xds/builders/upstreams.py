@@ -246,7 +246,8 @@ def _add_custom_cluster(out: Output, upstream: ResolvedUpstream) -> Steps[bool]:
 
 def upstream_filter(out: Output, routing: Routing, client_certificate: str = "") -> Message:
     """
-    The last filter of a filter chain to an upstream. For HTTP, this adds its routes.
+    The last filter of a filter chain to an upstream. For HTTP, this adds its routes. They are never part of the
+    listener: while it drains, its connections would keep a route to a cluster that is gone.
 
     @param client_certificate: see L{http_connection_manager}.
     @raise ValueError: the chain has a router or splitter, but its protocol has no requests.

@@ -63,8 +63,9 @@ class CalledServices:
         if position := added.index((target, protocol)):
             name = f"{name}_{position + 1}"
         host, _, port = target.uri.rpartition("://")[2].rpartition(":")
-        cluster = Cluster(name=name, protocol=protocol, connect_timeout=parse_duration(target.timeout or "0"))
-        add_cluster(self._out, cluster, fixed_endpoint(name, address(host or "localhost", int(port))))
+        fields = fixed_endpoint(name, address(host or "localhost", int(port)))
+        fields["connect_timeout"] = optional_duration(target.timeout)  # as in Consul, Envoy's default otherwise
+        add_cluster(self._out, Cluster(name=name, protocol=protocol), fields)
         return name
 
     def grpc_service(self, service: CalledService, name: str) -> Message:

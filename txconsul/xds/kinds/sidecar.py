@@ -85,7 +85,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
             leaf=LEAF,
             roots=add_roots(out, proxy.roots, peers),
             peers={peer.name: peer.trust_domain for peer in peers},
-            identity_metadata=True,
+            is_sidecar=True,
             rate_limit=rate_limit_filters(out, proxy.rate_limits, proxy.settings.protocol),
             jwt_providers=self.jwt_providers,
         )
