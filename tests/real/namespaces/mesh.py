@@ -6,7 +6,7 @@ import json
 import os
 import socket
 import ssl
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
 from typing import Any
@@ -131,11 +131,13 @@ class Datacenter:
         """Write an intention."""
         self.call("PUT", f"connect/intentions/exact?source={source}&destination={destination}", {"Action": action})
 
-    def pod(self, definition: Mapping[str, Any], firewall: str = "") -> Pod:
+    def pod(self, definition: Mapping[str, Any], firewall: str = "", redirect: Sequence[str] = ()) -> Pod:
         """
-        Start an application, register it with a transparent sidecar, and start Envoy.
+        Start an application, register it with a transparent sidecar, and start Envoy. The rules come before Envoy,
+        since they may cut its connection to the agent.
 
         @param firewall: the one that gets the rules; empty for no rules.
+        @param redirect: otherwise, the command that adds them.
         """
         namespace, host = self._node.add_namespace()
         sidecar = {"Check": _PASSING, "Checks": None, "Proxy": {"Mode": "transparent"}}
@@ -145,10 +147,12 @@ class Datacenter:
         id = definition.get("ID") or definition["Name"]
         application = self._node.application(id, definition["Port"], namespace=namespace)
         self.call("PUT", "agent/service/register", definition)
-        envoy = self._start_envoy(namespace, f"{id}-sidecar-proxy", definition["Name"])
         if firewall:
             flags = f"-proxy-id {id}-sidecar-proxy -proxy-uid {PROXY_UID} -firewall {firewall} -netns {namespace.path}"
             self.command("connect", "redirect-traffic", *flags.split())
+        elif redirect:
+            self.command(*redirect, "-netns", namespace.path)
+        envoy = self._start_envoy(namespace, f"{id}-sidecar-proxy", definition["Name"])
         return Pod(namespace, host, application, envoy)
 
     def gateway(self, kind: str, name: str, *services: str) -> Envoy:

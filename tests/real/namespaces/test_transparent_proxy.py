@@ -77,11 +77,12 @@ class TransparentProxyTests(SynchronousTestCase):
         """Through a client agent: virtual addresses, single instances, the outside, and permissive mTLS."""
         cluster = Datacenter(self.node, "dc1", SERVER, CLIENT)
         page = section("Run one").replace("-proxy-uid envoy", f"-proxy-uid {PROXY_UID}")
-        web = cluster.pod(page.services()["web"])
+        *_, (intention, _), (redirect, output) = page.commands()
+        web = cluster.pod(page.services()["web"], redirect=redirect[1:])
         tagged = {"TaggedAddresses": {"virtual": {"Address": CLUSTER_IP, "Port": 80}}}
         api = cluster.pod({"Name": "api", "Connect": {"SidecarService": tagged}}, "nftables")
         self.node.application("outside", 80, EXTERNAL)
-        *_, (intention, _), (redirect, output) = page.commands()
+        # A second run keeps the connections.
         self.assertEqual(cluster.command(*redirect[1:], "-netns", web.namespace.path).out.decode(), output)
         cluster.command(*intention[1:])
 
