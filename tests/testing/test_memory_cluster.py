@@ -13,8 +13,32 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul.testing
 from txconsul.agent.configuration import ConfigurationError
-from txconsul.net.memory import Conditions
-from txconsul.testing import MemoryCluster, Response
+from txconsul.testing import Conditions, MemoryCluster, Response
+
+
+class ContextManagerTests(SynchronousTestCase):
+    """C{with MemoryCluster() as cluster}."""
+
+    def test_startsAndStops(self) -> None:
+        """The agents run inside the block only, also one that is paused or was added."""
+        with MemoryCluster(servers=3) as cluster:
+            self.assertIsNotNone(cluster.leader())
+            cluster.add(server=False).start()
+            cluster["server2"].pause(10_000)
+        self.assertEqual([agent.is_up for agent in cluster.agents.values()], [False] * 4)
+
+    def test_error(self) -> None:
+        """An error of the block passes, and the agents end."""
+        with self.assertRaises(KeyError), MemoryCluster().start() as cluster:
+            cluster["server2"]
+        self.assertFalse(cluster["server1"].is_up)
+
+    def test_failedStart(self) -> None:
+        """If one agent cannot start, the others end."""
+        cluster = MemoryCluster(servers=2)
+        cluster["server2"].configuration["datacentre"] = "east"
+        self.assertRaises(ConfigurationError, cluster.__enter__)
+        self.assertFalse(cluster["server1"].is_up)
 
 
 class LoneServerTests(SynchronousTestCase):

@@ -19,6 +19,7 @@ PAGE = ROOT / "docs" / "testing.md"
 PLUGIN = "txconsul.testing.pytest_plugin"
 
 SERVER = """
+import os, signal
 from urllib.error import HTTPError, URLError
 from urllib.request import Request, urlopen
 
@@ -67,6 +68,8 @@ def test_cluster(consul_cluster):
     assert ask(follower, "/v1/kv/a?raw&consistent")[1] == b"1"
     leader.start()
     assert ask(leader, "/v1/kv/a?raw")[1] == b"1"
+    assert os.environ["CONSUL_HTTP_ADDR"] == consul_cluster[0].url
+    os.kill(leader.pid, signal.SIGKILL)  # the fixture ends without an error all the same
 """
 
 ASYNCIO = """
@@ -76,7 +79,7 @@ from txconsul.client import Client
 
 @pytest.mark.asyncio
 async def test_client(consul_server):
-    client = Client(consul_server.url)
+    client = Client()
     await client.kv.put("a", "1")
     assert (await client.kv.get("a")).value == b"1"
 """
@@ -85,6 +88,105 @@ WORKERS = """
 def test_own(consul_server, worker_id):
     with open(worker_id, "w") as file:
         file.write(str(consul_server.port))
+"""
+
+#: The files of one run.
+SETTINGS = {
+    "conftest.py": """
+import json, os
+from urllib.request import Request, urlopen
+import pytest
+
+@pytest.fixture(scope="session")
+def agent(consul_server):
+    os.environ["CONSUL_APPLICATION"] = "of a fixture"
+
+    def read():
+        headers = {"X-Consul-Token": os.environ.get("CONSUL_HTTP_TOKEN", "")}
+        return json.load(urlopen(Request(os.environ["CONSUL_HTTP_ADDR"] + "/v1/agent/self", headers=headers)))
+    return read
+""",
+    "east/conftest.py": """
+import pytest
+
+@pytest.fixture(scope="session")
+def consul_configuration():
+    return {"datacenter": "east", "node_meta": {"rack": "1", "room": "1"}}
+""",
+    "east/test_east.py": """
+import os
+import pytest
+
+pytestmark = pytest.mark.consul_configuration(node_meta={"rack": "2", "row": "2"})
+ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "secret"}}
+
+@pytest.mark.consul_configuration(node_meta={"row": "3"}, acl=ACL, node_name="own", ports={"http": 18500})
+def test_markers(agent, consul_server):
+    assert agent()["Config"]["Datacenter"] == "east"
+    assert agent()["Meta"].items() >= {"room": "1", "rack": "2", "row": "3"}.items()
+    assert (consul_server.name, consul_server.token) == ("own", "secret")
+
+@pytest.mark.xfail(raises=RuntimeError, strict=True)
+@pytest.mark.consul_configuration(datacentre="x")
+def test_invalid(consul_server):
+    pass
+
+RACKS = [pytest.param(rack, marks=pytest.mark.consul_configuration(node_meta={"rack": rack})) for rack in "45"]
+
+@pytest.mark.parametrize("rack", RACKS)
+def test_parameters(agent, rack):
+    assert agent()["Meta"]["rack"] == rack
+    found = {name: value for name, value in os.environ.items() if name.startswith("CONSUL_")}
+    assert found.keys() == {"CONSUL_HTTP_ADDR", "CONSUL_APPLICATION"}
+    os.environ["CONSUL_HTTP_TOKEN"] = "left behind"
+""",
+    "test_it.py": """
+import os
+import pytest
+
+@pytest.fixture
+def consul_configuration():
+    return {"datacenter": "west"}
+
+@pytest.fixture(scope="module")
+def datacenter(agent):
+    return agent()["Config"]["Datacenter"]
+
+def test_widerFixture(datacenter):
+    assert datacenter == "west"
+
+class TestOwnFixture:
+    @pytest.fixture
+    def consul_server(self):
+        return "own"
+
+    @pytest.mark.skipif(pytest.version_tuple < (9,), reason="it cannot be told from an override that uses ours")
+    def test_untouched(self, consul_server):
+        test_restored()
+
+def test_restored():
+    assert [os.environ[f"CONSUL_{name}"] for name in ("HTTP_ADDR", "HTTP_TOKEN", "CACERT")] == ["developer's"] * 3
+""",
+}
+
+WINDOWS = """
+import sys
+import pytest
+
+@pytest.fixture(scope="session", autouse=True)
+def windows():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("txconsul.testing.pytest_plugin.sys", type("sys", (), {"platform": "win32"}))
+        yield
+
+def test_other():
+    assert "txconsul.testing.server_process" not in sys.modules
+
+def test_server(consul_server):
+    pass
+
+def test_cluster(consul_cluster):
+    pass
 """
 
 
@@ -101,20 +203,38 @@ class PytestTests(SynchronousTestCase):
         if find_spec(module) is None:
             self.skipTest(f"there is no {module}")
 
-    def run_pytest(self, code: str, *arguments: str) -> str:
-        """Run a module of tests, and return the output."""
+    def run_pytest(self, code: str, *arguments: str, status: int = 0) -> str:
+        """Run a module of tests as a developer who has a Consul of their own, and return the output."""
         (self.directory / "test_it.py").write_text(code)
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-        command = [sys.executable, "-m", "pytest", "-q", "-p", PLUGIN, *arguments, "test_it.py"]
+        environment |= dict.fromkeys(("CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN", "CONSUL_CACERT"), "developer's")
+        command = [sys.executable, "-m", "pytest", "-q", "--strict-markers", "-p", PLUGIN, *arguments, "test_it.py"]
         done = subprocess.run(
             command, cwd=self.directory, env=environment, capture_output=True, text=True, timeout=DEADLINE_SECONDS
         )
-        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        self.assertEqual(done.returncode, status, done.stdout + done.stderr)
         return done.stdout
 
     def test_servers(self) -> None:
         """Each test finds its server empty, with higher indexes; a cluster survives the loss of its leader."""
         self.assertIn("3 passed", self.run_pytest(SERVER))
+
+    def test_recovery(self) -> None:
+        """Whatever a test does to the server, the next one finds it new."""
+        self.assertIn("33 passed", self.run_pytest(Path(__file__).with_name("recovery.py").read_text()))
+
+    def test_settings(self) -> None:
+        """Each test has the settings of its directory, file and markers, and its own environment variables."""
+        (self.directory / "east").mkdir()
+        for name, code in SETTINGS.items():
+            (self.directory / name).write_text(code)
+        self.assertIn(" 1 xfailed", self.run_pytest(SETTINGS["test_it.py"], "east"))
+
+    def test_windows(self) -> None:
+        """Where C{sys.platform} says Windows, the fixtures name the reason, and other tests run."""
+        output = self.run_pytest(WINDOWS, status=1)
+        self.assertIn("1 passed, 2 errors", output)
+        self.assertEqual(output.count("\ntxconsul's fixtures run an agent, which needs Linux, macOS or WSL.\n"), 2)
 
     def test_asyncio(self) -> None:
         """Tests of pytest-asyncio can use the server."""
@@ -129,13 +249,13 @@ class PytestTests(SynchronousTestCase):
         self.assertEqual(len(ports), 2)
 
     def test_documentation(self) -> None:
-        """The example in docs/testing.md passes."""
+        """The examples in docs/testing.md pass."""
         if not PAGE.is_file():
             self.skipTest("there is no documentation beside the tests")
         self.needs("consul")
         section = PAGE.read_text().partition("\n## With pytest\n")[2].partition("\n## ")[0]
-        (example,) = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
-        self.assertIn("2 passed", self.run_pytest(example))
+        examples = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
+        self.assertIn("3 passed", self.run_pytest("\n".join(examples)))
 
     def test_costsNothing(self) -> None:
         """Runs that do not use the fixtures import only the plugin itself; setup.cfg names it."""

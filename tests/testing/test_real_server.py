@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from typing import Any
 
 from twisted.internet import reactor
@@ -11,6 +12,8 @@ from twisted.names.client import Resolver
 from twisted.trial.unittest import TestCase
 
 from txconsul.agent.configuration import ConfigurationError
+from txconsul.agent.listeners import listeners
+from txconsul.http import server as http_server
 from txconsul.testing import TestServer
 
 
@@ -59,6 +62,34 @@ class TestServerTests(TestCase):
         ):
             self.assertEqual((yield server.request("GET", path)).json(), empty, path)
         self.assertGreater((yield server.request("GET", "/v1/kv/a")).index, before)
+
+    @inlineCallbacks
+    def test_resetUnfinishedRequest(self) -> Any:
+        """A reset does not wait for the rest of a request, however long a stop would."""
+        self.patch(listeners, "STOP_SECONDS", 1e6)
+        self.patch(http_server, "BODY_PAUSE_SECONDS_MAX", 1e6)
+        server = yield TestServer(reactor).start()
+        self.addCleanup(server.stop)
+        with socket.create_connection(("127.0.0.1", server.http_port)) as client:
+            client.sendall(b"PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n1")
+            yield server.request("GET", "/v1/kv/a")  # meanwhile the other request has begun
+            yield server.reset()
+            self.assertEqual((yield server.request("GET", "/v1/kv/a")).status, 404)
+
+    @inlineCallbacks
+    def test_resetJoined(self) -> Any:
+        """A server that another one has joined is reset only by force, and then leads alone."""
+        server = yield TestServer(reactor, {"node_name": "one"}).start()
+        self.addCleanup(server.stop)
+        joining = {"node_name": "two", "bootstrap_expect": 0, "retry_join": [server.gossip_address]}
+        other = TestServer(reactor, joining)
+        self.addCleanup(other.stop)
+        yield other.start()
+        self.assertRaises(ValueError, server.reset)
+        yield other.stop()
+        yield server.reset(force=True)
+        self.assertEqual(len((yield server.request("GET", "/v1/operator/raft/configuration")).json()["Servers"]), 1)
+        self.assertEqual((yield server.request("PUT", "/v1/kv/a", "1")).text, "true")
 
     @inlineCallbacks
     def test_startAgain(self) -> Any:

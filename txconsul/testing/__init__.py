@@ -13,14 +13,16 @@ from warnings import warn
 
 if TYPE_CHECKING:
     from txconsul.net.http.http1 import Response
+    from txconsul.net.memory import Conditions
     from txconsul.testing.memory_agent import MemoryAgent
     from txconsul.testing.memory_cluster import MemoryCluster
     from txconsul.testing.real_server import TestServer
     from txconsul.testing.server_process import ConsulCluster, ConsulServer
 
-__all__ = ["ConsulCluster", "ConsulServer", "MemoryAgent", "MemoryCluster", "Response", "TestServer"]
+__all__ = ["Conditions", "ConsulCluster", "ConsulServer", "MemoryAgent", "MemoryCluster", "Response", "TestServer"]
 
 _MODULES = {
+    "Conditions": "txconsul.net.memory:Conditions",
     "ConsulCluster": "txconsul.testing.server_process:ConsulCluster",
     "ConsulServer": "txconsul.testing.server_process:ConsulServer",
     "MemoryAgent": "txconsul.testing.memory_agent:MemoryAgent",

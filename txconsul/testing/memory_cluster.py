@@ -35,6 +35,8 @@ class MemoryCluster:
     Every agent is complete, with an HTTP API on port 8500 of its own address. Only the WAN gossip pool is left out if
     there is a single datacenter. The seed determines everything: the same seed with the same calls gives the same run.
 
+    As a context manager, it starts the agents and stops them.
+
     @ivar clock: the virtual time, an L{IReactorTime<twisted.internet.interfaces.IReactorTime>}.
     @ivar wire: the simulated network, where tests can inject faults.
     @ivar client: the L{INetwork<txconsul.interfaces.INetwork>} of an additional host, for programs that a test runs.
@@ -155,6 +157,26 @@ class MemoryCluster:
         """Stop all agents as termination signals do."""
         for agent in self.agents.values():
             self.result(agent.stop())
+
+    def __enter__(self) -> MemoryCluster:
+        try:
+            return self.start()
+        except BaseException:
+            self._kill()
+            raise
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            if kind is None:  # otherwise an error of the stop could hide the test's
+                for agent in self.agents.values():
+                    if not agent.is_paused:
+                        self.result(agent.stop())
+        finally:
+            self._kill()
+
+    def _kill(self) -> None:
+        for agent in self.agents.values():
+            agent.kill()
 
     # ---- time ----
 

@@ -1,11 +1,16 @@
 """
-Fixtures for pytest; see docs/testing.md. pytest imports this module in every run, so it imports nothing of txconsul
-until a test uses a fixture.
+Fixtures for pytest; see docs/testing.md. pytest imports this module in every run, on every system. So it imports
+nothing of txconsul until a test uses a fixture.
+
+C{consul_server} has the scope of the session, so that fixtures of any scope can use it. But its state and settings
+belong to one test: C{_consul_reset} sets them before all other fixtures of that test.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+import sys
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 import pytest
@@ -13,7 +18,73 @@ import pytest
 if TYPE_CHECKING:
     from txconsul.testing.server_process import ConsulCluster, ConsulServer, ServerProcess
 
+_MARKER = "consul_configuration"
+
+
+class _Variables:
+    """Changes the environment variables for one test at a time."""
+
+    def __init__(self) -> None:
+        # Only these are the developer's. Later ones were set by fixtures, perhaps for several tests.
+        self._inherited = [name for name in os.environ if name.startswith("CONSUL_")]
+        self._saved: dict[str, str | None] = {}
+
+    def point_at(self, server: ConsulServer) -> None:
+        """Let clients find this server and no other, unless the test has one already."""
+        if self._saved:
+            return
+        names = {*self._inherited, *(name for name in os.environ if name.startswith("CONSUL_HTTP_"))}
+        self._saved = {name: os.environ.pop(name, None) for name in names | {"CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN"}}
+        os.environ["CONSUL_HTTP_ADDR"] = server.url
+        if server.token:
+            os.environ["CONSUL_HTTP_TOKEN"] = server.token
+
+    def restore(self) -> None:
+        """Undo L{point_at}."""
+        while self._saved:
+            name, value = self._saved.popitem()
+            if value is None:
+                os.environ.pop(name, None)
+            else:
+                os.environ[name] = value
+
+
+_VARIABLES = pytest.StashKey[_Variables]()
+_TEST = pytest.StashKey[pytest.Item]()
 _SERVER = pytest.StashKey["ConsulServer"]()
+
+
+def _merged(base: Mapping[str, object], changes: Mapping[str, object]) -> dict[str, object]:
+    """Both settings; blocks such as C{acl} are merged, too."""
+    merged = dict(base)
+    for key, value in changes.items():
+        old = merged.get(key)
+        merged[key] = _merged(old, value) if isinstance(old, Mapping) and isinstance(value, Mapping) else value
+    return merged
+
+
+def _settings(request: pytest.FixtureRequest) -> dict[str, object]:
+    """The settings of the running test: its C{consul_configuration}, then the markers of module, class and function."""
+    layers = [request.getfixturevalue("consul_configuration")]
+    for marker in reversed([*request.config.stash[_TEST].iter_markers(_MARKER)]):
+        layers += [*marker.args, marker.kwargs]
+    settings: dict[str, object] = {}
+    for layer in layers:
+        if not isinstance(layer, Mapping):
+            raise TypeError(f"consul_configuration must be a dict of settings, not {type(layer).__name__}")
+        settings = _merged(settings, layer)
+    return settings
+
+
+def _prepare(request: pytest.FixtureRequest, process: ServerProcess) -> ConsulServer:
+    """Give the running test an empty server with its settings."""
+    stash = request.config.stash
+    if _SERVER in stash:
+        process.replace(stash[_SERVER], _settings(request))
+    else:
+        (stash[_SERVER],) = process.start(1, _settings(request))
+    stash[_VARIABLES].point_at(stash[_SERVER])
+    return stash[_SERVER]
 
 
 @pytest.fixture(scope="session")
@@ -23,38 +94,71 @@ def consul_configuration() -> dict[str, object]:
 
 
 @pytest.fixture(scope="session")
-def _consul_process() -> Iterator[ServerProcess]:
+def _consul_process(pytestconfig: pytest.Config) -> Iterator[ServerProcess]:
+    if sys.platform == "win32":
+        pytest.fail("txconsul's fixtures run an agent, which needs Linux, macOS or WSL.", pytrace=False)
     from txconsul.testing.server_process import ServerProcess
 
     process = ServerProcess()
     yield process
+    if _SERVER in pytestconfig.stash:
+        del pytestconfig.stash[_SERVER]
     process.close()
 
 
+@pytest.fixture
+def _consul_reset(request: pytest.FixtureRequest, _consul_process: ServerProcess) -> None:
+    _prepare(request, _consul_process)
+
+
 @pytest.fixture(scope="session")
-def consul_server(
-    request: pytest.FixtureRequest, _consul_process: ServerProcess, consul_configuration: dict[str, object]
-) -> Iterator[ConsulServer]:
-    """A real Consul server on free ports of this machine. Each test finds it empty."""
-    (server,) = _consul_process.start(1, consul_configuration)
-    request.config.stash[_SERVER] = server
-    yield server
-    del request.config.stash[_SERVER]
+def _consul_server(request: pytest.FixtureRequest, _consul_process: ServerProcess) -> ConsulServer:
+    """By this name, L{pytest_runtest_setup} tells our C{consul_server} from a project's own."""
+    return request.config.stash.get(_SERVER, None) or _prepare(request, _consul_process)
+
+
+@pytest.fixture(scope="session")
+def consul_server(_consul_server: ConsulServer) -> ConsulServer:
+    """A real Consul server on free ports of this machine, named by C{CONSUL_HTTP_ADDR}. Each test finds it empty."""
+    return _consul_server
 
 
 @pytest.fixture
-def consul_cluster(_consul_process: ServerProcess, consul_configuration: dict[str, object]) -> Iterator[ConsulCluster]:
+def consul_cluster(request: pytest.FixtureRequest, _consul_process: ServerProcess) -> Iterator[ConsulCluster]:
     """Three real servers that form a datacenter, new for each test."""
     from txconsul.testing.server_process import ConsulCluster
 
-    cluster = ConsulCluster(_consul_process, _consul_process.start(3, consul_configuration))
+    cluster = ConsulCluster(_consul_process, _consul_process.start(3, _settings(request)))
     cluster.leader()
+    request.config.stash[_VARIABLES].point_at(cluster[0])
     yield cluster
     cluster.stop()
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Declare the marker."""
+    config.addinivalue_line("markers", f"{_MARKER}(**settings): settings for consul_server and consul_cluster")
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Empty the server's state before the fixtures of a test that uses it. A server that has just started is empty."""
-    if _SERVER in item.config.stash and "consul_server" in getattr(item, "fixturenames", ()):
-        item.config.stash[_SERVER].reset()
+    """Let C{_consul_reset} be the first fixture of a test that uses the server."""
+    stash = item.config.stash
+    stash[_TEST] = item
+    if _VARIABLES not in stash:
+        stash[_VARIABLES] = _Variables()
+    names: list[str] = getattr(item, "fixturenames", [])
+    # Before pytest 9, the names lack what an overridden fixture uses.
+    uses_server = "_consul_server" in names or (
+        "consul_server" in names and _SERVER in stash and pytest.version_tuple < (9,)
+    )
+    if uses_server and "_consul_reset" not in names:
+        names.insert(0, "_consul_reset")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Iterator[None]:
+    """Restore the environment variables when the test's fixtures have ended."""
+    yield
+    if _VARIABLES in item.config.stash:
+        item.config.stash[_VARIABLES].restore()

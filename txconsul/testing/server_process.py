@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import count, islice
 from pathlib import Path
 from typing import Any, overload
 
@@ -23,19 +26,32 @@ __all__ = ["ConsulCluster", "ConsulServer", "ServerProcess"]
 _TIMEOUT_SECONDS = 120.0
 #: The end of the process's output, for errors.
 _OUTPUT_BYTES = 4000
+#: More writes than one test makes. The indexes of a killed server are lost; its successor skips this many.
+_WRITES_MAX = 10_000_000
+
+
+class _ProcessLost(RuntimeError):
+    """The process has ended, or does not respond."""
 
 
 class ServerProcess:
     """
-    A process for servers. It ends with L{close}, or with the process that made this object.
+    A process for servers. It ends with L{close}, or with the process that made this object. If a test kills it,
+    L{start} and L{replace} start another one.
 
     @raise RuntimeError: raised by every method if a server cannot do what it should, with the reason.
     """
 
     def __init__(self) -> None:
+        self._numbers = count()
+        self._spawn()
+
+    def _spawn(self) -> None:
+        self._is_waiting = False
         self._output = tempfile.TemporaryFile()  # noqa: SIM115
         here = str(Path(__file__).parents[2])
         path = os.pathsep.join(filter(None, [here, os.environ.get("PYTHONPATH")]))
+        variables = {name: value for name, value in os.environ.items() if not name.startswith("CONSUL_")}
         ours, theirs = socket.socketpair()
         ours.settimeout(_TIMEOUT_SECONDS)
         with theirs:
@@ -45,25 +61,44 @@ class ServerProcess:
                 stdout=self._output,
                 stderr=self._output,
                 pass_fds=[theirs.fileno()],
-                env={**os.environ, "PYTHONPATH": path},
+                env={**variables, "PYTHONPATH": path},
                 process_group=0,  # an interrupt from the terminal is for the tests, which then end this process
             )
         self._socket = ours
         self._responses = ours.makefile("rb")
 
+    @property
+    def pid(self) -> int:
+        """The ID of the present process."""
+        return self._process.pid
+
     def call(self, method: str, *arguments: object) -> Any:
-        """Call a method of L{txconsul.testing.server_program}, and return its result."""
+        """Call a method of L{txconsul.testing.server_program}, and return its result. A paused process continues."""
+        request = json.dumps([method, *arguments], default=os.fspath).encode() + b"\n"
+        if self._is_waiting:  # the next response would be that of the earlier call
+            raise _ProcessLost(self._error_message("the servers did not respond to an earlier call"))
+        self._is_waiting = True
         try:
-            self._socket.sendall(json.dumps([method, *arguments]).encode() + b"\n")
+            self._process.send_signal(signal.SIGCONT)
+            self._socket.sendall(request)
             line = self._responses.readline()
         except OSError as error:
-            raise RuntimeError(self._error_message(f"the servers do not respond ({error})")) from error
-        if not line:
-            raise RuntimeError(self._error_message("the process of the servers has ended"))
+            raise _ProcessLost(self._error_message(f"the servers do not respond ({error})")) from error
+        if not line.endswith(b"\n"):
+            raise _ProcessLost(self._error_message("the process of the servers has ended"))
+        self._is_waiting = False
         succeeded, result = json.loads(line)
         if not succeeded:
             raise RuntimeError(result)
         return result
+
+    def _call_or_respawn(self, method: str, *arguments: object) -> Any:
+        """Like L{call}, but in a new process if the present one is lost."""
+        with suppress(_ProcessLost):
+            return self.call(method, *arguments)
+        self.close()
+        self._spawn()
+        return self.call(method, *arguments)
 
     def _error_message(self, text: str) -> str:
         self._output.seek(0)
@@ -76,12 +111,28 @@ class ServerProcess:
 
         @param configuration: keys and values as in a configuration file.
         """
-        servers = self.call("start", count, dict(configuration or {}))
-        return [ConsulServer(**fields, _process=self) for fields in servers]
+        numbers = [*islice(self._numbers, count)]
+        servers = self._call_or_respawn("start", numbers, dict(configuration or {}))
+        return [
+            ConsulServer(**fields, number=number, _process=self)
+            for number, fields in zip(numbers, servers, strict=True)
+        ]
+
+    def replace(self, server: ConsulServer, configuration: Mapping[str, object]) -> None:
+        """Start a server again on its ports: alone, empty and with these settings, whatever was done to it."""
+        earlier = server.port, server.dns_port, server._index + _WRITES_MAX
+        vars(server).update(self._call_or_respawn("replace", server.number, dict(configuration), *earlier))
+
+    def end(self, servers: Sequence[ConsulServer]) -> None:
+        """Stop servers for good, unless they have ended with their process."""
+        with suppress(_ProcessLost):
+            self.call("end", *(server.number for server in servers))
 
     def close(self) -> None:
         """End the process."""
-        self._socket.shutdown(socket.SHUT_RDWR)  # a fork of the tests may have it open, too
+        self._process.send_signal(signal.SIGKILL if self._is_waiting else signal.SIGCONT)
+        with suppress(OSError):  # the other end is closed
+            self._socket.shutdown(socket.SHUT_RDWR)  # a fork of the tests may have it open, too
         self._responses.close()
         self._socket.close()
         try:
@@ -91,7 +142,7 @@ class ServerProcess:
             self._output.close()
 
 
-@dataclass(frozen=True)
+@dataclass(eq=False)
 class ConsulServer:
     """
     A running server.
@@ -99,6 +150,7 @@ class ConsulServer:
     @ivar name: of its node.
     @ivar port: of the HTTP API.
     @ivar dns_port: of DNS, for UDP and TCP.
+    @ivar token: the secret of C{acl.tokens.initial_management} if ACLs are enabled; otherwise empty.
     """
 
     name: str
@@ -107,6 +159,13 @@ class ConsulServer:
     number: int = field(repr=False)
     _process: ServerProcess = field(repr=False)
     host: str = "127.0.0.1"
+    token: str = field(default="", repr=False)
+    _index: int = field(default=0, repr=False)  # at the start of the test
+
+    @property
+    def pid(self) -> int:
+        """The ID of its process, for signals. The servers of all fixtures share one process."""
+        return self._process.pid
 
     @property
     def url(self) -> str:
@@ -152,4 +211,4 @@ class ConsulCluster(Sequence[ConsulServer]):
 
     def stop(self) -> None:
         """Stop all servers for good."""
-        self._process.call("end", *(server.number for server in self))
+        self._process.end(self)

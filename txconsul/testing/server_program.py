@@ -15,7 +15,6 @@ import socket
 import sys
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from itertools import count
 from typing import Any
 
 from twisted.internet.defer import Deferred, FirstError, gatherResults, maybeDeferred
@@ -32,46 +31,72 @@ from txconsul.testing.real_server import TestServer
 _POLL_SECONDS = 0.01
 
 
+def _defaults(server: TestServer, datacenter: list[TestServer]) -> dict[str, object]:
+    """The settings of one of these servers, below those of the test."""
+    return {
+        "node_name": f"server{datacenter.index(server) + 1}",
+        "bootstrap_expect": len(datacenter),
+        "performance": {"raft_multiplier": 1},
+        "retry_join": [other.gossip_address for other in datacenter if other is not server],
+    }
+
+
+def _description(server: TestServer) -> dict[str, object]:
+    """Fields of L{txconsul.testing.server_process.ConsulServer}."""
+    return {
+        "name": server.node_name,
+        "port": server.http_port,
+        "dns_port": server.dns_port,
+        "token": server.token,
+        "_index": server.index,
+    }
+
+
 class _Servers:
     """The servers of this process, by number."""
 
     def __init__(self, reactor: IReactor) -> None:
         self._reactor = reactor
         self._servers: dict[int, TestServer] = {}
-        self._numbers = count()
 
-    async def _start(self, server: TestServer) -> None:
+    async def _start(self, server: TestServer, *, empty: bool = False) -> None:
         """Start a server, and wait until it can respond: until it and the leader have found each other."""
-        await server.start()
+        await (server.reset(force=True) if empty else server.start())
         while (await server.request("GET", "/v1/kv/?keys")).status == HTTPStatus.INTERNAL_SERVER_ERROR:
             await deferLater(self._reactor, _POLL_SECONDS)
 
-    async def start(self, size: int, configuration: Mapping[str, object]) -> list[dict[str, object]]:
-        """Start servers that form a datacenter of this size."""
-        servers = [TestServer(self._reactor) for _ in range(size)]
-        for position, server in enumerate(servers, 1):
-            server.configuration = {
-                "node_name": f"server{position}",
-                "bootstrap_expect": size,
-                "performance": {"raft_multiplier": 1},
-                "retry_join": [other.gossip_address for other in servers if other is not server],
-                **configuration,
-            }
-        started = dict(zip(self._numbers, servers, strict=False))
-        self._servers |= started
-        await gatherResults([Deferred.fromCoroutine(self._start(server)) for server in servers], consumeErrors=True)
-        return [
-            {
-                "number": number,
-                "name": server.configuration["node_name"],
-                "port": server.http_port,
-                "dns_port": server.dns_port,
-            }
-            for number, server in started.items()
-        ]
+    async def start(self, numbers: list[int], configuration: Mapping[str, object]) -> list[dict[str, object]]:
+        """Start servers with these numbers that form a datacenter. If one fails, none runs."""
+        servers = [TestServer(self._reactor) for _ in numbers]
+        for server in servers:
+            server.configuration = {**_defaults(server, servers), **configuration}
+        self._servers |= zip(numbers, servers, strict=True)
+        try:
+            await gatherResults([Deferred.fromCoroutine(self._start(server)) for server in servers], consumeErrors=True)
+        except Exception:
+            await self.end(*numbers)
+            raise
+        return [_description(server) for server in servers]
+
+    async def replace(
+        self, number: int, configuration: Mapping[str, object], http_port: int, dns_port: int, index: int
+    ) -> dict[str, object]:
+        """
+        Start a server again, alone, empty and with these settings, whatever its condition is.
+
+        @param http_port: like C{dns_port} and C{index}, only for a server that ran in an earlier process.
+        """
+        if number not in self._servers:
+            self._servers[number] = TestServer(self._reactor)
+            self._servers[number].take_over(http_port, dns_port, index)
+        server = self._servers[number]
+        server.configuration = {**_defaults(server, [server]), **configuration}
+        await self._start(server, empty=True)
+        return _description(server)
 
     async def start_again(self, number: int) -> None:
         """Start a server that was stopped, with its state."""
+        await self.stop(number)  # it may still run, or be about to end after a leave
         await self._start(self._servers[number])
 
     async def stop(self, number: int) -> None:
@@ -80,7 +105,8 @@ class _Servers:
 
     async def end(self, *numbers: int) -> None:
         """Stop these servers for good; by default all."""
-        await gatherResults([self._servers.pop(number).stop() for number in numbers or [*self._servers]])
+        servers = [self._servers.pop(number) for number in numbers or [*self._servers] if number in self._servers]
+        await gatherResults([server.stop() for server in servers])
 
     async def reset(self, number: int) -> None:
         """Empty the state of a server."""

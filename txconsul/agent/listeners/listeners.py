@@ -303,6 +303,11 @@ class Listeners:
             await self._http.stop(STOP_SECONDS)
         self._auditing.close()
 
+    def abort_requests(self) -> None:
+        """Close the HTTP connections at once, so that L{finish} does not wait for them."""
+        for connection in [*self._http.connections] if self._http is not None else ():
+            connection.abort()
+
 
 def _time_limits(settings: HTTP) -> TimeLimits | None:
     """The limits of C{http_config}; None without any."""
