@@ -99,6 +99,7 @@ nav:
           - docs/internals/caching.md
           - docs/internals/acl.md
           - docs/internals/mesh.md
+          - docs/internals/client.md
           - docs/internals/simulation.md
       - Wire formats:
           - Overview: docs/internals/wire/README.md

@@ -32,3 +32,5 @@ class RealConsul:
         consul = self.run_program(program, "agent", "-config-file", self.configuration(disable_update_check=True))
         session = '{"TTL": "10s"}'  # possible once the agent has registered its node
         until(lambda: self.ask("PUT", "/v1/session/create", session).status == 200, lambda: consul.output)
+        for probe in self.ask("GET", "/v1/session/list").json():
+            self.ask("PUT", f"/v1/session/destroy/{probe['ID']}")

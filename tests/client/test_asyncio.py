@@ -151,10 +151,8 @@ async def main():
     async with Client() as client, client.lock("jobs") as lock:
         print(lock.is_held)
 
-try:
-    asyncio.run(Client().kv.get("a"))
-except RuntimeError as error:
-    print(error)
+client = Client()
+print(asyncio.run(client.kv.put("a", "1")), asyncio.run(client.kv.get("a")).text)
 asyncio.run(main())
 print("twisted.internet.reactor" in sys.modules)
 """
@@ -210,9 +208,8 @@ class ProgramTests(AgentTestCase):
         return program
 
     def test_withoutReactor(self) -> None:
-        """No reactor is installed, and a call outside of a loop is an error."""
-        expected = "no event loop is running: call the client's methods inside a coroutine"
-        self.assertEqual(self.run_python("-c", _PROGRAM).lines, [expected, "True", "False"])
+        """No reactor is installed, and a result can be given to C{asyncio.run}."""
+        self.assertEqual(self.run_python("-c", _PROGRAM).lines, ["True 1", "True", "False"])
 
     def test_asyncioReactor(self) -> None:
         """With Twisted on asyncio's loop, both kinds of coroutines are cancelled when they lose their lock."""

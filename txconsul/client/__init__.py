@@ -1,39 +1,72 @@
 """
-A client of Consul's HTTP API, for Twisted and asyncio (layer 6).
+A client of Consul's HTTP API: blocking, and for Twisted and asyncio (layer 6). See docs/client.md.
 
-Only the built-in proxy imports this one, so programs that do not use it pay nothing. See docs/client.md.
+Each name is imported when it is used, so that the blocking client loads neither Twisted nor asyncio. A new name needs a
+line for type checkers, and one in the table.
 """
 
 from __future__ import annotations
 
-from txconsul.client.client import Client
-from txconsul.client.election import Election
-from txconsul.client.endpoint import ServiceEndpoint
-from txconsul.client.errors import ClientError, InvalidValue, LockLost, NotAcquired, Refused, Unreachable
-from txconsul.client.kv import KV, Entry
-from txconsul.client.locks import Lock
-from txconsul.client.registration import RegisteredServer, Registration
-from txconsul.client.services import Instance, Services
-from txconsul.client.sessions import Sessions
-from txconsul.client.watch import Watch
+from importlib import import_module
 
-__all__ = [
-    "KV",
-    "Client",
-    "ClientError",
-    "Election",
-    "Entry",
-    "Instance",
-    "InvalidValue",
-    "Lock",
-    "LockLost",
-    "NotAcquired",
-    "Refused",
-    "RegisteredServer",
-    "Registration",
-    "ServiceEndpoint",
-    "Services",
-    "Sessions",
-    "Unreachable",
-    "Watch",
-]
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from txconsul.client.client import BlockingClient as BlockingClient
+    from txconsul.client.client import Client as Client
+    from txconsul.client.election import Election as Election
+    from txconsul.client.endpoint import ServiceEndpoint as ServiceEndpoint
+    from txconsul.client.errors import ClientError as ClientError
+    from txconsul.client.errors import Closed as Closed
+    from txconsul.client.errors import InvalidValue as InvalidValue
+    from txconsul.client.errors import LockLost as LockLost
+    from txconsul.client.errors import NotAcquired as NotAcquired
+    from txconsul.client.errors import Refused as Refused
+    from txconsul.client.errors import Unreachable as Unreachable
+    from txconsul.client.kv import KV as KV
+    from txconsul.client.kv import Entry as Entry
+    from txconsul.client.locks import Lock as Lock
+    from txconsul.client.operations import Asynchronous as Asynchronous
+    from txconsul.client.operations import Blocking as Blocking
+    from txconsul.client.registered_server import RegisteredServer as RegisteredServer
+    from txconsul.client.registration import Registration as Registration
+    from txconsul.client.services import Instance as Instance
+    from txconsul.client.services import Services as Services
+    from txconsul.client.sessions import Sessions as Sessions
+    from txconsul.client.watch import Watch as Watch
+
+#: The module of each public name.
+_MODULES = {
+    "BlockingClient": "client",
+    "Client": "client",
+    "Election": "election",
+    "ServiceEndpoint": "endpoint",
+    "ClientError": "errors",
+    "Closed": "errors",
+    "InvalidValue": "errors",
+    "LockLost": "errors",
+    "NotAcquired": "errors",
+    "Refused": "errors",
+    "Unreachable": "errors",
+    "KV": "kv",
+    "Entry": "kv",
+    "Lock": "locks",
+    "Asynchronous": "operations",
+    "Blocking": "operations",
+    "RegisteredServer": "registered_server",
+    "Registration": "registration",
+    "Instance": "services",
+    "Services": "services",
+    "Sessions": "sessions",
+    "Watch": "watch",
+}
+
+if not TYPE_CHECKING:
+    __all__ = sorted(_MODULES)
+
+    def __getattr__(name):
+        if name not in _MODULES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+
+    def __dir__():
+        return sorted({*globals(), *_MODULES})

@@ -4,99 +4,105 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Mapping
-from types import TracebackType
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Self
 
-from txconsul.client.async_results import starts
-from txconsul.client.connection import Connection, Params
+from txconsul.client.arguments import checked
+from txconsul.client.connection import Connection, Options, Params
 from txconsul.client.election import Election
 from txconsul.client.kv import KV
 from txconsul.client.locks import Lock
+from txconsul.client.operations import Asynchronous, Blocking, Mode, Part, operation
 from txconsul.client.services import Services
 from txconsul.client.sessions import Sessions
-from txconsul.interfaces import INetwork
 from txconsul.language.go.flags import Parsed
 from txconsul.net.http.agent_settings import read_settings
-from txconsul.net.http.http1 import Response
-from txconsul.net.tls.certificates import TLSUnusable
+from txconsul.net.http.response import Response
+
+if TYPE_CHECKING:
+    from txconsul.interfaces import INetwork
 
 #: Seconds for a request, unless it waits as a blocking query.
 TIMEOUT = 30.0
 #: Idle connections that stay open.
 IDLE_MAX = 16
+#: Blocking queries at a time. With the other requests, they stay below the 200 connections that an agent allows.
+WATCHES_MAX = 128
 #: Seconds for which a lock is held without contact to the servers.
 TTL = 15.0
 
 _log = logging.getLogger(__name__)
 
 
-class Client:
+class BaseClient(Part[Mode]):
     """
-    A client of one agent.
+    What L{Client} and L{BlockingClient} have in common. Threads and event loops can share one, also after a fork.
 
     What is not given is taken from the environment, as by C{consul}: C{CONSUL_HTTP_ADDR}, C{CONSUL_HTTP_TOKEN} and so
-    on. Its methods return Deferreds that asyncio's tasks can await too.
+    on.
 
     @ivar kv: the key-value store.
     @ivar services: registration and discovery of services.
     @ivar sessions: for locks of your own.
     """
 
+    _is_blocking = False
+
+    @checked
     def __init__(
         self,
-        address: str = "",
+        address: str | Sequence[str] = "",
         *,
         token: str = "",
         datacenter: str = "",
-        ca_file: str = "",
-        client_cert: str = "",
-        client_key: str = "",
+        ca_file: str | os.PathLike[str] = "",
+        client_cert: str | os.PathLike[str] = "",
+        client_key: str | os.PathLike[str] = "",
         timeout: float = TIMEOUT,
         idle_max: int = IDLE_MAX,
+        watches_max: int = WATCHES_MAX,
         network: INetwork | None = None,
         environment: Mapping[str, str] | None = None,
     ) -> None:
         """
-        @param address: C{host:port}, a URL, or C{unix://} and the path of a socket.
+        @param address: C{host:port}, a URL, or C{unix://} and the path of a socket. With a list of them, the next
+            agent is used when one fails; services are registered only at the first.
         @param ca_file: PEM file of the trusted authorities, instead of the system's.
         @param client_cert: PEM file of a certificate; C{client_key} is that of its key.
         @param timeout: seconds for a request. Blocking queries have more.
         @param idle_max: idle connections that stay open. With 0, L{close} is not necessary.
-        @param network: by default that of the running event loop.
+        @param watches_max: blocking queries at a time. More watches than that take turns, and see changes later.
+        @param network: for an asynchronous client: runs it in this network's event loop, as that of a simulation.
         @param environment: instead of the variables of this process.
         @raise ValueError: the address or a file cannot be used.
         """
-        flags = {"http-addr": address, "token": token, "datacenter": datacenter, "ca-file": ca_file}
-        flags |= {"client-cert": client_cert, "client-key": client_key}
+        addresses = [address] if isinstance(address, str) else list(address)
+        if not addresses or watches_max < 1:
+            raise ValueError("watches_max must be at least 1" if addresses else "the list of addresses is empty")
+        if network is not None and self._is_blocking:
+            raise TypeError("BlockingClient(): argument 'network' is only for the asynchronous Client")
+        flags = {"token": token, "datacenter": datacenter, "ca-file": os.fspath(ca_file)}
+        flags |= {"client-cert": os.fspath(client_cert), "client-key": os.fspath(client_key)}
         variables = os.environ if environment is None else environment
-        settings = read_settings(Parsed(flags), variables, lambda text: _log.warning("%s", text))
-        try:
-            self._connection = Connection(settings, variables, timeout, idle_max, network)
-        except TLSUnusable as error:
-            raise ValueError(str(error)) from None
-        self.kv = KV(self._connection)
-        self.services = Services(self._connection)
-        self.sessions = Sessions(self._connection)
+        agents = [
+            read_settings(Parsed({**flags, "http-addr": one}), variables, lambda text: _log.warning("%s", text))
+            for one in addresses
+        ]
+        options = Options(timeout, idle_max, watches_max, self._is_blocking)
+        super().__init__(Connection(agents, variables, options, network))
+        self.kv: KV[Mode] = KV(self._connection)
+        self.services: Services[Mode] = Services(self._connection)
+        self.sessions: Sessions[Mode] = Sessions(self._connection)
 
-    @property
-    def network(self) -> INetwork:
-        """The network of the event loop that runs."""
-        return self._connection.network
-
-    async def __aenter__(self) -> Client:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
-
-    @starts
+    @operation
     async def close(self) -> None:
-        """Close the connections. The client can be used again."""
+        """
+        Close the connections. Watches end, and other operations that wait raise C{Closed}. Locks and registrations last
+        until the end of their blocks. The client can be used again.
+        """
         await self._connection.close()
 
-    @starts
+    @operation
     async def request(self, method: str, path: str, params: Params | None = None, body: bytes = b"") -> Response:
         """
         Send any request of the HTTP API.
@@ -107,6 +113,7 @@ class Client:
         """
         return await self._connection.request(method, path, params or {}, body)
 
+    @checked
     def lock(
         self,
         key: str,
@@ -115,9 +122,9 @@ class Client:
         ttl: float = TTL,
         lock_delay: float | None = None,
         wait: float | None = None,
-    ) -> Lock:
+    ) -> Lock[Mode]:
         """
-        A lock, for C{async with}. Others that use Consul's Go library or its convention can compete for it.
+        A lock, for C{async with} or C{with}. Others that use Consul's Go library or its convention can compete for it.
 
         @param key: of the key-value store. It must not exist, or be a lock.
         @param value: for others to read, such as the holder's name.
@@ -130,10 +137,50 @@ class Client:
         data = value.encode() if isinstance(value, str) else value
         return Lock(self._connection, key, data, ttl=ttl, lock_delay=lock_delay, wait=wait)
 
-    def election(self, key: str, value: str | bytes = b"", *, ttl: float = TTL) -> Election:
+    @checked
+    def election(self, key: str, value: str | bytes = b"", *, ttl: float = TTL) -> Election[Mode]:
         """
         A candidate for leadership. All candidates use the same key; see L{lock} for the parameters.
 
         @param value: identifies this candidate, such as its address.
         """
         return Election(self._connection, self.lock(key, value, ttl=ttl))
+
+
+class Client(BaseClient[Asynchronous]):
+    """The client for asyncio and Twisted. Its methods start at once, and return Deferreds that tasks can await too."""
+
+    _loop_network: tuple[object, INetwork] | None = None
+
+    @property
+    def network(self) -> INetwork:
+        """The network of the event loop that runs."""
+        if self._connection.network is not None:
+            return self._connection.network
+        from txconsul.client.event_loop import current_network
+        from txconsul.client.runtime.async_results import running_loop
+
+        last = self._loop_network
+        if last is None or last[0] is not running_loop():
+            last = self._loop_network = running_loop(), current_network()
+        return last[1]
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        closing = self.close()
+        if not isinstance(error, GeneratorExit):  # the program has ended, and nothing can be awaited
+            await closing
+
+
+class BlockingClient(BaseClient[Blocking]):
+    """The client for programs without an event loop. Its methods wait, and return their results."""
+
+    _is_blocking = True
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self.close()

@@ -1,109 +1,185 @@
-"""Requests to one agent, over persistent connections."""
+"""Requests to the agents of a client: how many at a time, and which agent gets them."""
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Container, Mapping
-from urllib.parse import urlencode
+import weakref
+from collections.abc import Container, Coroutine, Mapping, Sequence
+from contextlib import nullcontext, suppress
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from urllib.parse import unquote, urlencode, urlsplit
 
-from twisted.internet.defer import Deferred, DeferredSemaphore
-from twisted.internet.defer import TimeoutError as DeferredTimeout
-from twisted.internet.task import deferLater
-
-from txconsul.client.async_results import running_loop
-from txconsul.client.errors import Refused, Unreachable
-from txconsul.client.event_loop import current_network, now
-from txconsul.errors import PeerMisbehaved
-from txconsul.interfaces import INetwork
-from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
+from txconsul.client.agent import Address, Agent
+from txconsul.client.errors import Closed, Refused, Unreachable
+from txconsul.client.runtime.sockets import SocketConnector
+from txconsul.client.runtime.tasks import Limit, Runtime, Scope, Task
+from txconsul.client.runtime.thread import thread_runtime
 from txconsul.net.http.agent_settings import Settings
-from txconsul.net.http.client import HTTPClient, same_host
-from txconsul.net.http.http1 import Response
-from txconsul.net.tls.certificates import identity
+from txconsul.net.http.proxy_settings import authorization, proxy_for
+from txconsul.net.http.response import Response
 
-#: Requests at a time. Servers refuse too many connections of one address.
+if TYPE_CHECKING:
+    from txconsul.client.runtime.network import NetworkRuntime
+    from txconsul.interfaces import INetwork
+
+#: Requests at a time, and as many urgent ones. Agents refuse more than 200 connections of one address.
 REQUESTS_MAX = 16
-#: Seconds that a blocking query waits at the server, so that a broken connection is noticed soon.
+#: Seconds that a blocking query waits at the server.
 WAIT_SECONDS = 60.0
+#: The same while there are too many, and they take turns.
+TURN_SECONDS = 1.0
 #: Servers add up to this part of the time, so that not all queries end at once.
 _WAIT_SPREAD = 1 / 16
+#: Seconds for a connection, if there is another agent to try.
+CONNECT_SECONDS = 3.0
+#: Seconds for which closing a client waits until locks are released and instances deregistered.
+CLOSE_SECONDS = 5.0
 
-Params = Mapping[str, str | tuple[str, ...]]
+T = TypeVar("T")
+Params = Mapping[str, object]
 _NONE: Params = {}
+
+
+class Options(NamedTuple):
+    """See L{Client<txconsul.client.client.BaseClient>}."""
+
+    timeout: float
+    idle_max: int
+    watches_max: int
+    is_blocking: bool
+
+
+class _TurnIsOver(Exception):
+    """A blocking query has to make room for another one."""
+
+
+class _Pool:
+    """What a client has in one process."""
+
+    def __init__(self, runtime: Runtime, addresses: Sequence[Address], options: Options) -> None:
+        self.runtime = runtime
+        connect_seconds = CONNECT_SECONDS if len(addresses) > 1 else None
+        self.agents = [Agent(runtime, address, options.idle_max, connect_seconds) for address in addresses]
+        self.current = 0  # the agent that is asked first
+        self.ordinary = Limit(runtime, REQUESTS_MAX)
+        self.urgent = Limit(runtime, REQUESTS_MAX)
+        self.watches = Limit(runtime, options.watches_max)
+        self.long_waits: list[Scope] = []
+        self.take_turns_until = 0.0
+        self.operations: dict[Scope, None] = {}
+        self.cleanups: list[Task[None]] = []
+
+    def close_idle(self) -> None:
+        for agent in self.agents:
+            agent.close_idle()
 
 
 class Connection:
     """
-    Sends requests, some at a time. Blocking queries and renewals of sessions do not wait for others.
+    What all parts of a client share. Its coroutines run in L{runtime}.
 
     @ivar timeout: seconds for a request, in addition to the time that it waits as a blocking query.
+    @ivar is_blocking: whether users' calls wait for their results.
+    @ivar has_token: whether requests are sent with a token.
+    @ivar has_failover: whether there are several agents.
+    @ivar first_address: of the agent at which services are registered.
+    @ivar network: the one that was given; None for the sockets of this process.
+    @ivar times_closed: how often the client was closed.
     """
 
     def __init__(
-        self,
-        settings: Settings,
-        environment: Mapping[str, str],
-        timeout: float,
-        idle_max: int,
-        network: INetwork | None,
+        self, agents: Sequence[Settings], environment: Mapping[str, str], options: Options, network: INetwork | None
     ) -> None:
         """
-        @param idle_max: idle connections that stay open.
+        @param agents: they differ only in their addresses.
         @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
-        @param network: by default that of the event loop which runs at a request.
-        @raise TLSUnusable: a file for TLS cannot be used.
+        @param network: instead of the thread's sockets.
+        @raise ValueError: a proxy or a file for TLS cannot be used.
         """
-        self.timeout = timeout
-        self._settings = settings
-        self._environment = environment
-        self._idle_max = idle_max
-        self._fixed_network = network
-        self._network: INetwork | None = None
-        self._loop: object = None
-        self._semaphore = DeferredSemaphore(REQUESTS_MAX)
-        self._idle: list[HTTPClient] = []
-        self._busy: set[HTTPClient] = set()
-        self._headers = {"User-Agent": "txconsul", **settings.credentials}
-        files = (settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
-        server_name = settings.server_name or ("localhost" if settings.unix else "")
-        self._tls = TLSOptions(OutgoingTLS(identity(*files), server_name), verify=settings.verify)
-        self._url = f"{settings.scheme}://{settings.host}{settings.prefix}"
+        self.timeout = options.timeout
+        self.is_blocking = options.is_blocking
+        self.has_token = bool(agents[0].token)
+        self.has_failover = len(agents) > 1
+        self.first_address = agents[0].address
+        self.network = network
+        self.times_closed = 0
+        self._options = options
+        self._params = dict(agents[0].params)
+        self._network_runtime: NetworkRuntime | None = None
+        if network is not None:
+            from txconsul.client.runtime import network as on_network
+
+            self._network_runtime = on_network.NetworkRuntime(network)
+        self._addresses = [self._address(settings, environment) for settings in agents]
+        self._last_pool: _Pool | None = None
+
+    def _address(self, settings: Settings, environment: Mapping[str, str]) -> Address:
+        url = urlsplit(f"{settings.scheme}://{settings.host}")
+        if authorization(url):
+            auth = (unquote(url.username or ""), unquote(url.password or ""))
+            settings = settings._replace(address=url.netloc.rpartition("@")[2], auth=auth)
+        proxy = None if settings.unix else proxy_for(url, environment)
+        if self._network_runtime is None:
+            return Address(settings, proxy, SocketConnector(settings, proxy).connect)
+        from txconsul.client.runtime.network import NetworkConnector
+
+        return Address(settings, proxy, NetworkConnector(self._network_runtime, settings, proxy).connect)
+
+    # ---- the runtime ----
 
     @property
-    def has_token(self) -> bool:
-        """Whether requests are sent with a token."""
-        return bool(self._settings.token)
-
-    # ---- the event loop ----
+    def runtime(self) -> Runtime:
+        """What runs the coroutines. After a fork, it is another one."""
+        return self._network_runtime or thread_runtime()
 
     @property
-    def network(self) -> INetwork:
-        """The network of the event loop that runs."""
-        if self._fixed_network is not None:
-            return self._fixed_network
-        loop = running_loop()
-        if self._network is None or loop is not self._loop:
-            self._idle.clear()  # their loop has ended
-            self._busy.clear()
-            self._network, self._loop = current_network(), loop
-        return self._network
+    def _pool(self) -> _Pool:
+        runtime = self.runtime
+        if self._last_pool is None or self._last_pool.runtime is not runtime:
+            self._last_pool = _Pool(runtime, self._addresses, self._options)
+            if self._network_runtime is None:  # a forgotten client must not use up the agent's connections
+                weakref.finalize(self, runtime.submit, self._last_pool.close_idle).atexit = False
+        return self._last_pool
 
     def seconds(self) -> float:
         """The time of a clock that is never set back."""
-        return now() if self._fixed_network is None else self._fixed_network.clock.seconds()  # type: ignore[no-any-return]
+        return self.runtime.seconds()
 
     async def sleep(self, seconds: float) -> None:
         """Wait for some seconds."""
-        await deferLater(self.network.clock, seconds)
+        await self.runtime.sleep(seconds)
+
+    def clean_up(self, coroutine: Coroutine[Any, Any, None]) -> Task[None]:
+        """Start a task that nothing cancels, and for which L{close} waits."""
+        cleanups, task = self._pool.cleanups, self.runtime.spawn(coroutine)
+        cleanups.append(task)
+        task.add_callback(lambda: cleanups.remove(task))
+        return task
+
+    async def until_closed(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Await a coroutine. @raise Closed: the client was closed meanwhile."""
+        operations = self._pool.operations
+        with Scope(self.runtime) as scope:
+            operations[scope] = None
+            try:
+                return await coroutine
+            finally:
+                del operations[scope]
 
     async def close(self) -> None:
-        """Close all connections. Requests that wait for a response fail."""
-        if not self._idle and not self._busy:
-            return
-        for client in (*self._idle, *self._busy):
-            client.close()
-        self._idle.clear()
-        await self.sleep(0)  # the sockets are closed in the next turn
+        """End all other operations, wait for what cleans up after them, and close the idle connections."""
+        pool = self._pool
+        self.times_closed += 1
+        for scope in pool.operations:
+            if not scope.is_in_current_task:
+                scope.fail(Closed("the client was closed"))
+        try:
+            await self.sleep(0)
+            with suppress(TimeoutError), self.runtime.timeout(CLOSE_SECONDS):
+                while running := [task for task in pool.cleanups if not task.is_done]:
+                    await running[0].wait()
+        finally:
+            pool.close_idle()
+        await self.sleep(0)  # Twisted closes sockets in the next turn
 
     # ---- requests ----
 
@@ -116,83 +192,90 @@ class Connection:
         *,
         allowed: Container[int] = (),
         timeout: float | None = None,
+        repeatable: bool = False,
     ) -> Response:
         """
-        Send a request.
+        Send a request. If an agent fails, the next one gets it, unless it is a write that may have been applied.
+        Requests to C{/v1/agent/} concern one agent, and go only to the first.
 
         @param path: escaped.
         @param allowed: statuses that are no errors, beside those from 200 to 299.
-        @param timeout: seconds, instead of L{timeout}. The request then does not wait for others.
+        @param timeout: seconds for each agent, instead of L{timeout}. The request is then urgent, and does not wait for
+            ordinary ones.
+        @param repeatable: whether it does no harm if this write is applied twice.
         @raise Unreachable: there is no response.
         @raise Refused: the response has another status.
         """
-        if timeout is not None:
-            response = await self._send(method, path, params, body, timeout)
-        else:
-            await self._semaphore.acquire()
-            try:
-                response = await self._send(method, path, params, body, self.timeout)
-            finally:
-                self._semaphore.release()
-        if not 200 <= response.status <= 299 and response.status not in allowed:
-            status = f"{response.status} {response.reason}".strip()
-            raise Refused(response.status, f"{method} {path}: {status}: {response.text.strip()}")
-        return response
+        async with self._pool.ordinary if timeout is None else self._pool.urgent:
+            return await self._send(method, path, params, body, allowed, timeout or self.timeout, repeatable=repeatable)
 
-    async def _send(self, method: str, path: str, params: Params, body: bytes, seconds: float) -> Response:
-        query = urlencode({**dict(self._settings.params), **params}, doseq=True, errors="surrogateescape")
-        network = self.network
-        client = self._idle.pop() if self._idle else self._new_client(network)
-        self._busy.add(client)
-        sending = Deferred.fromCoroutine(
-            client.request(f"{self._url}{path}{'?' if query else ''}{query}", method, body=body)
-        )
-        try:
-            response = await sending.addTimeout(seconds, network.clock)
-        except DeferredTimeout:
-            client.close()
-            raise Unreachable(f"{method} {path}: no response from {self._agent_address} within {seconds:g} s") from None
-        except (CannotDial, PeerMisbehaved) as error:
-            client.close()
-            raise Unreachable(f"{method} {path}: {error}") from None
-        except BaseException:
-            client.close()
-            raise
-        finally:
-            self._busy.discard(client)
-        if len(self._idle) < self._idle_max:
-            self._idle.append(client)
-        else:
-            client.close()
-        return response
-
-    async def blocking(self, path: str, params: Params, index: int, allowed: tuple[int, ...] = ()) -> Response:
+    async def blocking(self, path: str, params: Params, index: int, allowed: Container[int] = ()) -> Response:
         """
-        Send a blocking query: wait until the index is higher than C{index}, or for L{WAIT_SECONDS}. See L{request}.
+        Send a blocking query: wait until the index is higher than C{index}, or for some time. See L{request}.
+
+        If there are more than C{watches_max}, they take turns, and each one waits only for L{TURN_SECONDS}.
 
         @param index: 0 for a response at once.
         """
+        pool = self._pool
         if not index:
-            return await self.request("GET", path, params, allowed=allowed)
-        waiting = {**params, "index": str(index), "wait": f"{WAIT_SECONDS:g}s"}
-        timeout = WAIT_SECONDS * (1 + _WAIT_SPREAD) + self.timeout
-        return await self.request("GET", path, waiting, allowed=allowed, timeout=timeout)
+            async with pool.ordinary:
+                return await self._send("GET", path, params, b"", allowed, self.timeout, probed=True)
+        while True:
+            if pool.watches.is_full:
+                pool.take_turns_until = self.seconds() + WAIT_SECONDS
+                if pool.long_waits:
+                    pool.long_waits.pop(0).fail(_TurnIsOver())
+            async with pool.watches:
+                with suppress(_TurnIsOver), Scope(self.runtime) as scope:
+                    wait = TURN_SECONDS if self.seconds() < pool.take_turns_until else WAIT_SECONDS
+                    if wait > TURN_SECONDS:
+                        pool.long_waits.append(scope)
+                    waiting = {**params, "index": str(index), "wait": f"{wait:g}s"}
+                    seconds = wait * (1 + _WAIT_SPREAD) + self.timeout
+                    try:
+                        return await self._send("GET", path, waiting, b"", allowed, seconds, probed=True)
+                    finally:
+                        if scope in pool.long_waits:
+                            pool.long_waits.remove(scope)
 
-    @property
-    def _agent_address(self) -> str:
-        return f"unix {self._settings.address}" if self._settings.unix else self._settings.address
-
-    def _new_client(self, network: INetwork) -> HTTPClient:
-        return HTTPClient(
-            network,
-            self._tls,
-            self._environment,
-            same_host,
-            timeout=self.timeout,
-            body_size_max=sys.maxsize,
-            defaults=self._headers,
-            unix=self._settings.address if self._settings.unix else "",
-        )
+    async def _send(
+        self,
+        method: str,
+        path: str,
+        params: Params,
+        body: bytes,
+        allowed: Container[int],
+        seconds: float,
+        *,
+        repeatable: bool = False,
+        probed: bool = False,
+    ) -> Response:
+        pool = self._pool
+        query = urlencode({**self._params, **params}, doseq=True, errors="surrogateescape")
+        target = f"{path}{'&' if '?' in path else '?'}{query}" if query else path
+        count = len(pool.agents)
+        order = [0] if path.startswith("/v1/agent/") else [(pool.current + step) % count for step in range(count)]
+        failures: list[str] = []
+        while True:
+            number = order.pop(0)
+            try:
+                with pool.agents[number].probed() if probed else nullcontext():
+                    response = await pool.agents[number].request(method, target, body, seconds)
+                if 200 <= response.status <= 299 or response.status in allowed:
+                    return response
+                status = f"{response.status} {response.reason}".strip()
+                raise Refused(response.status, f"{method} {path}: {status}: {response.text.strip()}")
+            except (Unreachable, Refused) as error:
+                if isinstance(error, Refused) and not error.is_temporary:
+                    raise
+                if pool.current == number:
+                    pool.current = (number + 1) % count
+                failures.append(str(error))
+                may_be_applied = error.was_sent if isinstance(error, Unreachable) else error.status != 429
+                if not order or (may_be_applied and not repeatable and method not in ("GET", "HEAD")):
+                    error.args = ("; ".join(failures),)
+                    raise
 
 
 def index_of(response: Response) -> int:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from inspect import iscoroutinefunction
+from typing import Any, TypeVar, overload
 
-from txconsul.client.async_results import starts
+from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection
-from txconsul.client.errors import ClientError, LockLost, is_temporary
+from txconsul.client.errors import ClientError, LockLost
 from txconsul.client.kv import entries_of, entry_of
 from txconsul.client.locks import RETRY_SECONDS, Lock
+from txconsul.client.operations import Asynchronous, Blocking, Mode, Part, operation
+from txconsul.client.runtime.call import run_blocking
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
 from txconsul.watches.plan import Plan
@@ -19,11 +22,11 @@ T = TypeVar("T")
 _log = logging.getLogger(__name__)
 
 
-class Election:
-    """One candidate. See L{Client.election<txconsul.client.client.Client.election>}."""
+class Election(Part[Mode]):
+    """One candidate. See L{Client.election<txconsul.client.client.BaseClient.election>}."""
 
-    def __init__(self, connection: Connection, lock: Lock) -> None:
-        self._connection = connection
+    def __init__(self, connection: Connection, lock: Lock[Mode]) -> None:
+        super().__init__(connection)
         self._lock = lock
 
     @property
@@ -31,35 +34,48 @@ class Election:
         """Whether this candidate is certainly the leader now."""
         return self._lock.is_held
 
-    async def run(self, lead: Callable[[Lock], Awaitable[T]]) -> T:
+    @overload
+    def run(self: Election[Blocking], lead: Callable[[Lock[Blocking]], T]) -> T: ...
+    @overload
+    def run(self: Election[Asynchronous], lead: Callable[[Lock], Awaitable[T]]) -> Coroutine[Any, Any, T]: ...
+    @checked
+    def run(self, lead: Callable[[Any], Any]) -> object:
         """
         Compete for the leadership until C{lead} has returned.
 
         @param lead: called with the lock whenever this candidate becomes the leader. It is cancelled when another one
-            may become the leader.
+            may become the leader. In the blocking client it cannot be cancelled, and calls C{lock.check()}.
         @return: what C{lead} returned.
         """
+        if not self._connection.is_blocking:
+            return self._run(lead)
+        if iscoroutinefunction(lead):
+            raise TypeError("Election.run(): argument 'lead' must be a plain function with a BlockingClient")
+        return run_blocking(self._run(lead))
+
+    async def _run(self, lead: Callable[[Any], Any]) -> object:
+        """This runs in the user's thread or loop, as C{lead} does."""
         failure = ""
         while True:
             has_led = False
             try:
+                if self._connection.is_blocking:
+                    with self._lock as lock:
+                        has_led = True
+                        return lead(lock)
                 async with self._lock as lock:
                     has_led = True
                     return await lead(lock)
             except ClientError as error:
                 lost_own_lock = isinstance(error, LockLost) and error.key == self._lock.key
-                if not lost_own_lock and (has_led or not is_temporary(error)):
+                if not lost_own_lock and (has_led or not error.is_temporary):
                     raise
                 if failure != str(error):  # log a repeated error once
                     failure = str(error)
                     _log.warning("election of %s: not the leader: %s", self._lock.key, error)
-            await self._pause()
+            await self._call(self._connection.until_closed(self._connection.sleep(RETRY_SECONDS)))
 
-    @starts
-    async def _pause(self) -> None:
-        await self._connection.sleep(RETRY_SECONDS)
-
-    @starts
+    @operation
     async def leader(self) -> str | None:
         """@return: the value of the leader; None while there is none."""
         response = await self._connection.request("GET", key_path(self._lock.key), allowed=(404,))

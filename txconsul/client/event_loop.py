@@ -2,7 +2,7 @@
 The network for a program's event loop: Twisted's reactor if it runs, else a reactor on the running asyncio loop.
 
 The second one is used by programs that call C{asyncio.run}. It is not installed as Twisted's global reactor, and needs
-neither a thread nor a shutdown.
+neither a thread nor a shutdown. Only C{Client.network} and C{ServiceEndpoint} need this; requests do not.
 """
 
 from __future__ import annotations
@@ -19,19 +19,9 @@ from twisted.internet.interfaces import IAddress, IHostnameResolver, IHostResolu
 from twisted.python.threadable import isInIOThread
 from zope.interface import implementer
 
-from txconsul.client.async_results import running_loop
+from txconsul.client.runtime.async_results import running_loop
 from txconsul.interfaces import INetwork
 from txconsul.net.reactor import ReactorNetwork
-
-
-def now() -> float:
-    """
-    Seconds that always advance, also while the machine sleeps, if the system can say so.
-
-    Twisted's reactors use the wall clock, which can be set back: a lock must not seem valid for longer then.
-    """
-    clock = getattr(time, "CLOCK_BOOTTIME", None)
-    return time.monotonic() if clock is None else time.clock_gettime(clock)
 
 
 def current_network() -> INetwork:

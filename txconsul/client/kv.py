@@ -10,13 +10,14 @@ from typing import Any, TypeVar, overload
 import msgspec
 from msgspec import Struct
 
-from txconsul.client.async_results import starts
+from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection, is_filtered
 from txconsul.client.errors import ClientError, InvalidValue
+from txconsul.client.operations import Mode, Part, operation
 from txconsul.client.typed_values import field_names, from_string, from_strings
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
-from txconsul.net.http.http1 import Response
+from txconsul.net.http.response import Response
 from txconsul.watches.plan import Plan
 
 T = TypeVar("T")
@@ -45,24 +46,21 @@ class Entry(Struct, frozen=True):
         return self.value.decode("utf-8", "replace")
 
 
-class KV:
+class KV(Part[Mode]):
     """Reads and writes keys. A slash at the beginning of a key is left out, as in C{consul kv}."""
 
-    def __init__(self, connection: Connection) -> None:
-        self._connection = connection
-
-    @starts
+    @operation
     async def get(self, key: str) -> Entry | None:
         """@return: the key; None if it does not exist."""
         entries = await self._read(key, {})
         return entries[0] if entries else None
 
-    @starts
+    @operation
     async def get_all(self, prefix: str) -> list[Entry]:
         """@return: all keys that start with C{prefix}, in their order."""
         return await self._read(prefix, {"recurse": ""})
 
-    @starts
+    @operation
     async def put(self, key: str, value: str | bytes, *, flags: int = 0, cas: int | None = None) -> bool:
         """
         Write a key.
@@ -73,7 +71,7 @@ class KV:
         params = {**({"flags": str(flags)} if flags else {}), **_cas_params(cas)}
         return await self._write("PUT", key, params, value.encode() if isinstance(value, str) else value)
 
-    @starts
+    @operation
     async def delete(self, key: str, *, cas: int | None = None) -> bool:
         """
         Delete a key.
@@ -83,11 +81,12 @@ class KV:
         """
         return await self._write("DELETE", key, _cas_params(cas))
 
-    @starts
+    @operation
     async def delete_all(self, prefix: str) -> None:
         """Delete all keys that start with C{prefix}."""
         await self._write("DELETE", prefix, {"recurse": ""})
 
+    @checked
     def watch(self, key: str) -> Watch[Entry | None]:
         """@return: the key, and each new version of it; None while it does not exist."""
         plan = Plan("key", _path(key), {}, lambda entry: entry, absent=True, single=True)
@@ -97,6 +96,7 @@ class KV:
     def watch_config(self, name: str) -> Watch[dict[str, str]]: ...
     @overload
     def watch_config(self, name: str, kind: type[T]) -> Watch[T]: ...
+    @checked
     def watch_config(self, name: str, kind: object = dict[str, str]) -> Watch[Any]:
         """
         Watch the configuration of a program.

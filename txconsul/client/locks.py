@@ -9,21 +9,18 @@ for fencing tokens.
 
 from __future__ import annotations
 
-import asyncio
 import json
 import logging
 from base64 import b64encode
-from types import TracebackType
+from contextlib import suppress
 
-from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.defer import TimeoutError as DeferredTimeout
-from twisted.python.failure import Failure
-
-from txconsul.client.async_results import Body, current_body, starts
+from txconsul.client.blocks import Block
 from txconsul.client.connection import Connection, index_of
-from txconsul.client.errors import ClientError, LockLost, NotAcquired, Refused, is_temporary
+from txconsul.client.errors import ClientError, LockLost, NotAcquired, Refused
 from txconsul.client.kv import Entry, entries_of
-from txconsul.client.sessions import RenewedSession, destroy
+from txconsul.client.operations import Mode, operation
+from txconsul.client.runtime.tasks import Future, Task
+from txconsul.client.sessions import RenewedSession
 from txconsul.codec.apipath import key_path
 from txconsul.codec.lock_flags import MUTEX_FLAGS
 
@@ -31,20 +28,20 @@ from txconsul.codec.lock_flags import MUTEX_FLAGS
 RETRY_SECONDS = 1.0
 #: The longest lock delay that Consul accepts, in seconds.
 LOCK_DELAY_MAX = 60.0
-_CONFLICT = 409
+_FORBIDDEN, _CONFLICT = 403, 409
 
 _log = logging.getLogger(__name__)
 
 
-def _ignore_cancelled(reason: Failure) -> None:
-    reason.trap(CancelledError)
-
-
-class Lock:
+class Lock(Block[Mode]):
     """
-    A lock that one client holds at a time, for C{async with}. See L{Client.lock<txconsul.client.client.Client.lock>}.
+    A lock that one client holds at a time, for C{async with}. See C{Client.lock}.
 
-    If the lock is lost, the body of C{async with} is cancelled, and L{LockLost} is raised at its end.
+    If the lock is lost, the body of C{async with} is cancelled, and L{LockLost} is raised at its end. The body of
+    the blocking client's C{with} cannot be cancelled: it calls L{check} or L{wait_lost} between its steps.
+
+    Entering raises L{NotAcquired} if the time is over, and another L{ClientError} if there is no agent, the token has
+    no permission, the key is not a lock, or another task has entered this object.
 
     @ivar key: that is held.
     @ivar fencing_token: the Raft index of the acquisition. A later holder has a higher one. A resource that remembers
@@ -64,7 +61,7 @@ class Lock:
     ) -> None:
         self.key = key.removeprefix("/")
         self.fencing_token = 0
-        self._connection = connection
+        super().__init__(connection, f"lock {self.key!r}")
         self._value = value
         self._ttl = ttl
         self._lock_delay = min(ttl, LOCK_DELAY_MAX) if lock_delay is None else lock_delay
@@ -74,84 +71,62 @@ class Lock:
         self._wait = wait
         self._obstacle = "no response from the agent"
         self._session: RenewedSession | None = None
-        self._watching: Deferred[None] | None = None
-        self._body: Body | None = None
-        self._is_cancelled = False
-        self._is_entered = False
+        self._watching: Task[None] | None = None
+        self._ended: Future[None] | None = None
 
     @property
     def is_held(self) -> bool:
         """Whether the lock is certainly held now, by this program's own clock."""
-        return self.fencing_token > 0 and self._session is not None and self._session.seconds_left > 0
+        session = self._session
+        return self._is_in_use and self.fencing_token > 0 and session is not None and session.seconds_left > 0
 
-    # ---- async with ----
+    def check(self) -> None:
+        """@raise LockLost: the lock is not held now."""
+        if (lost := self._loss()) is not None:
+            raise lost
 
-    async def __aenter__(self) -> Lock:
+    @operation
+    async def wait_lost(self, timeout: float | None = None) -> bool:
         """
-        Wait for the lock.
+        Wait until the lock is not held any more, but at most for some seconds. Use it instead of C{time.sleep}.
 
-        @raise NotAcquired: the time is over.
-        @raise ClientError: there is no agent, the token has no permission, the key is not a lock, or another task has
-            entered this object.
+        @return: whether it is lost or released.
         """
-        if self._is_entered:
-            raise ClientError(f"lock {self.key!r} is in use already")
-        self._is_entered, self._is_cancelled = True, False
-        try:
-            body = await current_body()
-            await self._acquire()
-            if not self.is_held:
-                raise self._lost_error()
-        except BaseException as error:  # a task can also be cancelled just after the acquisition
-            releasing = self._release()
-            if not isinstance(error, GeneratorExit):
-                await releasing
-            raise
-        self._body = body
-        return self
+        if self.is_held and self._ended is not None:
+            with suppress(TimeoutError), self._connection.runtime.timeout(timeout):
+                await self._ended
+        return not self.is_held
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        """
-        Release the lock.
+    def _loss(self) -> LockLost | None:
+        session = self._session
+        if self.is_held:
+            return None
+        if session is None or not self._is_in_use:
+            return LockLost(self.key, "this process does not hold it")
+        return LockLost(self.key, session.loss or "its session has expired")
 
-        @raise LockLost: it was lost.
-        """
-        body, self._body = self._body, None
-        by_others = self._is_cancelled and body is not None and body.finish()
-        lost = None if self.is_held else self._lost_error()
-        releasing = self._release()
-        if isinstance(error, GeneratorExit):
-            return  # the program has ended, and nothing can be awaited
-        if lost is None:
-            await releasing
-        elif error is None or (
-            self._is_cancelled and not by_others and isinstance(error, Exception | asyncio.CancelledError)
-        ):
-            raise lost from error
-
-    def _lost_error(self) -> LockLost:
-        cause = self._session.loss if self._session is not None else ""
-        return LockLost(self.key, cause or "its session has expired")
-
-    def _cancel_body(self, cause: str) -> None:
-        if self._body is not None:
+    def _on_loss(self, cause: str) -> None:
+        if self._ended is not None:
             _log.warning("lock %s is lost: %s", self.key, cause)
-            self._is_cancelled = True
-            self._body.cancel()
+            self._ended.set_result(None)
+            self._cancel_body()
 
     # ---- acquire ----
 
-    @starts
-    async def _acquire(self) -> None:
-        acquiring = Deferred.fromCoroutine(self._compete())
-        if self._wait:
-            acquiring.addTimeout(self._wait, self._connection.network.clock)
+    async def _open(self) -> None:
+        runtime = self._connection.runtime
+        self._session = self._watching = self._ended = None  # after a fork, they are the parent's
+        self.fencing_token = 0
         try:
-            await acquiring
-        except DeferredTimeout:
+            with runtime.timeout(self._wait or None):
+                session = await self._compete()
+        except TimeoutError:
             raise self._timeout_error() from None
+
+        async def watch() -> None:
+            session.lose(await self._watch(session))
+
+        self._ended, self._watching = Future(runtime), runtime.spawn(watch())
 
     def _timeout_error(self) -> NotAcquired:
         return NotAcquired(f"lock {self.key!r} was not acquired within {self._wait:g} s: {self._obstacle}")
@@ -166,26 +141,25 @@ class Lock:
         if self._wait == 0:
             raise self._timeout_error()
 
-    async def _compete(self) -> None:
+    async def _compete(self) -> RenewedSession:
         """Acquire the lock. Losing the session before that only means to start again."""
         is_first = True
         while True:
-            self._session = session = RenewedSession(self._connection, self._ttl, self._cancel_body)
+            self._session = session = RenewedSession(self._connection, self._ttl, self._on_loss)
             try:
                 await session.open(
                     lock_delay=self._lock_delay, name=f"lock {self.key}", ends_with_node=self._ends_with_node
                 )
             except ClientError as error:
-                if (is_first and not self._wait) or not is_temporary(error):
+                if (is_first and not self._wait) or not error.is_temporary:
                     raise
                 await self._pause(error)
                 continue
             is_first = False
             self.fencing_token = await self._acquire_when_free(session)
             if self.fencing_token:
-                break
-        watching = Deferred.fromCoroutine(self._watch(session))
-        self._watching = watching.addCallbacks(session.lose, _ignore_cancelled)
+                return session
+            self._connection.clean_up(session.end(self._release))
 
     async def _acquire_when_free(self, session: RenewedSession) -> int:
         """
@@ -205,7 +179,7 @@ class Lock:
                 index = 0
                 token = await self._try_acquire(session)
             except ClientError as error:
-                if not is_temporary(error):
+                if not error.is_temporary:
                     raise
                 index = 0
                 await self._pause(error)
@@ -216,10 +190,12 @@ class Lock:
 
     async def _try_acquire(self, session: RenewedSession) -> int:
         """Try once to acquire the lock. Return the fencing token; 0 if the lock is not free."""
-        operation = {"Verb": "lock", "Key": self.key, "Session": session.id, "Flags": MUTEX_FLAGS}
-        operation["Value"] = b64encode(self._value).decode()
-        body = json.dumps([{"KV": operation}]).encode()
-        response = await self._connection.request("PUT", "/v1/txn", body=body, allowed=(_CONFLICT,))
+        acquire = {"Verb": "lock", "Key": self.key, "Session": session.id, "Flags": MUTEX_FLAGS}
+        acquire["Value"] = b64encode(self._value).decode()
+        body = json.dumps([{"KV": acquire}]).encode()
+        response = await session.write(
+            self._connection.request("PUT", "/v1/txn", body=body, allowed=(_CONFLICT,), repeatable=True)
+        )
         result = response.json()
         if response.status != _CONFLICT:
             return int(result["Results"][0]["KV"]["ModifyIndex"])
@@ -272,26 +248,23 @@ class Lock:
         new_index, entries = index_of(response), entries_of(response.status, response.body)
         return entries[0] if entries else None, new_index if new_index >= index else 0
 
-    @starts
-    async def _release(self) -> None:
-        """Release the lock if it is held, and end the session. If that fails, the session ends after its TTL."""
-        self._is_entered = False
-        session, self._session = self._session, None
-        watching, self._watching = self._watching, None
+    # ---- release ----
+
+    async def _close(self) -> None:
+        session, watching, ended = self._session, self._watching, self._ended
+        self._session = self._watching = self._ended = None
+        self.fencing_token = 0
         if watching is not None:
             watching.cancel()
-        if session is None:
-            return
-        seconds_left, is_held = session.seconds_left, self.fencing_token > 0
-        self.fencing_token = 0
-        session.close()
-        if not session.id:
-            return
-        try:
-            if seconds_left and is_held:
-                # Without this, ending the session would start a lock delay.
-                params = {"release": session.id, "flags": str(MUTEX_FLAGS)}
-                await self._connection.request("PUT", key_path(self.key), params, self._value, timeout=seconds_left)
-            await destroy(self._connection, session.id)
-        except ClientError as error:
-            _log.warning("lock %s: session %s was not ended: %s", self.key, session.id, error)
+        if ended is not None:
+            ended.set_result(None)
+        if session is not None:
+            await session.end(self._release)
+
+    async def _release(self, session: RenewedSession) -> None:
+        """Release the lock. This changes nothing if the session does not hold it."""
+        params = {"release": session.id, "flags": str(MUTEX_FLAGS)}
+        seconds = min(self._ttl, self._connection.timeout)
+        await self._connection.request(
+            "PUT", key_path(self.key), params, self._value, allowed=(_FORBIDDEN,), timeout=seconds, repeatable=True
+        )

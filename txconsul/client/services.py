@@ -9,13 +9,14 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from txconsul.client.async_results import starts
-from txconsul.client.connection import Connection, is_filtered
+from txconsul.client.arguments import checked
+from txconsul.client.connection import is_filtered
 from txconsul.client.errors import ClientError, Refused
+from txconsul.client.operations import Mode, Part, operation
 from txconsul.client.registration import DRAIN, Registration
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import api_path
-from txconsul.net.http.http1 import Response
+from txconsul.net.http.response import Response
 from txconsul.watches.plan import Plan
 
 
@@ -37,13 +38,10 @@ class Instance(Struct, frozen=True):
     meta: dict[str, str] = {}
 
 
-class Services:
-    """Registers services at the agent, and finds healthy instances in the cluster."""
+class Services(Part[Mode]):
+    """Registers services at the first agent, and finds healthy instances in the cluster."""
 
-    def __init__(self, connection: Connection) -> None:
-        self._connection = connection
-
-    @starts
+    @operation
     async def register(
         self,
         name: str,
@@ -67,6 +65,7 @@ class Services:
             service["Check"] = dict(check)
         await self._connection.request("PUT", "/v1/agent/service/register", body=json.dumps(service).encode())
 
+    @checked
     def registered(
         self,
         name: str,
@@ -77,7 +76,7 @@ class Services:
         tags: Sequence[str] = (),
         meta: Mapping[str, str] | None = None,
         drain: float = DRAIN,
-    ) -> Registration:
+    ) -> Registration[Mode]:
         """
         An instance that is registered inside C{async with}, with a check that passes as long as this program runs.
 
@@ -89,12 +88,12 @@ class Services:
         definition = _service_definition(name, port, id or (f"{name}-{port}" if port else name), address, tags, meta)
         return Registration(self._connection, definition, drain)
 
-    @starts
+    @operation
     async def deregister(self, id: str) -> None:
         """Remove an instance from the agent. It is no error if there is none."""
         await self._connection.request("PUT", api_path("/v1/agent/service/deregister", id), allowed=(404,))
 
-    @starts
+    @operation
     async def healthy(self, name: str, *, tag: str = "", datacenter: str = "", near: str = "") -> list[Instance]:
         """
         Find instances without a critical check.
@@ -109,6 +108,7 @@ class Services:
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise ClientError(f"the agent's response is not a list of instances: {error!r}") from None
 
+    @checked
     def watch(self, name: str, *, tag: str = "", datacenter: str = "") -> Watch[list[Instance]]:
         """@return: the healthy instances, and then whenever one appears, changes or fails; see L{healthy}."""
         path, params = _health_query(name, tag, datacenter, "")

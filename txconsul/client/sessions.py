@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, TypeVar
 
-from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IDelayedCall
-
-from txconsul.client.async_results import starts
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
+from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.runtime.tasks import Cancelled, Function, Task
 from txconsul.codec.apipath import api_path
 
 #: What a session does with its keys at its end.
@@ -21,33 +20,44 @@ _GONE = 404
 #: Why a session expires if no request has failed.
 _PAUSED = "this process was paused"
 
+T = TypeVar("T")
 _log = logging.getLogger(__name__)
 
 
-class Sessions:
+class Sessions(Part[Mode]):
     """Creates, renews and destroys sessions. L{Client.lock} does this by itself."""
 
-    def __init__(self, connection: Connection) -> None:
-        self._connection = connection
-
-    @starts
+    @operation
     async def create(self, *, ttl: float, lock_delay: float = 15.0, behavior: str = RELEASE, name: str = "") -> str:
         """
-        Create a session.
+        Create a session. It also ends when the agent's node fails, unless the client has several agents.
 
         @param ttl: seconds after which it may end if it is not renewed; Consul allows 10 to 86400.
         @param lock_delay: seconds for which no client can acquire its keys after it was lost.
         @param behavior: L{RELEASE} or L{DELETE} its keys at its end.
         @return: its ID.
         """
-        return await create(self._connection, ttl=ttl, lock_delay=lock_delay, behavior=behavior, name=name)
+        connection = self._connection
+        creating = connection.runtime.spawn(
+            create(connection, ttl=ttl, lock_delay=lock_delay, behavior=behavior, name=name)
+        )
 
-    @starts
+        async def undo() -> None:
+            await destroy(connection, await creating)
+
+        self._if_abandoned(lambda: connection.clean_up(undo()))
+        try:
+            return await creating
+        except Cancelled:
+            connection.clean_up(undo())
+            raise
+
+    @operation
     async def renew(self, id: str) -> bool:
         """@return: whether the session still exists."""
         return await renew(self._connection, id)
 
-    @starts
+    @operation
     async def destroy(self, id: str) -> None:
         """End a session. It is no error if there is none."""
         await destroy(self._connection, id)
@@ -67,9 +77,10 @@ async def create(
         "LockDelay": _format_duration(lock_delay),
         "Behavior": behavior,
     }
-    if not ends_with_node:
+    if not ends_with_node or connection.has_failover:
         session["NodeChecks"] = []
-    response = await connection.request("PUT", "/v1/session/create", body=json.dumps(session).encode())
+    # A session that nobody knows of holds nothing, and ends after its TTL.
+    response = await connection.request("PUT", "/v1/session/create", body=json.dumps(session).encode(), repeatable=True)
     try:
         return str(response.json()["ID"])
     except (ValueError, TypeError, KeyError) as error:
@@ -78,11 +89,11 @@ async def create(
 
 async def renew(connection: Connection, id: str, timeout: float | None = None) -> bool:
     path = api_path("/v1/session/renew", id)
-    return (await connection.request("PUT", path, allowed=(_GONE,), timeout=timeout)).status != _GONE
+    return (await connection.request("PUT", path, allowed=(_GONE,), timeout=timeout, repeatable=True)).status != _GONE
 
 
 async def destroy(connection: Connection, id: str) -> None:
-    await connection.request("PUT", api_path("/v1/session/destroy", id))
+    await connection.request("PUT", api_path("/v1/session/destroy", id), repeatable=True)
 
 
 def _format_duration(seconds: float) -> str:
@@ -109,43 +120,71 @@ class RenewedSession:
         self._on_loss = on_loss
         self._valid_until = 0.0
         self._error = _PAUSED
-        self._expiry: IDelayedCall | None = None
-        self._renewing: Deferred[str] | None = None
+        self._cancel_expiry: Function | None = None
+        self._renewing: Task[None] | None = None
+        self._writing: Task[Any] | None = None
+        self._has_written = False
 
     @property
     def seconds_left(self) -> float:
         """How long the session is certainly valid without a renewal; 0 if it is lost or closed."""
-        return 0.0 if self._expiry is None else max(0.0, self._valid_until - self._connection.seconds())
+        return 0.0 if self._cancel_expiry is None else max(0.0, self._valid_until - self._connection.seconds())
 
-    async def open(self, *, lock_delay: float, name: str, ends_with_node: bool = True) -> None:
+    async def open(self, *, lock_delay: float, name: str, ends_with_node: bool = True, behavior: str = RELEASE) -> None:
         """Create the session. See L{create}."""
-        sent_at = self._connection.seconds()
-        self.id = await create(
-            self._connection,
-            ttl=self._ttl,
-            lock_delay=lock_delay,
-            behavior=RELEASE,
-            name=name,
-            ends_with_node=ends_with_node,
-        )
-        self._valid_until = sent_at + self._ttl
-        remaining = max(0.0, self._valid_until - self._connection.seconds())
-        self._expiry = self._connection.network.clock.callLater(remaining, self._expire)
-        self._renewing = Deferred.fromCoroutine(self._renew())
-        self._renewing.addCallbacks(self.lose, lambda reason: reason.trap(CancelledError))
+
+        async def create_and_keep_id() -> None:
+            self.id = await create(
+                self._connection,
+                ttl=self._ttl,
+                lock_delay=lock_delay,
+                behavior=behavior,
+                name=name,
+                ends_with_node=ends_with_node,
+            )
+
+        runtime = self._connection.runtime
+        self._valid_until = runtime.seconds() + self._ttl
+        self._writing = runtime.spawn(create_and_keep_id())
+        await self._writing
+        self._cancel_expiry = runtime.call_later(max(0.0, self._valid_until - runtime.seconds()), self._expire)
+        self._renewing = runtime.spawn(self._renew())
+
+    async def write(self, request: Coroutine[Any, Any, T]) -> T:
+        """Await a request that may acquire something. It goes on if this is cancelled, and L{end} waits for it."""
+        self._has_written = True
+        self._writing = writing = self._connection.runtime.spawn(request)
+        return await writing
+
+    async def end(self, release: Callable[[RenewedSession], Awaitable[None]]) -> None:
+        """
+        End the session. If that fails, it ends after its TTL.
+
+        @param release: called before, if there was a L{write}. Without it, the end would start a lock delay.
+        """
+        self.close()
+        if self._writing is not None:
+            await self._writing.wait()
+        try:
+            if self._has_written:
+                await release(self)
+            if self.id:
+                await destroy(self._connection, self.id)
+        except ClientError as error:
+            _log.warning("session %s was not ended: %s", self.id, error)
 
     def close(self) -> None:
         """Stop renewing the session."""
-        expiry, self._expiry = self._expiry, None
+        cancel_expiry, self._cancel_expiry = self._cancel_expiry, None
         renewing, self._renewing = self._renewing, None
-        if expiry is not None and expiry.active():
-            expiry.cancel()
+        if cancel_expiry is not None:
+            cancel_expiry()
         if renewing is not None:
             renewing.cancel()
 
     def lose(self, cause: str) -> None:
         """Mark the session as lost, stop renewing it, and report the cause."""
-        if self._expiry is not None:
+        if self._cancel_expiry is not None:
             self.loss = cause
             self.close()
             self._on_loss(cause)
@@ -153,7 +192,7 @@ class RenewedSession:
     def _expire(self) -> None:
         remaining = self._valid_until - self._connection.seconds()
         if remaining > 0:
-            self._expiry = self._connection.network.clock.callLater(remaining, self._expire)
+            self._cancel_expiry = self._connection.runtime.call_later(remaining, self._expire)
         else:
             self.lose(self._expiry_message)
 
@@ -161,19 +200,17 @@ class RenewedSession:
     def _expiry_message(self) -> str:
         return f"session {self.id} was not renewed for {self._ttl:g} s: {self._error}"
 
-    async def _renew(self) -> str:
-        """
-        Renew the session each third of its TTL, and after a failure sooner.
-
-        @return: why it is lost.
-        """
+    async def _renew(self) -> None:
+        """Renew the session each third of its TTL, and after a failure sooner, until it is lost."""
         third = self._ttl / 3
         pause = third
         while True:
             await self._connection.sleep(pause)
             sent_at = self._connection.seconds()
             try:
-                exists = await renew(self._connection, self.id, timeout=third)
+                exists = await renew(
+                    self._connection, self.id, timeout=third / 2 if self._connection.has_failover else third
+                )
             except ClientError as error:
                 if self._error != str(error):
                     self._error = str(error)
@@ -181,7 +218,7 @@ class RenewedSession:
                 pause = third / 5
                 continue
             if not exists:
-                return f"session {self.id} has ended: it was destroyed, or its node or a check failed"
+                return self.lose(f"session {self.id} has ended: it was destroyed, or its node or a check failed")
             if not self.seconds_left:
-                return self._expiry_message
+                return self.lose(self._expiry_message)
             self._valid_until, self._error, pause = sent_at + self._ttl, _PAUSED, third

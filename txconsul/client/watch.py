@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
-from txconsul.client.async_results import Result, starts
 from txconsul.client.connection import Connection, index_of
-from txconsul.client.errors import ClientError, InvalidValue, is_temporary
-from txconsul.net.http.http1 import Response
+from txconsul.client.errors import ClientError, InvalidValue, Refused
+from txconsul.client.iterators import Values
+from txconsul.net.http.response import Response
 from txconsul.watches.change_detection import BadResponse, Change, Progress
 from txconsul.watches.plan import Plan
 
 #: Seconds after the first failure; each further one doubles them.
 RETRY_SECONDS = 0.5
-RETRY_SECONDS_MAX = 30.0
+RETRY_SECONDS_MAX = 3.0
 #: Seconds after a response without a change, as when other services of a busy cluster change.
 UNCHANGED_SECONDS = 0.1
 
@@ -27,9 +27,9 @@ T = TypeVar("T")
 _log = logging.getLogger(__name__)
 
 
-class Watch(Generic[T]):
+class Watch(Values[T]):
     """
-    An asynchronous iterator: C{async for value in watch}.
+    An iterator: C{async for value in watch}, or C{for} with the blocking client. It ends when the client is closed.
 
     It sends requests only while the next value is awaited, so a slow program gets the newest value, not all in between.
     Without an agent or a leader it waits and tries again. Other errors, such as a missing permission, are raised; the
@@ -47,31 +47,29 @@ class Watch(Generic[T]):
         @param convert: makes a value of the data that the plan's shape gives. It may raise L{InvalidValue}.
         @param verify: raises L{ClientError} for a response that lacks results because of a missing permission.
         """
+        super().__init__(connection)
         self._verify = verify
-        self._connection = connection
         self._plan = plan
         self._convert = convert
         self._progress = Progress(plan)
         self._pause = RETRY_SECONDS
+        self._failure = ""
         self._has_value = False
 
-    def __aiter__(self) -> Watch[T]:
-        return self
-
-    @starts
     async def _next(self) -> T:
         while True:
             try:
                 change = await self._poll()
             except (ClientError, BadResponse) as error:
                 self._progress.failed()
-                if isinstance(error, ClientError) and not is_temporary(error):
-                    raise
-                _log.warning("watch failed, next try in %s s: %s", self._pause, error)
+                self._raise_if_permanent(error)
+                if self._failure != str(error):  # log a repeated error once
+                    self._failure = str(error)
+                    _log.warning("watch of %s failed, and is tried again: %s", self._plan.path, error)
                 pause, self._pause = self._pause, min(2 * self._pause, RETRY_SECONDS_MAX)
                 await self._connection.sleep(pause)
                 continue
-            self._pause = RETRY_SECONDS
+            self._pause, self._failure = RETRY_SECONDS, ""
             if change is None:
                 await self._connection.sleep(UNCHANGED_SECONDS)
                 continue
@@ -85,9 +83,13 @@ class Watch(Generic[T]):
             self._has_value = True
             return value
 
-    def __anext__(self) -> Result[T]:
-        """Wait for the next value."""
-        return self._next()
+    def _raise_if_permanent(self, error: ClientError | BadResponse) -> None:
+        """Once a watch has worked, its settings are right: then a bad certificate or an unknown datacenter may pass."""
+        if isinstance(error, BadResponse):
+            if not self._has_value:
+                raise ClientError(f"GET {self._plan.path}: {error}") from None
+        elif not error.is_temporary and (not self._has_value or (isinstance(error, Refused) and error.status < 500)):
+            raise error
 
     async def _poll(self) -> Change | None:
         params = dict(self._progress.next_params())

@@ -1,28 +1,32 @@
-"""The proxy's requests and watches, sent to the local agent through L{txconsul.client}."""
+"""The proxy's requests and watches, sent to the local agent."""
 
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Callable, Mapping
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
+from twisted.internet.defer import Deferred
+from twisted.internet.defer import TimeoutError as DeferredTimeout
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.client.connection import Connection, Params, index_of
-from txconsul.client.errors import Unreachable
-from txconsul.errors import Unavailable
+from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.interfaces import INetwork
+from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.client import HTTPClient, same_host
 from txconsul.net.http.http1 import Response
+from txconsul.net.tls.certificates import identity
 from txconsul.watches.change_detection import BadResponse, Progress
-from txconsul.watches.plan import Plan, parse
+from txconsul.watches.plan import Params, Plan, parse
 
 #: The timeout for requests that are not blocking queries, in seconds.
 REQUEST_SECONDS = 10.0
 #: The timeout for blocking queries, in seconds. The agent ends them long before.
 WATCH_SECONDS = 3600.0
-_ANY_STATUS = range(1000)
 
 
 class AgentClient:
@@ -39,7 +43,10 @@ class AgentClient:
         settings = settings._replace(prefix=quote(settings.prefix, errors="surrogateescape"))
         if settings.scheme != "https":  # the files need not exist then
             settings = settings._replace(ca_file="", ca_path="", client_cert="", client_key="")
-        self._connection = Connection(settings, {}, REQUEST_SECONDS, 0, network)
+        self._settings = settings
+        own = identity(settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
+        server_name = settings.server_name or ("localhost" if settings.unix else "")
+        self._tls = TLSOptions(OutgoingTLS(own, server_name), verify=settings.verify)
 
     async def request(self, method: str, path: str, params: Params | None = None, body: object = None) -> Any:
         """
@@ -69,20 +76,41 @@ class AgentClient:
         while True:
             try:
                 response = await self._send("GET", plan.path, progress.next_params(), b"", WATCH_SECONDS)
-                change = progress.response_received(response.status, index_of(response), response.body)
+                index = response.headers.get("x-consul-index", "")
+                change = progress.response_received(
+                    response.status, int(index) if index.isdecimal() else 0, response.body
+                )
             except (Unavailable, BadResponse) as error:
                 seconds = progress.failed()
                 self._log.error(
                     "{type}: {error}; retrying in {seconds} s", type=plan.type, error=error, seconds=seconds
                 )
-                await self._connection.sleep(seconds)
+                await deferLater(self.network.clock, seconds)
             else:
                 if change is not None:
                     on_change(change.data)
 
     async def _send(self, method: str, path: str, params: Params, body: bytes, seconds: float) -> Response:
         """@raise Unavailable: there was no response."""
+        settings = self._settings
+        client = HTTPClient(
+            self.network,
+            self._tls,
+            {},
+            same_host,
+            timeout=REQUEST_SECONDS,
+            body_size_max=sys.maxsize,
+            defaults={"User-Agent": "txconsul", **settings.credentials},
+            unix=settings.address if settings.unix else "",
+        )
+        query = urlencode({**dict(settings.params), **params}, doseq=True, errors="surrogateescape")
+        url = f"{settings.scheme}://{settings.host}{settings.prefix}{path}?{query}"
+        sending = Deferred.fromCoroutine(client.request(url, method, body=body))
         try:
-            return await self._connection.request(method, path, params, body, allowed=_ANY_STATUS, timeout=seconds)
-        except Unreachable as error:
-            raise Unavailable(f"the agent does not respond: {error}") from None
+            return await sending.addTimeout(seconds, self.network.clock)
+        except (DeferredTimeout, CannotDial, PeerMisbehaved) as error:
+            late = f"no response from {settings.address} within {seconds:g} s"
+            cause = late if isinstance(error, DeferredTimeout) else error
+            raise Unavailable(f"the agent does not respond: {method} {path}: {cause}") from None
+        finally:
+            client.close()

@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
-from urllib.parse import SplitResult, urljoin, urlsplit
+from urllib.parse import SplitResult, unquote_to_bytes, urljoin, urlsplit
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IProtocol, IProtocolFactory
@@ -21,10 +21,11 @@ from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dial_errors import as_cancelled
-from txconsul.net.dialing import LOOPBACK, Connect, Target, TLSOptions, as_go_error, dial, factory_for
+from txconsul.net.dialing import LOOPBACK, CannotDial, Connect, Target, TLSOptions, as_go_error, dial, factory_for
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
-from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for, tunnel
+from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for
 from txconsul.net.tls.transport import TLSFactory
+from txconsul.net.tunnels import Proxy, ProxyError, open_tunnel
 
 #: As many as Go's client follows.
 REDIRECTS_MAX = 10
@@ -217,6 +218,25 @@ class HTTPClient:
                 lines.extend(f"{name}: {value}" for value in values or ())
         text = "\r\n".join(line.replace("\r", "").replace("\n", "") for line in lines)
         return text.encode("utf-8", "surrogateescape") + b"\r\n\r\n" + body
+
+
+def tunnel(network: INetwork, proxy: SplitResult) -> Connect:
+    """Return a function for L{txconsul.net.dialing.dial} that connects through an HTTP proxy, with C{CONNECT}."""
+    host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
+    user = None if proxy.username is None else unquote_to_bytes(proxy.username)
+    settings = Proxy("http", host, port, user, unquote_to_bytes(proxy.password or ""))
+
+    def connect(target: Target, factory: IProtocolFactory) -> Deferred[IProtocol]:
+        return open_tunnel(network, settings, target.host, target.port, factory).addErrback(_as_go_refusal)
+
+    return connect
+
+
+def _as_go_refusal(reason: Failure) -> Failure:
+    """Go's programs show only the reason phrase of a proxy's refusal."""
+    if isinstance(reason.value, ProxyError) and reason.value.phrase:
+        raise CannotDial(reason.value.phrase)
+    return reason
 
 
 def _parse_url(raw_url: str) -> SplitResult:

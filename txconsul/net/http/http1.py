@@ -6,50 +6,16 @@ Source: RFC 9110 and RFC 9112.
 
 from __future__ import annotations
 
-import json
 import sys
-from typing import Any
 
 import httptools
-import msgspec
 from twisted.internet.defer import Deferred
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
 from txconsul.errors import PeerMisbehaved
-
-#: A response whose headers are longer is refused.
-HEADER_BYTES_MAX = 64 * 1024
-
-
-class Response(msgspec.Struct, frozen=True):
-    """
-    The response to a request.
-
-    @ivar headers: by their names in lower case.
-    @ivar body: its last bytes, if it is longer than the request allowed.
-    @ivar body_size: the number of bytes that were received, kept or not.
-    """
-
-    status: int
-    reason: str
-    headers: dict[str, str]
-    body: bytes
-    body_size: int
-
-    def json(self) -> Any:
-        """The body, decoded."""
-        return json.loads(self.body)
-
-    @property
-    def text(self) -> str:
-        """The body as text; U+FFFD stands for what is not UTF-8."""
-        return self.body.decode("utf-8", "replace")
-
-    @property
-    def index(self) -> int:
-        """C{X-Consul-Index}, from which the next blocking query continues."""
-        return int(self.headers["x-consul-index"])
+from txconsul.net.http.response import HEADER_BYTES_MAX as HEADER_BYTES_MAX
+from txconsul.net.http.response import Response as Response
 
 
 class HTTPClientProtocol(Protocol):

@@ -1,7 +1,8 @@
 """
 The proxy of an HTTP request, from the variables C{HTTP_PROXY}, C{HTTPS_PROXY} and C{NO_PROXY}.
 
-Addresses of this host are never requested through a proxy.
+Addresses of this host are never requested through a proxy. The blocking client imports this module, so it must not
+import Twisted.
 
 Source: the documentation of Go's C{net/http.ProxyFromEnvironment}.
 """
@@ -11,16 +12,9 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from urllib.parse import SplitResult, unquote, unquote_to_bytes, urlsplit
+from urllib.parse import SplitResult, unquote, urlsplit
 
-from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IProtocol, IProtocolFactory
-from twisted.python.failure import Failure
-
-from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import CannotDial, Connect, Target
-from txconsul.net.tunnels import Proxy, ProxyError, open_tunnel
 
 PORTS = {"http": 80, "https": 443}
 #: Means every host in C{NO_PROXY}.
@@ -104,22 +98,3 @@ def authorization(url: SplitResult) -> str:
         return ""
     pair = f"{unquote(url.username)}:{unquote(url.password or '')}".encode()
     return f"Basic {b64encode(pair).decode()}"
-
-
-def tunnel(network: INetwork, proxy: SplitResult) -> Connect:
-    """Return a function for L{txconsul.net.dialing.dial} that connects through an HTTP proxy, with C{CONNECT}."""
-    host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
-    user = None if proxy.username is None else unquote_to_bytes(proxy.username)
-    settings = Proxy("http", host, port, user, unquote_to_bytes(proxy.password or ""))
-
-    def connect(target: Target, factory: IProtocolFactory) -> Deferred[IProtocol]:
-        return open_tunnel(network, settings, target.host, target.port, factory).addErrback(_as_go_refusal)
-
-    return connect
-
-
-def _as_go_refusal(reason: Failure) -> Failure:
-    """Go's programs show only the reason phrase of a proxy's refusal."""
-    if isinstance(reason.value, ProxyError) and reason.value.phrase:
-        raise CannotDial(reason.value.phrase)
-    return reason

@@ -1,21 +1,20 @@
-"""
-Results for Twisted's and asyncio's coroutines alike.
-
-Methods of the client are coroutines that Twisted runs. What they return is a L{Result}: a Deferred which an asyncio
-task can await too. So each method exists once.
-"""
+"""Results for Twisted's and asyncio's coroutines alike, and the cancellation of both kinds from outside."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Generator
-from functools import wraps
-from typing import Any, ParamSpec, Protocol, TypeVar
+import sys
+import threading
+from collections.abc import Coroutine, Generator
+from contextlib import suppress
+from typing import Any, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
 
+from txconsul.client.runtime.call import Call
+from txconsul.client.runtime.tasks import Function, Runtime
+
 T = TypeVar("T")
-P = ParamSpec("P")
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
@@ -30,16 +29,53 @@ def _current_task() -> asyncio.Task[object] | None:
     return None if running_loop() is None else asyncio.current_task()
 
 
-class Result(Deferred[T]):
+def call_in_loop(runtime: Runtime, loop: asyncio.AbstractEventLoop | None, function: Function) -> None:
+    """From the runtime, call a function in a user's event loop: that of asyncio, or with None, Twisted's reactor."""
+    if runtime.call_outside(function):
+        return
+    if loop is not None:
+        with suppress(RuntimeError):  # it has ended
+            loop.call_soon_threadsafe(function)
+    elif hasattr(reactor := sys.modules.get("twisted.internet.reactor"), "callFromThread"):
+        reactor.callFromThread(function)  # type: ignore[union-attr]
+
+
+class Result(Deferred[T], Coroutine[Any, Any, T]):
     """
     A Deferred that can be awaited in coroutines of Twisted and of asyncio.
 
-    It has the methods of a coroutine, since C{asyncio.create_task} accepts nothing else.
+    It fires in the event loop that has made the call, or in the one that awaits it. It has the methods of a coroutine,
+    since C{asyncio.run} and C{asyncio.create_task} accept nothing else.
     """
 
     _steps: Generator[object, object, T] | None = None
 
+    def __init__(self, call: Call[T]) -> None:
+        super().__init__(lambda _: call.abandon())
+        self._call = call
+        self._loop = running_loop()
+        self._firing = threading.RLock()
+        call.start(self._on_done)
+
+    def _on_done(self) -> None:
+        loop = self._loop
+        call_in_loop(self._call.runtime, loop, lambda: self._fire(loop))
+
+    def _fire(self, loop: asyncio.AbstractEventLoop | None) -> None:
+        with self._firing:
+            if loop is not self._loop or self.called or not self._call.is_done or self._call.is_abandoned:
+                return
+            try:
+                value = self._call.result()
+            except Exception:
+                self.errback()
+            else:
+                self.callback(value)
+
     def __await__(self) -> Generator[Any, Any, T]:
+        with self._firing:
+            self._loop = running_loop()
+            self._fire(self._loop)
         if _current_task() is not None:
             return self._await_in_task()
         return Deferred.__iter__(_chain(self))  # older releases of Twisted would run this object as a coroutine
@@ -54,41 +90,38 @@ class Result(Deferred[T]):
         return self.send(None)
 
     def throw(self, *error: Any) -> Any:
-        if self._steps is None:
+        if self._steps is None:  # a task was cancelled before its first step
             self._steps = self.__await__()
+            self._abandon()
         return self._steps.throw(*error)
 
     def close(self) -> None:
         if self._steps is not None:
             self._steps.close()
 
+    def _abandon(self) -> None:
+        self._call.abandon()
+        self.cancel()
+        self.addErrback(lambda _: None)
+
     def _await_in_task(self) -> Generator[object, object, T]:
         future = self.asFuture(asyncio.get_running_loop())
-        for awaited in future.__await__():
-            if (yield awaited) is awaited:
-                # A task has called a Twisted coroutine. Twisted returns at once what is not a Deferred.
-                return (yield from Deferred.fromFuture(future))
+        try:
+            for awaited in future.__await__():
+                if (yield awaited) is awaited:
+                    # A task has called a Twisted coroutine. Twisted returns at once what is not a Deferred.
+                    return (yield from Deferred.fromFuture(future))
+        except asyncio.CancelledError:  # also if the result has come, but the task has not seen it
+            self._abandon()
+            raise
         return future.result()
 
 
-def _chain(inner: Deferred[T], outer: Deferred[None] | None = None) -> Deferred[T]:
-    """
-    Let a Deferred have the result of another one. Cancelling it cancels the other one, and waits for what that does
-    then.
-    """
-    outer = Deferred() if outer is None else outer
+def _chain(inner: Deferred[T]) -> Deferred[T]:
+    """A plain Deferred with the result of another one. Cancelling it cancels the other one."""
+    outer: Deferred[None] = Deferred()
     outer.callback(None)
     return outer.addCallback(lambda _: inner)
-
-
-def starts(function: Callable[P, Coroutine[Deferred[object], object, T]]) -> Callable[P, Result[T]]:
-    """A decorator: each call of the coroutine function starts it at once, and returns a L{Result}."""
-
-    @wraps(function)
-    def start(*args: P.args, **kwargs: P.kwargs) -> Result[T]:
-        return _chain(Deferred.fromCoroutine(function(*args, **kwargs)), Result())  # type: ignore[return-value]
-
-    return start
 
 
 # ---- cancelling a running coroutine ----

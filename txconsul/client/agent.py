@@ -1,0 +1,228 @@
+"""
+HTTP/1.1 to one agent, over persistent connections.
+
+Source: RFC 9110 and RFC 9112.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+from urllib.parse import SplitResult, urljoin, urlsplit
+
+import httptools
+
+from txconsul.client.errors import Unreachable
+from txconsul.client.runtime.tasks import Runtime, Scope, Stream, StreamFailed, Task
+from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.proxy_settings import authorization
+from txconsul.net.http.response import HEADER_BYTES_MAX, Response
+
+#: While blocking queries wait, the agent is asked so often whether it is still there, and has as long to respond.
+PROBE_SECONDS = 5.0
+REDIRECTS_MAX = 10
+_REDIRECTS, _REDIRECTS_TO_GET = (301, 302, 303, 307, 308), (301, 302, 303)
+_METHOD = re.compile(r"[A-Za-z-]+")
+
+
+class Address(NamedTuple):
+    """
+    How to reach an agent.
+
+    @ivar proxy: the HTTP proxy in between.
+    @ivar connect: makes a connection, or raises L{StreamFailed}.
+    """
+
+    settings: Settings
+    proxy: SplitResult | None
+    connect: Callable[[], Awaitable[Stream]]
+
+
+class Agent:
+    """The connections to one agent."""
+
+    def __init__(self, runtime: Runtime, address: Address, idle_max: int, connect_seconds: float | None) -> None:
+        """@param connect_seconds: for making a connection; None for as long as the request may take."""
+        settings = address.settings
+        self._runtime = runtime
+        self._address = address
+        self._name = f"unix {settings.address}" if settings.unix else settings.address
+        self._idle_max = idle_max
+        self._connect_seconds = connect_seconds
+        self._idle: list[Stream] = []
+        self._probed: list[Scope] = []
+        self._probing: Task[None] | None = None
+        headers = {"Host": settings.host, "User-Agent": "txconsul", **settings.credentials}
+        self._origin = f"{settings.scheme}://{settings.host}"
+        self._is_proxied = address.proxy is not None and settings.scheme == "http"
+        if address.proxy is not None and self._is_proxied and address.proxy.username is not None:
+            headers["Proxy-Authorization"] = authorization(address.proxy)
+        self._headers = [f"{name}: {value}" for name, value in headers.items()]
+
+    def close_idle(self) -> None:
+        """Close the connections without a request."""
+        while self._idle:
+            self._idle.pop().close()
+
+    async def request(self, method: str, target: str, body: bytes, seconds: float) -> Response:
+        """
+        Send a request, and follow redirects within the agent.
+
+        @param target: path and query.
+        @raise Unreachable: there is no response.
+        """
+        if not _METHOD.fullmatch(method):
+            raise ValueError(f"invalid method {method!r}")
+        what, exchange = f"{method} {target.partition('?')[0]}", _Exchange()
+        target = self._address.settings.prefix + target
+        try:
+            with self._runtime.timeout(seconds):
+                for _ in range(REDIRECTS_MAX):
+                    response = await self._send(method, target, body, exchange, may_repeat=method in ("GET", "HEAD"))
+                    if response.status not in _REDIRECTS or "location" not in response.headers:
+                        break
+                    url = urlsplit(urljoin(self._origin + target, response.headers["location"]))
+                    if f"{url.scheme}://{url.netloc}" != self._origin:
+                        break
+                    target = url._replace(scheme="", netloc="", fragment="").geturl()
+                    if response.status in _REDIRECTS_TO_GET and method != "HEAD":
+                        method, body = "GET", b""
+                return response
+        except TimeoutError:
+            cause = f"no response from {self._name} within {seconds:g} s"
+            self.close_idle()
+        except StreamFailed as error:
+            cause = str(error)
+        raise Unreachable(f"{what}: {cause}", exchange.was_sent)
+
+    async def _send(self, method: str, target: str, body: bytes, exchange: _Exchange, may_repeat: bool) -> Response:
+        lines = [f"{method} {self._origin if self._is_proxied else ''}{target.replace(' ', '%20')} HTTP/1.1"]
+        lines += self._headers
+        if body or method in ("PUT", "POST", "PATCH"):
+            lines.append(f"Content-Length: {len(body)}")
+        head = "\r\n".join(line.replace("\r", "").replace("\n", "") for line in lines)
+        data = head.encode("utf-8", "surrogateescape") + b"\r\n\r\n" + body
+        while self._idle and not self._idle[-1].is_idle:
+            self._idle.pop().close()
+        if self._idle:
+            try:
+                return await self._exchange(self._idle.pop(), exchange, data, method)
+            except StreamFailed:  # the agent may have closed the idle connection, which says nothing about its health
+                if exchange.has_received or not may_repeat:
+                    raise
+        try:
+            with self._runtime.timeout(self._connect_seconds):
+                stream = await self._address.connect()
+        except TimeoutError:
+            raise StreamFailed(f"no connection to {self._name} within {self._connect_seconds:g} s") from None
+        return await self._exchange(stream, exchange, data, method)
+
+    async def _exchange(self, stream: Stream, exchange: _Exchange, data: bytes, method: str) -> Response:
+        try:
+            response, is_reusable = await exchange.run(stream, data, has_body=method != "HEAD")
+        except BaseException:
+            stream.close()
+            raise
+        if is_reusable and len(self._idle) < self._idle_max:
+            self._idle.append(stream)
+        else:
+            stream.close()
+        return response
+
+    @contextmanager
+    def probed(self) -> Iterator[None]:
+        """
+        End a block with L{Unreachable} as soon as the agent stops responding. A blocking query alone would notice a cut
+        link or a host without power only after its whole wait.
+        """
+        with Scope(self._runtime) as scope:
+            self._probed.append(scope)
+            self._probing = self._probing or self._runtime.spawn(self._probe())
+            try:
+                yield
+            finally:
+                self._probed.remove(scope)
+                if not self._probed and self._probing is not None:
+                    self._probing.cancel()
+                    self._probing = None
+
+    async def _probe(self) -> None:
+        target = f"{self._address.settings.prefix}/v1/status/leader?stale"
+        while True:
+            await self._runtime.sleep(PROBE_SECONDS)
+            try:
+                with self._runtime.timeout(PROBE_SECONDS):
+                    await self._send("GET", target, b"", _Exchange(), may_repeat=False)
+            except (TimeoutError, StreamFailed) as error:
+                self.close_idle()
+                for scope in self._probed:
+                    scope.fail(Unreachable(f"no response from {self._name}: {str(error) or 'i/o timeout'}"))
+
+
+class _Exchange:
+    """
+    Sends a request and parses its response.
+
+    @ivar was_sent: whether a request was written to any connection.
+    @ivar has_received: whether any byte of the last response has come.
+    """
+
+    was_sent = has_received = False
+
+    async def run(self, stream: Stream, data: bytes, has_body: bool) -> tuple[Response, bool]:
+        """@return: the response, and whether the connection can be used again."""
+        self._parser = parser = httptools.HttpResponseParser(self)
+        self._status = self._header_bytes = 0
+        self._is_complete = self._is_reusable = self.has_received = False
+        self.on_message_begin()
+        self.was_sent = True
+        stream.write(data)
+        try:
+            while not self._is_complete and (has_body or not self._status):
+                received = await stream.read()
+                self.has_received = True
+                parser.feed_data(received)
+                if self._header_bytes > HEADER_BYTES_MAX:
+                    raise StreamFailed("response headers are too large")
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            raise StreamFailed(f"malformed HTTP response: {error}") from None
+        except StreamFailed as error:  # a body without a length ends with its connection
+            if (
+                str(error) != "EOF"
+                or not self._status
+                or {"content-length", "transfer-encoding"} & self._headers.keys()
+            ):
+                raise
+        finally:
+            del self._parser  # it refers to this object
+        body = b"".join(self._body)
+        return Response(self._status, self._reason.decode("latin-1"), self._headers, body, len(body)), self._is_reusable
+
+    # ---- called by httptools ----
+
+    def on_message_begin(self) -> None:
+        if self._is_complete:
+            raise StreamFailed("two responses to one request")
+        self._reason = b""
+        self._headers: dict[str, str] = {}
+        self._body: list[bytes] = []
+
+    def on_status(self, text: bytes) -> None:
+        self._reason += text
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self._header_bytes += len(name) + len(value)
+        self._headers[name.decode("latin-1").lower()] = value.decode("latin-1")
+
+    def on_headers_complete(self) -> None:
+        status = self._parser.get_status_code()
+        self._status = status if status >= 200 else 0  # others are interim responses
+
+    def on_body(self, data: bytes) -> None:
+        self._body.append(data)
+
+    def on_message_complete(self) -> None:
+        if self._status:
+            self._is_complete, self._is_reusable = True, self._parser.should_keep_alive()

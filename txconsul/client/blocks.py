@@ -1,0 +1,159 @@
+"""The base of all that is held inside C{async with}, or C{with} in the blocking client: locks, registrations."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from contextlib import suppress
+from typing import TYPE_CHECKING, Self
+
+from txconsul.client.connection import Connection
+from txconsul.client.errors import ClientError
+from txconsul.client.operations import Mode, Part
+from txconsul.client.runtime.call import run_blocking
+from txconsul.client.runtime.tasks import Cancelled, Runtime, Task
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+    from txconsul.client.runtime.async_results import Body
+
+#: Seconds for which an attempt that failed or was cancelled waits for its cleanup, which then goes on without it.
+CLEANUP_SECONDS = 1.0
+
+
+class Use:
+    """
+    One use of a L{Block}.
+
+    @ivar body: the coroutine that is inside C{async with} now, and C{loop} its event loop.
+    @ivar is_cancelled: whether the body was cancelled because of a loss.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self.runtime = runtime
+        self.body: Body | None = None
+        self.loop: AbstractEventLoop | None = None
+        self.is_cancelled = False
+        self.closing: Task[None] | None = None
+
+    def cancel_body(self) -> None:
+        """In the body's loop: cancel it, unless it has ended."""
+        if self.body is not None and not self.is_cancelled:
+            self.is_cancelled = True
+            self.body.cancel()
+
+
+class Block(Part[Mode], ABC):
+    """
+    Subclasses say how to open and close it. Wherever its user is cancelled, it is closed again.
+
+    It belongs to the process that has opened it: the child of a fork leaves the block without closing anything.
+    """
+
+    def __init__(self, connection: Connection, description: str) -> None:
+        """@param description: for messages, such as C{lock 'jobs'}."""
+        super().__init__(connection)
+        self._description = description
+        self._use: Use | None = None  # changed in the runtime
+        self._entered: Use | None = None  # changed by the user that is inside
+
+    @abstractmethod
+    async def _open(self) -> None:
+        """Runs in the runtime, and can be cancelled at each await."""
+
+    @abstractmethod
+    async def _close(self) -> None:
+        """
+        Runs in the runtime after each L{_open}, also one that failed, and is never cancelled. The object can be opened
+        again meanwhile, so take what is needed from it before the first await.
+        """
+
+    def _loss(self) -> ClientError | None:
+        """The error to raise at the end of the block, if what it holds is lost. Users' threads call this."""
+        return None
+
+    def _cancel_body(self) -> None:
+        """After a loss, cancel the body of C{async with}."""
+        if (use := self._use) is not None and not self._connection.is_blocking:
+            from txconsul.client.runtime.async_results import call_in_loop
+
+            call_in_loop(use.runtime, use.loop, use.cancel_body)
+
+    @property
+    def _is_in_use(self) -> bool:
+        use = self._use
+        return use is not None and use.runtime is self._connection.runtime
+
+    # ---- in the runtime ----
+
+    async def _begin(self, use: Use | None = None) -> None:
+        if self._is_in_use:
+            raise ClientError(f"{self._description} is in use already")
+        self._use = begun = use or Use(self._connection.runtime)
+        try:
+            await self._connection.until_closed(self._open())
+        except (Exception, Cancelled):
+            self._start_closing(begun)
+            raise
+        self._if_abandoned(lambda: self._start_closing(begun))
+
+    def _start_closing(self, use: Use) -> None:
+        if self._use is use and self._is_in_use:
+            self._use = None
+            use.closing = self._connection.clean_up(self._close())
+
+    async def _end(self, use: Use | None, seconds: float | None = None) -> None:
+        if use is not None:
+            self._start_closing(use)
+            if use.closing is not None:
+                with suppress(TimeoutError), self._connection.runtime.timeout(seconds):
+                    await use.closing
+
+    # ---- in the user's thread or loop ----
+
+    async def _enter(self) -> Self:
+        use, body = Use(self._connection.runtime), None
+        if not self._connection.is_blocking:
+            from txconsul.client.runtime.async_results import current_body, running_loop
+
+            body, use.loop = await current_body(), running_loop()
+        try:
+            await self._call(self._begin(use))
+            if (lost := self._loss()) is not None:
+                raise lost
+        except BaseException as error:
+            ending = self._call(self._end(use, CLEANUP_SECONDS))
+            if not isinstance(error, GeneratorExit):
+                await ending
+            raise
+        self._entered, use.body = use, body
+        return self
+
+    async def _exit(self, error: BaseException | None) -> None:
+        use, self._entered = self._entered, None
+        if use is None or use.runtime is not self._connection.runtime:
+            return
+        body, use.body = use.body, None
+        is_only_cancelled_here = use.is_cancelled and body is not None and not body.finish()
+        lost = self._loss()
+        ending = self._call(self._end(use))
+        if isinstance(error, GeneratorExit):
+            return  # the program has ended, and nothing can be awaited
+        if lost is None:
+            await ending
+        elif error is None or (is_only_cancelled_here and not isinstance(error, KeyboardInterrupt | SystemExit)):
+            raise lost from error
+
+    async def __aenter__(self) -> Self:
+        self._require_mode(blocking=False, statement="with")
+        return await self._enter()
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        await self._exit(error)
+
+    def __enter__(self) -> Self:
+        self._require_mode(blocking=True, statement="with")
+        return run_blocking(self._enter())
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        run_blocking(self._exit(error))

@@ -1,0 +1,126 @@
+"""The runtime of a client with C{network=}: Twisted's clock and connections, real or simulated, and no thread."""
+
+from __future__ import annotations
+
+from collections import deque
+from urllib.parse import SplitResult
+
+from twisted.internet.interfaces import IProtocol
+from twisted.internet.protocol import Protocol, connectionDone
+from twisted.python.failure import Failure
+
+from txconsul.client.runtime.tasks import Cancelled, Function, Future, Runtime, Stream, StreamFailed
+from txconsul.interfaces import INetwork
+from txconsul.language.host_port import split_address
+from txconsul.net.dialing import LOOPBACK, OutgoingTLS, Target, TLSOptions, as_go_error, dial, factory_for
+from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.client import tunnel
+from txconsul.net.http.proxy_settings import PORTS
+from txconsul.net.tls.certificates import TLSUnusable, identity
+
+#: Seconds for a connection, unless the request has less.
+DIAL_SECONDS = 30.0
+
+
+class NetworkRuntime(Runtime):
+    """Runs tasks as soon as they are ready, and users' callbacks after them."""
+
+    def __init__(self, network: INetwork) -> None:
+        super().__init__()
+        self.network = network
+        self._is_running = False
+        self._outside: deque[Function] = deque()
+
+    @property
+    def is_inside(self) -> bool:
+        return self._is_running
+
+    def seconds(self) -> float:
+        return float(self.network.clock.seconds())
+
+    def submit(self, function: Function) -> None:
+        self.call_soon(function)
+        if self._is_running:
+            return
+        self._is_running = True
+        try:
+            self._run_ready()
+        finally:
+            self._is_running = False
+        while self._outside:
+            self._outside.popleft()()
+
+    def call_outside(self, function: Function) -> bool:
+        self._outside.append(function)
+        return True
+
+    def call_later(self, seconds: float, function: Function) -> Function:
+        call = self.network.clock.callLater(seconds, self.submit, function)
+        return lambda: call.active() and call.cancel()
+
+
+class NetworkConnector:
+    """Connects to one agent."""
+
+    def __init__(self, runtime: NetworkRuntime, settings: Settings, proxy: SplitResult | None) -> None:
+        """@raise ValueError: the address or a file for TLS cannot be used."""
+        self._runtime = runtime
+        try:
+            own = identity(settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
+        except TLSUnusable as error:
+            raise ValueError(str(error)) from None
+        name = settings.server_name or ("localhost" if settings.unix else "")
+        tls = TLSOptions(OutgoingTLS(own, name), verify=settings.verify) if settings.scheme == "https" else None
+        address = proxy.netloc.rpartition("@")[2] if proxy is not None and tls is None else settings.host
+        host, port = split_address(address, PORTS[settings.scheme])
+        self._target = Target(host or LOOPBACK, port, tls, settings.address if settings.unix else "")
+        self._tunnel = tunnel(runtime.network, proxy) if proxy is not None and tls is not None else None
+
+    async def connect(self) -> Stream:
+        """@raise StreamFailed: there is no connection."""
+        runtime = self._runtime
+        stream, connected = _NetworkStream(runtime), Future[None](runtime)
+
+        def finish(result: IProtocol | Failure) -> None:
+            if isinstance(result, Failure):
+                runtime.submit(lambda: connected.set_error(StreamFailed(result.getErrorMessage())))
+            else:
+                runtime.submit(lambda: connected.set_result(None))
+
+        factory = factory_for(lambda: stream.protocol)
+        dialing = dial(runtime.network, self._target, factory, DIAL_SECONDS, self._tunnel).addBoth(finish)
+        try:
+            await connected
+        except Cancelled:
+            dialing.cancel()
+            stream.close()
+            raise
+        return stream
+
+
+class _NetworkStream(Stream):
+    def __init__(self, runtime: Runtime) -> None:
+        super().__init__(runtime)
+        self.protocol = _StreamProtocol(runtime, self)
+
+    def write(self, data: bytes) -> None:
+        assert self.protocol.transport is not None
+        self.protocol.transport.write(data)
+
+    def close(self) -> None:
+        if not self._end and self.protocol.transport is not None:
+            self.protocol.transport.loseConnection()
+        self.connection_lost("the connection was closed")
+
+
+class _StreamProtocol(Protocol):
+    def __init__(self, runtime: Runtime, stream: Stream) -> None:
+        self._runtime = runtime
+        self._stream = stream
+
+    def dataReceived(self, data: bytes) -> None:
+        self._runtime.submit(lambda: self._stream.data_received(data))
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        cause = as_go_error(reason).getErrorMessage() or "EOF"
+        self._runtime.submit(lambda: self._stream.connection_lost(cause))
