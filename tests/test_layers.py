@@ -207,7 +207,7 @@ class LayerTests(SynchronousTestCase):
             for module, path in modules().items()
             if any(name.startswith("txconsul.client.") for name, _ in imports(path))
         }
-        self.assertLessEqual(users, {"client", "proxy"})
+        self.assertLessEqual(users, {"client", "proxy", "testing"})  # testing: the fixture consul_client
 
     def test_noShapelessNames(self) -> None:
         """No module has a name that fits everything."""

@@ -57,6 +57,11 @@ def test_empty(consul_server):
     assert b'"Datacenter":"east"' in ask(server, "/v1/agent/self")[1]
 
 
+def test_killedClient(consul_server, consul_client):
+    assert consul_client.kv.put("a", "1")
+    os.kill(consul_server.pid, signal.SIGKILL)
+
+
 def test_cluster(consul_cluster):
     leader = consul_cluster.leader()
     ask(leader, "/v1/kv/a", "PUT", b"1")
@@ -121,7 +126,8 @@ pytestmark = pytest.mark.consul_configuration(node_meta={"rack": "2", "row": "2"
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "secret"}}
 
 @pytest.mark.consul_configuration(node_meta={"row": "3"}, acl=ACL, node_name="own", ports={"http": 18500})
-def test_markers(agent, consul_server):
+def test_markers(agent, consul_server, consul_client):
+    assert consul_client.kv.put("needs/token", "1")
     assert agent()["Config"]["Datacenter"] == "east"
     assert agent()["Meta"].items() >= {"room": "1", "rack": "2", "row": "3"}.items()
     assert (consul_server.name, consul_server.token) == ("own", "secret")
@@ -217,7 +223,7 @@ class PytestTests(SynchronousTestCase):
 
     def test_servers(self) -> None:
         """Each test finds its server empty, with higher indexes; a cluster survives the loss of its leader."""
-        self.assertIn("3 passed", self.run_pytest(SERVER))
+        self.assertIn("4 passed", self.run_pytest(SERVER))
 
     def test_recovery(self) -> None:
         """Whatever a test does to the server, the next one finds it new."""
@@ -255,7 +261,7 @@ class PytestTests(SynchronousTestCase):
         self.needs("consul")
         section = PAGE.read_text().partition("\n## With pytest\n")[2].partition("\n## ")[0]
         examples = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
-        self.assertIn("3 passed", self.run_pytest("\n".join(examples)))
+        self.assertIn("4 passed", self.run_pytest("\n".join(examples)))
 
     def test_costsNothing(self) -> None:
         """Runs that do not use the fixtures import only the plugin itself; setup.cfg names it."""

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
+    from txconsul.client import BlockingClient
     from txconsul.testing.server_process import ConsulCluster, ConsulServer, ServerProcess
 
 _MARKER = "consul_configuration"
@@ -121,6 +122,15 @@ def _consul_server(request: pytest.FixtureRequest, _consul_process: ServerProces
 def consul_server(_consul_server: ConsulServer) -> ConsulServer:
     """A real Consul server on free ports of this machine, named by C{CONSUL_HTTP_ADDR}. Each test finds it empty."""
     return _consul_server
+
+
+@pytest.fixture
+def consul_client(consul_server: ConsulServer) -> Iterator[BlockingClient]:
+    """A blocking client of C{consul_server}, with its token. It is closed after the test."""
+    from txconsul.client import BlockingClient
+
+    with BlockingClient(consul_server.url, token=consul_server.token, environment={}) as client:
+        yield client
 
 
 @pytest.fixture
