@@ -74,6 +74,7 @@ nav:
       - docs/cli.md
   - Python:
       - docs/client.md
+      - docs/web-applications.md
       - docs/testing.md
       - docs/extending.md
       - API reference: api/index.html

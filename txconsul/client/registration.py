@@ -11,6 +11,7 @@ from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Mode, operation
 from txconsul.client.runtime.tasks import Future, Task
+from txconsul.client.worker_lock import WorkerLock
 from txconsul.codec.apipath import api_path
 
 #: Seconds without contact after which the check is critical.
@@ -21,6 +22,9 @@ DEREGISTER_AFTER = "10m"
 RETRY_SECONDS = 2.0
 #: Seconds between the deregistration and the end of the listener.
 DRAIN = 1.0
+#: Seconds between two attempts to join the workers, while the last one deregisters the instance; and their number.
+_JOIN_SECONDS = 0.05
+_JOIN_ATTEMPTS = 100
 
 _log = logging.getLogger(__name__)
 
@@ -29,19 +33,24 @@ class Registration(Block[Mode]):
     """
     One instance, for C{async with}. See L{Services.registered<txconsul.client.services.Services.registered>}.
 
-    If the agent cannot be reached or has forgotten the instance, it is registered as soon as possible.
+    If the agent cannot be reached or has forgotten the instance, it is registered as soon as possible. Processes that
+    register the same instance share it, and the last one deregisters it.
 
     @ivar id: of the instance.
     """
 
-    def __init__(self, connection: Connection, definition: Mapping[str, object], drain: float) -> None:
+    def __init__(self, connection: Connection, definition: Mapping[str, object], drain: float, ttl: float) -> None:
         """@param definition: for the agent, without a check."""
+        if not ttl > 0:
+            raise ValueError(f"ttl must be more than 0 seconds, not {ttl}")
         self.id = str(definition["ID"])
         super().__init__(connection, f"the registration of service {self.id!r}")
         self._check_id = f"service:{self.id}"
-        check = {"CheckID": self._check_id, "Name": "The program runs", "TTL": f"{TTL:g}s", "Status": "passing"}
+        check = {"CheckID": self._check_id, "Name": "The program runs", "TTL": f"{ttl:g}s", "Status": "passing"}
         self._definition = {**definition, "Check": check | {"DeregisterCriticalServiceAfter": DEREGISTER_AFTER}}
         self._drain = drain
+        self._interval = ttl / 3
+        self._workers: WorkerLock | None = None
         self._failure = ""
         self._renewing: Task[None] | None = None
         self._registering: Task[object] | None = None
@@ -80,46 +89,77 @@ class Registration(Block[Mode]):
         self._renewing = self._registering = None  # after a fork, they are the parent's
         if self._deregistering is not None and self._deregistering.runtime is runtime:
             await self._deregistering  # or it could remove what is registered now
-        pause = TTL / 3
+        if not self._is_simulated():
+            place = [self._definition.get(field) for field in ("ID", "Address", "Port", "Ports")]
+            self._workers = WorkerLock(json.dumps([self._connection.first_address, *place]))
+        pause = self._interval
         try:
+            await self._join_workers()
             await self._register()
         except ClientError as error:
             if not error.is_temporary:
                 raise
             self._log_failure("registered yet", error)
-            pause = RETRY_SECONDS
+            pause = min(RETRY_SECONDS, self._interval)
         self._renewing = runtime.spawn(self._keep_passing(pause))
 
     async def _close(self) -> None:
-        renewing, registering = self._renewing, self._registering
-        self._renewing = self._registering = None
+        renewing, registering, workers = self._renewing, self._registering, self._workers
+        self._renewing = self._registering = self._workers = None
         if renewing is not None:
             renewing.cancel()
         elif registering is None or registering.error is not None:
+            if workers is not None:
+                workers.leave()
+                workers.close()
             return  # nothing was registered
         assert registering is not None
-        self._deregistering = self._connection.runtime.spawn(self._deregister(registering))
+        self._deregistering = self._connection.runtime.spawn(self._deregister(registering, workers))
         if await self._deregistering and renewing is not None:
             await self._connection.sleep(self._drain)
 
-    async def _deregister(self, registering: Task[object]) -> bool:
+    async def _deregister(self, registering: Task[object], workers: WorkerLock | None) -> bool:
         await registering.wait()  # or it could arrive later
         try:
-            await self._connection.request("PUT", api_path("/v1/agent/service/deregister", self.id), allowed=(404,))
+            if workers is None or workers.leave():
+                await self._connection.request("PUT", api_path("/v1/agent/service/deregister", self.id), allowed=(404,))
         except ClientError as error:
             _log.warning("service %s is not deregistered: %s", self.id, error)
             return False
+        finally:
+            if workers is not None:
+                workers.close()
         return True
+
+    def _is_simulated(self) -> bool:
+        """Whether the host exists only in memory, and so has no files and no other processes."""
+        if self._connection.network is None:
+            return False
+        from txconsul.net.memory import MemoryNetwork
+
+        return isinstance(self._connection.network, MemoryNetwork)
+
+    async def _join_workers(self) -> None:
+        for _ in range(_JOIN_ATTEMPTS):
+            try:
+                if self._workers is None or self._workers.join():
+                    return
+            except OSError as error:
+                _log.warning("service %s is deregistered when any of its workers ends: %s", self.id, error)
+                self._workers = None
+                return
+            await self._connection.sleep(_JOIN_SECONDS)
 
     async def _keep_passing(self, pause: float) -> None:
         while True:
             await self._connection.sleep(pause)
             try:
+                await self._join_workers()
                 await self._pass_check()
-                self._failure, pause = "", TTL / 3
+                self._failure, pause = "", self._interval
             except ClientError as error:
                 self._log_failure("passing", error)
-                pause = RETRY_SECONDS
+                pause = min(RETRY_SECONDS, self._interval)
 
     def _log_failure(self, what: str, error: ClientError) -> None:
         """Log an error, unless it is the same as the last one."""

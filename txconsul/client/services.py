@@ -13,7 +13,7 @@ from txconsul.client.arguments import checked
 from txconsul.client.connection import is_filtered
 from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Mode, Part, operation
-from txconsul.client.registration import DRAIN, Registration
+from txconsul.client.registration import DRAIN, TTL, Registration
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import api_path
 from txconsul.net.http.response import Response
@@ -26,6 +26,7 @@ class Instance(Struct, frozen=True):
 
     @ivar address: of the service, or else of its node.
     @ivar port: 0 if it has none.
+    @ivar ports: its named ports, if it has several.
     """
 
     service: str
@@ -36,6 +37,7 @@ class Instance(Struct, frozen=True):
     datacenter: str = ""
     tags: tuple[str, ...] = ()
     meta: dict[str, str] = {}
+    ports: dict[str, int] = {}
 
 
 class Services(Part[Mode]):
@@ -76,6 +78,7 @@ class Services(Part[Mode]):
         tags: Sequence[str] = (),
         meta: Mapping[str, str] | None = None,
         drain: float = DRAIN,
+        ttl: float = TTL,
     ) -> Registration[Mode]:
         """
         An instance that is registered inside C{async with}, with a check that passes as long as this program runs.
@@ -84,9 +87,10 @@ class Services(Part[Mode]):
 
         @param id: by default name and port, so that several instances of a node differ.
         @param drain: seconds to wait after the deregistration, so that clients notice while the listener still accepts.
+        @param ttl: seconds after which the check is critical if the program does not report to the agent.
         """
         definition = _service_definition(name, port, id or (f"{name}-{port}" if port else name), address, tags, meta)
-        return Registration(self._connection, definition, drain)
+        return Registration(self._connection, definition, drain, ttl)
 
     @operation
     async def deregister(self, id: str) -> None:
@@ -148,6 +152,7 @@ def _instance_fields(entries: Sequence[Mapping[str, Any]]) -> list[dict[str, obj
             "datacenter": node.get("Datacenter", ""),
             "tags": service.get("Tags") or [],
             "meta": service.get("Meta") or {},
+            "ports": {port["Name"]: port["Port"] for port in service.get("Ports") or ()},
         })  # fmt: skip
     return instances
 

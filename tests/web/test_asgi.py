@@ -1,0 +1,253 @@
+"""The wrapper for ASGI, with a server that the test plays and a real agent."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import signal
+import socket
+import sys
+import tempfile
+from collections.abc import Awaitable, Callable
+from functools import wraps
+from typing import Any
+
+from tests.real.process import ProcessTestCase
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.client import Client
+from txconsul.client.web import asgi
+from txconsul.client.web.asgi import Message, Receive, RegisteredApp, Send
+
+LOG = "txconsul.client"
+_PROGRAM = """
+import uvicorn
+from txconsul.client.web.asgi import RegisteredApp
+
+async def app(scope, receive, send):
+    pass
+
+uvicorn.run(RegisteredApp(app, "web", 8000, ttl=2), uds="web.sock")
+"""
+
+
+async def without_lifespan(scope: Message, receive: Receive, send: Send) -> None:
+    """An application that refuses all but HTTP, as Django does."""
+    if scope["type"] != "http":
+        raise ValueError("only HTTP")
+    await send({"type": "http.response.start", "status": 200, "headers": [(b"Connection", b"keep-alive")]})
+
+
+async def eventually(condition: Callable[[], object]) -> None:
+    """Wait until a condition is true."""
+    async with asyncio.timeout(DEADLINE_SECONDS):
+        while not condition():
+            await asyncio.sleep(0.01)
+
+
+def in_asyncio(test: Callable[[Any], Awaitable[None]]) -> Callable[[Any], None]:
+    """A decorator for tests that asyncio runs."""
+
+    @wraps(test)
+    def run(self: Any) -> None:
+        asyncio.run(asyncio.wait_for(test(self), DEADLINE_SECONDS))
+
+    return run
+
+
+class Server:
+    """Treats an application and signals as uvicorn does."""
+
+    def __init__(self, app: RegisteredApp) -> None:
+        self.started = True
+        self.signals: list[int] = []
+        self.sent: asyncio.Queue[Message] = asyncio.Queue()
+        self._app = app
+        self._events: asyncio.Queue[Message] = asyncio.Queue()
+        self._events.put_nowait({"type": "lifespan.startup"})
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, self.handle_exit)
+        self.lifespan = asyncio.create_task(app({"type": "lifespan"}, self._events.get, self.sent.put))
+
+    def handle_exit(self, number: int, frame: object) -> None:
+        """The server would close its listener now."""
+        self.signals.append(number)
+
+    async def get(self) -> list[tuple[bytes, bytes]]:
+        """The headers of the response to a request."""
+        response: asyncio.Queue[Message] = asyncio.Queue()
+        await self._app({"type": "http", "http_version": "1.1"}, self._events.get, response.put)
+        return list(response.get_nowait()["headers"])
+
+    async def shut_down(self) -> list[str]:
+        """@return: all events that the application has sent."""
+        self._events.put_nowait({"type": "lifespan.shutdown"})
+        await self.lifespan
+        return [self.sent.get_nowait()["type"] for _ in range(self.sent.qsize())]
+
+
+class WrapperTests(ProcessTestCase):
+    """Each test starts the agent when it needs one."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.patch(tempfile, "tempdir", str(self.directory))
+        for number in (signal.SIGINT, signal.SIGTERM):
+            self.addCleanup(signal.signal, number, signal.getsignal(number))
+
+    def client(self) -> Client:
+        """A client of the agent, which need not be closed."""
+        return Client(f"unix://{self.socket_path}", idle_max=0, environment={})
+
+    def serve(self, app: asgi.Application = without_lifespan, name: str = "web", **options: Any) -> Server:
+        """Start to serve an application."""
+        return Server(RegisteredApp(app, name, 8000, client=self.client(), **options))
+
+    def healthy(self) -> list[str]:
+        """The IDs of the healthy instances."""
+        return [entry["Service"]["ID"] for entry in self.ask("GET", "/v1/health/service/web?passing").json()]
+
+    @in_asyncio
+    async def test_drain(self) -> None:
+        """After a signal, the instance is gone, and requests are served. Only a second interrupt ends the wait."""
+        self.started()
+        server = self.serve(drain=3600)
+        await eventually(lambda: self.healthy() == ["web-8000"])
+        self.assertEqual(await server.get(), [(b"Connection", b"keep-alive")])
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGTERM):
+            signal.raise_signal(number)
+        await eventually(lambda: not self.healthy())
+        self.assertEqual(await server.get(), [(b"connection", b"close")])
+        self.assertEqual(server.signals, [])
+        signal.raise_signal(signal.SIGINT)
+        self.assertEqual(server.signals, [signal.SIGINT])
+        self.assertEqual(await server.shut_down(), ["lifespan.startup.complete", "lifespan.shutdown.complete"])
+
+    @in_asyncio
+    async def test_lifespan(self) -> None:
+        """The instance exists only between the application's startup and its shutdown, and once the server listens."""
+        self.started()
+        seen = []
+
+        async def app(scope: Message, receive: Receive, send: Send) -> None:
+            for _ in range(2):
+                event = (await receive())["type"]
+                seen.append(await self.client().services.healthy("web"))
+                await send({"type": f"{event}.complete"})
+
+        server = self.serve(app)
+        server.started = False
+        await server.sent.get()
+        for _ in range(3):
+            self.assertEqual(await self.client().services.healthy("web"), [])
+        server.started = True
+        await eventually(self.healthy)
+        self.assertEqual(await server.shut_down(), ["lifespan.shutdown.complete"])
+        self.assertEqual(seen, [[], []])
+        self.assertEqual(signal.getsignal(signal.SIGTERM), server.handle_exit)
+
+    @in_asyncio
+    async def test_startupFails(self) -> None:
+        """An application that fails to start is not taken for one without a lifespan."""
+
+        async def raises(scope: Message, receive: Receive, send: Send) -> None:
+            await receive()
+            raise OSError("no database")
+
+        async def reports(scope: Message, receive: Receive, send: Send) -> None:
+            await receive()
+            await send({"type": "lifespan.startup.failed"})
+
+        server = self.serve(raises)
+        with self.assertRaises(OSError):
+            await server.lifespan
+        self.assertTrue(server.sent.empty())
+        self.assertEqual(await self.serve(reports).shut_down(), ["lifespan.startup.failed"])
+
+    @in_asyncio
+    async def test_agentDown(self) -> None:
+        """The application starts without an agent. It is registered when one starts, and when one has lost it."""
+        with self.assertLogs(LOG, "WARNING") as logs:
+            server = self.serve(ttl=1)
+            await eventually(lambda: logs.output)
+            for data in ("first", "second"):
+                agent = self.started(data_dir=str(self.directory / data))
+                await eventually(self.healthy)
+                agent.kill()
+            await server.shut_down()
+        self.assertIn("service web-8000 is not registered yet", logs.output[0])
+
+    @in_asyncio
+    async def test_workers(self) -> None:
+        """Only the last worker deregisters the instance, also if the last two end at the same time."""
+        self.started()
+        workers = [self.client().services.registered("web", 8000, drain=0) for _ in range(3)]
+        for worker in workers:
+            await worker.open()
+        await workers.pop().close()
+        self.assertEqual(list(self.ask("GET", "/v1/agent/services").json()), ["web-8000"])
+        await asyncio.gather(*(worker.close() for worker in workers))
+        self.assertEqual(self.ask("GET", "/v1/agent/services").json(), {})
+
+    @in_asyncio
+    async def test_noTemporaryDirectory(self) -> None:
+        """Without a file for the lock, the instance is registered all the same, with a warning."""
+        self.started()
+        self.patch(tempfile, "tempdir", str(self.directory / "missing"))
+        with self.assertLogs(LOG, "WARNING") as logs:
+            async with self.client().services.registered("web", 8000, drain=0):
+                await eventually(self.healthy)
+        self.assertIn("is deregistered when any of its workers ends", logs.output[0])
+        self.assertEqual(self.ask("GET", "/v1/agent/services").json(), {})
+
+    def test_killed(self) -> None:
+        """The instance of a killed program becomes critical."""
+        self.started()
+        program = self.run_program(
+            sys.executable, "-c", _PROGRAM, env={"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}", "TMPDIR": "."}
+        )
+        self.comes(self.healthy, ["web-8000"])
+        program.kill()
+        self.comes(
+            lambda: [one["ServiceID"] for one in self.ask("GET", "/v1/health/state/critical").json()], ["web-8000"]
+        )
+
+    @in_asyncio
+    async def test_agentHangs(self) -> None:
+        """An agent that does not respond delays neither the startup nor, for long, the end."""
+        self.patch(asgi, "DEREGISTER_SECONDS", 0.05)
+        with socket.socket(socket.AF_UNIX) as agent, self.assertLogs(LOG, "WARNING") as logs:
+            agent.bind(self.socket_path)
+            agent.listen()
+            agent.setblocking(False)
+            server = self.serve(drain=0)
+            with (await asyncio.get_running_loop().sock_accept(agent))[0]:
+                signal.raise_signal(signal.SIGTERM)
+                await eventually(lambda: server.signals == [signal.SIGTERM])
+                await server.shut_down()
+                agent.close()
+            await eventually(lambda: any("is not deregistered: PUT" in line for line in logs.output))
+        self.assertIn("is not deregistered: the agent does not respond", "".join(logs.output))
+
+    @in_asyncio
+    async def test_refused(self) -> None:
+        """Without a permission the application serves, and it is registered once it has one."""
+        self.patch(asgi, "RETRY_SECONDS", 0.05)
+        self.started(acl={"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "root"}})
+        with self.assertLogs(LOG, "ERROR") as logs:
+            server = self.serve()
+            await eventually(lambda: any("Permission denied" in line for line in logs.output))
+        token = json.dumps({"Token": "root"})
+        self.comes(lambda: self.ask("PUT", "/v1/agent/token/default?token=root", token).status, 200)
+        await eventually(self.healthy)
+        await server.shut_down()
+
+    @in_asyncio
+    async def test_lifespanOff(self) -> None:
+        """If the server sends no lifespan events, the log says once that nothing is registered."""
+        app = RegisteredApp(without_lifespan, "web", 8000, client=self.client())
+        messages: asyncio.Queue[Message] = asyncio.Queue()
+        with self.assertLogs(LOG, "WARNING") as logs:
+            for _ in range(2):
+                await app({"type": "http"}, messages.get, messages.put)
+        self.assertEqual((len(logs.output), messages.qsize()), (1, 2))
+        self.assertIn("no lifespan events", logs.output[0])

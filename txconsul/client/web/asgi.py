@@ -1,0 +1,231 @@
+"""
+An ASGI application that is registered while it is served.
+
+uvicorn closes its listener before it sends C{lifespan.shutdown}, which is too late to deregister. So the signals that
+stop it are held back until callers have had time to notice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+import threading
+from collections.abc import Awaitable, Callable, MutableMapping
+from contextlib import suppress
+from types import FrameType
+from typing import Any
+
+from txconsul.client import Client, Refused, Registration
+
+__all__ = ["RegisteredApp"]
+
+#: Seconds between the deregistration and the end of the listener.
+DRAIN = 2.0
+#: Seconds after which the instance of a killed or blocked application is critical.
+TTL = 10.0
+#: Seconds for the deregistration. An agent that hangs must not keep the server from stopping.
+DEREGISTER_SECONDS = 5.0
+#: Seconds after the agent has refused the instance.
+RETRY_SECONDS = 2.0
+#: Seconds between two looks at whether the server listens.
+_POLL_SECONDS = 0.02
+_STOP_SIGNALS = [getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name)]
+
+Message = MutableMapping[str, Any]
+Receive = Callable[[], Awaitable[Message]]
+Send = Callable[[Message], Awaitable[None]]
+Application = Callable[[Message, Receive, Send], Awaitable[None]]
+
+_log = logging.getLogger(__name__)
+
+
+class RegisteredApp:
+    """Registers an application when it is ready, and deregisters it before its server stops to listen."""
+
+    def __init__(
+        self,
+        app: Application,
+        name: str,
+        port: int = 0,
+        *,
+        drain: float = DRAIN,
+        ttl: float = TTL,
+        client: Client | None = None,
+        **options: Any,
+    ) -> None:
+        """
+        @param name: of the service.
+        @param port: at which callers reach the server. ASGI does not tell it before the first request.
+        @param drain: seconds for which requests are still served after the signal to stop.
+        @param ttl: seconds after which the instance is critical if no worker reports to the agent.
+        @param client: by default one with the settings of the environment.
+        @param options: for L{Services.registered<txconsul.client.services.Services.registered>}, such as C{tags}.
+        """
+        self.app = app
+        self._drain = drain
+        self._owns_client = client is None
+        self._client = Client() if client is None else client
+        self._registration = self._client.services.registered(name, port, drain=0, ttl=ttl, **options)
+        self._worker: _Worker | None = None
+        self._has_warned = False
+
+    async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
+        """See the specification of ASGI."""
+        worker = self._worker
+        if scope["type"] == "lifespan":
+            await self._run_lifespan(scope, receive, send)
+            return
+        if worker is None:
+            if not self._has_warned:
+                self._has_warned = True
+                _log.warning("service %s is not registered: the server sends no lifespan events", self._registration.id)
+        elif scope["type"] == "http" and scope.get("http_version", "1.1").startswith("1"):
+            send = worker.closing_connections(send)
+        await self.app(scope, receive, send)
+
+    async def _run_lifespan(self, scope: Message, receive: Receive, send: Send) -> None:
+        worker = self._worker = _Worker(self._registration, self._drain)
+        events: list[str] = []
+
+        async def stop() -> None:
+            await worker.stop()
+            if self._owns_client:
+                await self._client.close()
+
+        async def receive_event() -> Message:
+            message = await receive()
+            events.append(message["type"])
+            if message["type"] == "lifespan.shutdown":
+                await stop()
+            return message
+
+        async def send_event(message: Message) -> None:
+            events.append(message["type"])
+            if message["type"] == "lifespan.startup.complete":
+                worker.start()
+            await send(message)
+
+        try:
+            try:
+                await self.app(scope, receive_event, send_event)
+            except Exception as error:
+                if events:
+                    raise
+                _log.debug("the application has no lifespan: %r", error)  # this is how Django says so
+            # Respond to the events that the application has left.
+            for event in ("lifespan.startup", "lifespan.shutdown"):
+                if event not in events:
+                    await receive_event()
+                if f"{event}.failed" in events:
+                    break
+                if f"{event}.complete" not in events:
+                    await send_event({"type": f"{event}.complete"})
+        finally:
+            await stop()
+
+
+class _Worker:
+    """One process of the server, from the startup of its application to the shutdown."""
+
+    def __init__(self, registration: Registration, drain: float) -> None:
+        self._registration = registration
+        self._drain = drain
+        self._loop = asyncio.get_running_loop()
+        #: The server's own handlers, while ours are installed.
+        self._handlers: dict[int, Callable[[int, FrameType | None], object]] = {}
+        self._signals: list[int] = []
+        self._registering: asyncio.Task[None] | None = None
+        self._is_stopping = asyncio.Event()
+        self._draining: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """The application is ready."""
+        if threading.current_thread() is threading.main_thread():
+            for number in _STOP_SIGNALS:
+                if callable(handler := signal.getsignal(number)):
+                    self._handlers[number] = handler
+                    signal.signal(number, self._signal_received)
+        server = getattr(self._handlers.get(signal.SIGTERM), "__self__", None)
+        self._registering = self._loop.create_task(self._keep_registered(server))
+
+    async def stop(self) -> None:
+        """The listener is closed, so it is too late to drain."""
+        self._restore_handlers()
+        if self._draining is not None:
+            self._draining.cancel()
+        await self._deregister()
+
+    def closing_connections(self, send: Send) -> Send:
+        """
+        While the worker drains, each response ends its connection. Otherwise the server would close it later, perhaps
+        just when the caller sends another request.
+        """
+
+        def send_response(message: Message) -> Awaitable[None]:
+            if self._signals and message["type"] == "http.response.start" and message["status"] >= 200:
+                headers = [header for header in message.get("headers", ()) if header[0].lower() != b"connection"]
+                message = {**message, "headers": [*headers, (b"connection", b"close")]}
+            return send(message)
+
+        return send_response
+
+    async def _keep_registered(self, server: object) -> None:
+        """@param server: uvicorn's, which starts to listen only after the application's startup. Or anything else."""
+        failure = ""
+        while not self._is_stopping.is_set():
+            if not getattr(server, "started", True) or getattr(server, "should_exit", False):
+                await self._wait_for_stop(_POLL_SECONDS)
+                continue
+            try:
+                async with self._registration:
+                    await self._is_stopping.wait()
+            except Refused as error:
+                if failure != str(error):
+                    failure = str(error)
+                    _log.error("service %s is not registered: %s", self._registration.id, error)
+                await self._wait_for_stop(RETRY_SECONDS)
+
+    async def _wait_for_stop(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._is_stopping.wait(), seconds)
+
+    async def _deregister(self) -> None:
+        self._is_stopping.set()
+        task = self._registering
+        if task is not None and not (await asyncio.wait([task], timeout=DEREGISTER_SECONDS))[0]:
+            self._registering = None
+            task.cancel()
+            _log.warning("service %s is not deregistered: the agent does not respond", self._registration.id)
+
+    # ---- signals ----
+
+    def _signal_received(self, number: int, frame: FrameType | None) -> None:
+        # A worker often gets two signals for one stop: from the terminal or from systemd, and from its parent.
+        is_second_interrupt = number == signal.SIGINT and number in self._signals
+        self._signals.append(number)
+        if is_second_interrupt:
+            self._pass_signal_on()
+        elif len(self._signals) == 1:
+            self._loop.call_soon_threadsafe(self._start_draining)
+
+    def _start_draining(self) -> None:
+        self._draining = self._loop.create_task(self._drain_and_stop_server())
+
+    async def _drain_and_stop_server(self) -> None:
+        await self._deregister()
+        # Also if other workers remain: they may be stopping too, and this one's connections have to end.
+        await asyncio.sleep(self._drain)
+        self._pass_signal_on()
+
+    def _pass_signal_on(self) -> None:
+        handler = self._handlers.get(self._signals[0])
+        self._restore_handlers()
+        if handler is not None:
+            handler(self._signals[0], None)
+
+    def _restore_handlers(self) -> None:
+        handlers, self._handlers = self._handlers, {}
+        for number, handler in handlers.items():
+            if signal.getsignal(number) == self._signal_received:
+                signal.signal(number, handler)

@@ -1,0 +1,120 @@
+"""Which instance gets a request of httpx, and whether another one gets it after a failure."""
+
+from __future__ import annotations
+
+import random
+import time
+
+import httpx
+
+from txconsul.client import Instance
+from txconsul.client.web.instance_lists import Address, InstanceList
+from txconsul.dns.query_names import ParsedName, parse
+
+#: Seconds for which other instances are preferred after a failure.
+AVOID_SECONDS = 5.0
+#: The methods without an effect (RFC 9110, 9.2.1). A repeated PUT or DELETE could undo a write of another caller.
+_SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})
+_NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout)
+_CONNECTION_LOST = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
+
+
+class NoHealthyInstance(httpx.ConnectError):
+    """The service has no healthy instance, or none is known; the message has the cause. Nothing was sent."""
+
+
+def service_of(url: httpx.URL, domain: str) -> ParsedName | None:
+    """The service that a URL names. None for other hosts, also for nodes, prepared queries and services of peers."""
+    host, suffix = url.raw_host.lower().removesuffix(b"."), f".{domain}".encode()
+    if url.scheme not in ("http", "https") or not host.endswith(suffix):
+        return None
+    name = parse(tuple(host.removesuffix(suffix).split(b".")), for_srv=False)
+    return name if name is not None and name.kind == "service" and name.name and not name.peer else None
+
+
+def tls_name(request: httpx.Request) -> str:
+    """The name that the certificate of an instance must have; empty without TLS."""
+    if request.url.scheme != "https":
+        return ""
+    return request.extensions.get("sni_hostname") or request.url.raw_host.decode().removesuffix(".")
+
+
+class Attempts:
+    """The attempts to send one request."""
+
+    def __init__(self, request: httpx.Request, name: ParsedName, instances: InstanceList, limit: int) -> None:
+        self._request = request
+        self._name = name
+        self._instances = instances
+        self._limit = limit
+        self._tried: list[Address] = []
+
+    def first(self) -> httpx.Request:
+        """
+        @return: the request for an instance.
+        @raise NoHealthyInstance: there is none.
+        """
+        addresses = self._addresses()
+        if addresses:
+            return self._request_for_one_of(addresses)
+        result, name = self._instances.result, self._name
+        wanted = {"tag": name.tag, "port": name.port, "dc": name.datacenter}
+        service = f"service {name.name!r}" + "".join(f" {key}={value}" for key, value in wanted.items() if value)
+        cause = f"cannot be looked up: {result}" if isinstance(result, str) else "has no healthy instance"
+        raise NoHealthyInstance(f"{service} {cause}", request=self._request)
+
+    def after(self, error: httpx.TransportError) -> httpx.Request:
+        """
+        @return: the request for the next attempt.
+        @raise httpx.TransportError: the same error, if no other attempt is safe or left.
+        """
+        if isinstance(error, _NOT_CONNECTED + _CONNECTION_LOST):
+            self._avoid(self._tried[-1])
+        addresses = self._addresses()
+        others = [address for address in addresses if address not in self._tried]
+        if len(self._tried) < self._limit:
+            if isinstance(error, _NOT_CONNECTED) and others:  # nothing was sent, and the body was not read
+                return self._request_for_one_of(others)
+            if isinstance(error, _CONNECTION_LOST) and addresses and self._can_be_repeated():
+                return self._request_for_one_of(others or addresses)  # the same address may have other workers
+        error.add_note("instances tried: " + ", ".join(f"{host} port {port}" for host, port in self._tried))
+        raise error
+
+    def _can_be_repeated(self) -> bool:
+        return self._request.method in _SAFE_METHODS and isinstance(self._request.stream, httpx.ByteStream)
+
+    def _addresses(self) -> list[Address]:
+        result = self._instances.result
+        if isinstance(result, str):
+            return []
+        return [(instance.address, port) for instance in result if (port := self._port(instance))]
+
+    def _port(self, instance: Instance) -> int:
+        """The port of the URL comes first, as with DNS. 0 if the instance lacks the named port."""
+        url, port = self._request.url, instance.port
+        if self._name.port:
+            port = next((number for name, number in instance.ports.items() if name.lower() == self._name.port), 0)
+            if not port:
+                return 0
+        return url.port or port or (443 if url.scheme == "https" else 80)
+
+    def _avoid(self, address: Address) -> None:
+        # Other threads read the dictionary, so it is replaced, not changed.
+        self._instances.failed = {**self._recent_failures(), address: time.monotonic()}
+
+    def _recent_failures(self) -> dict[Address, float]:
+        since = time.monotonic() - AVOID_SECONDS
+        return {address: when for address, when in self._instances.failed.items() if when > since}
+
+    def _request_for_one_of(self, addresses: list[Address]) -> httpx.Request:
+        failed, request = self._recent_failures(), self._request
+        host, port = random.choice([address for address in addresses if address not in failed] or addresses)
+        self._tried.append((host, port))
+        name = tls_name(request)
+        return httpx.Request(
+            request.method,
+            request.url.copy_with(host=host, port=port),
+            headers=request.headers,  # with the Host of the original URL
+            stream=request.stream,
+            extensions={**request.extensions, "sni_hostname": name} if name else request.extensions,
+        )
