@@ -1,1 +1,1 @@
-The fixtures for pytest set `CONSUL_HTTP_ADDR` and `CONSUL_HTTP_TOKEN` (which py-consul prefers to its argument `token`), hide other `CONSUL_*` variables, and take settings from the marker `consul_configuration`.
+The fixtures for pytest set `CONSUL_HTTP_ADDR`, hide other `CONSUL_*` variables, and take settings from the marker `consul_configuration`.

@@ -107,7 +107,7 @@ def agent(consul_server):
     os.environ["CONSUL_APPLICATION"] = "of a fixture"
 
     def read():
-        headers = {"X-Consul-Token": os.environ.get("CONSUL_HTTP_TOKEN", "")}
+        headers = {"X-Consul-Token": consul_server.token}
         return json.load(urlopen(Request(os.environ["CONSUL_HTTP_ADDR"] + "/v1/agent/self", headers=headers)))
     return read
 """,

@@ -31,14 +31,12 @@ class _Variables:
         self._saved: dict[str, str | None] = {}
 
     def point_at(self, server: ConsulServer) -> None:
-        """Let clients find this server and no other, unless the test has one already."""
+        """Let clients find this server and no other, unless the test has one already. They get no token."""
         if self._saved:
             return
         names = {*self._inherited, *(name for name in os.environ if name.startswith("CONSUL_HTTP_"))}
         self._saved = {name: os.environ.pop(name, None) for name in names | {"CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN"}}
         os.environ["CONSUL_HTTP_ADDR"] = server.url
-        if server.token:
-            os.environ["CONSUL_HTTP_TOKEN"] = server.token
 
     def restore(self) -> None:
         """Undo L{point_at}."""
