@@ -74,6 +74,7 @@ nav:
       - docs/cli.md
   - Python:
       - docs/client.md
+      - docs/client-features.md
       - docs/web-applications.md
       - docs/testing.md
       - docs/extending.md

@@ -29,7 +29,8 @@ class RealConsul:
         program = os.environ.get("TXCONSUL_TEST_CONSUL")
         if not program:
             raise SkipTest("TXCONSUL_TEST_CONSUL is not set")
-        consul = self.run_program(program, "agent", "-config-file", self.configuration(disable_update_check=True))
+        configuration = self.configuration(disable_update_check=True, ports={"grpc_tls": -1})  # else 127.0.0.1:8503
+        consul = self.run_program(program, "agent", "-config-file", configuration)
         session = '{"TTL": "10s"}'  # possible once the agent has registered its node
         until(lambda: self.ask("PUT", "/v1/session/create", session).status == 200, lambda: consul.output)
         for probe in self.ask("GET", "/v1/session/list").json():

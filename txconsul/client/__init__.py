@@ -17,18 +17,27 @@ if TYPE_CHECKING:
     from txconsul.client.endpoint import ServiceEndpoint as ServiceEndpoint
     from txconsul.client.errors import ClientError as ClientError
     from txconsul.client.errors import Closed as Closed
+    from txconsul.client.errors import EventsLost as EventsLost
+    from txconsul.client.errors import FailedOperation as FailedOperation
     from txconsul.client.errors import InvalidValue as InvalidValue
     from txconsul.client.errors import LockLost as LockLost
     from txconsul.client.errors import NotAcquired as NotAcquired
     from txconsul.client.errors import Refused as Refused
+    from txconsul.client.errors import TransactionFailed as TransactionFailed
     from txconsul.client.errors import Unreachable as Unreachable
+    from txconsul.client.errors import Unsupported as Unsupported
+    from txconsul.client.keys.entries import Entry as Entry
+    from txconsul.client.keys.events import Event as Event
+    from txconsul.client.keys.events import Events as Events
+    from txconsul.client.keys.pages import Scan as Scan
+    from txconsul.client.keys.transactions import Transaction as Transaction
     from txconsul.client.kv import KV as KV
-    from txconsul.client.kv import Entry as Entry
     from txconsul.client.locks import Lock as Lock
     from txconsul.client.operations import Asynchronous as Asynchronous
     from txconsul.client.operations import Blocking as Blocking
     from txconsul.client.registered_server import RegisteredServer as RegisteredServer
     from txconsul.client.registration import Registration as Registration
+    from txconsul.client.semaphores import Semaphore as Semaphore
     from txconsul.client.services import Instance as Instance
     from txconsul.client.services import Services as Services
     from txconsul.client.sessions import Sessions as Sessions
@@ -48,7 +57,16 @@ _MODULES = {
     "Refused": "errors",
     "Unreachable": "errors",
     "KV": "kv",
-    "Entry": "kv",
+    "Entry": "keys.entries",
+    "EventsLost": "errors",
+    "FailedOperation": "errors",
+    "TransactionFailed": "errors",
+    "Unsupported": "errors",
+    "Event": "keys.events",
+    "Events": "keys.events",
+    "Scan": "keys.pages",
+    "Semaphore": "semaphores",
+    "Transaction": "keys.transactions",
     "Lock": "locks",
     "Asynchronous": "operations",
     "Blocking": "operations",

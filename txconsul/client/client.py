@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING, Self
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection, Options, Params
 from txconsul.client.election import Election
+from txconsul.client.keys.semaphore_layout import command_key
 from txconsul.client.kv import KV
 from txconsul.client.locks import Lock
 from txconsul.client.operations import Asynchronous, Blocking, Mode, Part, operation
+from txconsul.client.semaphores import Semaphore
 from txconsul.client.services import Services
 from txconsul.client.sessions import Sessions
 from txconsul.language.go.flags import Parsed
@@ -122,6 +124,7 @@ class BaseClient(Part[Mode]):
         ttl: float = TTL,
         lock_delay: float | None = None,
         wait: float | None = None,
+        like_command: bool = False,
     ) -> Lock[Mode]:
         """
         A lock, for C{async with} or C{with}. Others that use Consul's Go library or its convention can compete for it.
@@ -133,9 +136,26 @@ class BaseClient(Part[Mode]):
             holder without contact gives up first.
         @param wait: seconds after which to give up, with L{NotAcquired<txconsul.client.errors.NotAcquired>}; with 0, if
             the lock is not free now. By default it waits without end, but not for the first response of an agent.
+        @param like_command: hold C{KEY/.lock}, as C{txconsul lock KEY} and C{consul lock KEY} do. Only then do this
+            lock and those commands exclude each other.
         """
+        key = command_key(key) if like_command else key
         data = value.encode() if isinstance(value, str) else value
         return Lock(self._connection, key, data, ttl=ttl, lock_delay=lock_delay, wait=wait)
+
+    @checked
+    def semaphore(
+        self, prefix: str, limit: int, value: str | bytes = b"", *, ttl: float = TTL, wait: float | None = None
+    ) -> Semaphore[Mode]:
+        """
+        A lock with several holders; see L{lock}. Consul's Go library and C{txconsul lock -n LIMIT PREFIX} can compete
+        for it, but the command only with a limit above 1.
+
+        @param prefix: of its keys.
+        @param limit: holders at a time. All that compete must use the same.
+        """
+        data = value.encode() if isinstance(value, str) else value
+        return Semaphore(self._connection, prefix, limit, data, ttl=ttl, wait=wait)
 
     @checked
     def election(self, key: str, value: str | bytes = b"", *, ttl: float = TTL) -> Election[Mode]:

@@ -10,7 +10,7 @@ from typing import Any, TypeVar, overload
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, LockLost
-from txconsul.client.kv import entries_of, entry_of
+from txconsul.client.keys.entries import entries_of, entry_of
 from txconsul.client.locks import RETRY_SECONDS, Lock
 from txconsul.client.operations import Asynchronous, Blocking, Mode, Part, operation
 from txconsul.client.runtime.call import run_blocking
@@ -74,6 +74,15 @@ class Election(Part[Mode]):
                     failure = str(error)
                     _log.warning("election of %s: not the leader: %s", self._lock.key, error)
             await self._call(self._connection.until_closed(self._connection.sleep(RETRY_SECONDS)))
+
+    @operation
+    async def set_value(self, value: str | bytes) -> None:
+        """
+        Change the leader's value for the rest of this leadership.
+
+        @raise LockLost: this candidate is not the leader.
+        """
+        await self._lock.set_value(value)
 
     @operation
     async def leader(self) -> str | None:

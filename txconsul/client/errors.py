@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import NamedTuple
+
 from txconsul.errors import TxconsulError
 
 #: Parts of the messages of errors that only other settings or arguments can cure. Agents send status 500 for many.
@@ -68,6 +71,49 @@ class Refused(ClientError):
         if self.status == 500:
             return not any(text in str(self) for text in _PERMANENT_REFUSALS)
         return self.status > 501 or self.status == 429
+
+
+class Unsupported(Refused):
+    """The agent or the servers lack a feature: they run Consul or an early release, or it is switched off."""
+
+    @property
+    def is_temporary(self) -> bool:
+        """Never."""
+        return False
+
+
+class EventsLost(ClientError):
+    """The servers do not have the events after a position. Get the present position, and read the keys again."""
+
+
+class FailedOperation(NamedTuple):
+    """
+    Why a transaction failed.
+
+    @ivar position: of the operation in the transaction, from 0.
+    @ivar operation: the name of its method, such as C{put}.
+    @ivar reason: the agent's text.
+    """
+
+    position: int
+    operation: str
+    key: str
+    reason: str
+
+    def __str__(self) -> str:
+        return f"operation {self.position} ({self.operation} {self.key!r}): {self.reason}"
+
+
+class TransactionFailed(ClientError):
+    """
+    No operation of a transaction was applied.
+
+    @ivar failures: the operations that failed.
+    """
+
+    def __init__(self, failures: Sequence[FailedOperation]) -> None:
+        super().__init__(f"the transaction was not applied: {'; '.join(map(str, failures))}")
+        self.failures = tuple(failures)
 
 
 class InvalidValue(ClientError):

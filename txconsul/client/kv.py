@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import json
-from base64 import b64decode
+import math
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, overload
 
 import msgspec
-from msgspec import Struct
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection, is_filtered
-from txconsul.client.errors import ClientError, InvalidValue
+from txconsul.client.errors import InvalidValue
+from txconsul.client.keys import transactions
+from txconsul.client.keys.entries import Entry, entries_of, entry_of
+from txconsul.client.keys.events import Events, present_position
+from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
+from txconsul.client.keys.pages import Scan
+from txconsul.client.keys.transactions import OperationResult, Transaction
 from txconsul.client.operations import Mode, Part, operation
 from txconsul.client.typed_values import field_names, from_string, from_strings
 from txconsul.client.watch import Watch
@@ -21,29 +25,6 @@ from txconsul.net.http.response import Response
 from txconsul.watches.plan import Plan
 
 T = TypeVar("T")
-
-
-class Entry(Struct, frozen=True):
-    """
-    A key with its value.
-
-    @ivar flags: any number that the writer has chosen.
-    @ivar session: the ID of the session that holds the key as a lock; empty for none.
-    @ivar modify_index: the Raft index of the last write, for L{KV.put} with C{cas}.
-    """
-
-    key: str
-    value: bytes
-    flags: int = 0
-    session: str = ""
-    create_index: int = 0
-    modify_index: int = 0
-    lock_index: int = 0
-
-    @property
-    def text(self) -> str:
-        """The value as text; U+FFFD stands for what is not UTF-8."""
-        return self.value.decode("utf-8", "replace")
 
 
 class KV(Part[Mode]):
@@ -61,15 +42,26 @@ class KV(Part[Mode]):
         return await self._read(prefix, {"recurse": ""})
 
     @operation
-    async def put(self, key: str, value: str | bytes, *, flags: int = 0, cas: int | None = None) -> bool:
+    async def put(
+        self, key: str, value: str | bytes, *, flags: int = 0, cas: int | None = None, ttl: float | None = None
+    ) -> bool:
         """
         Write a key.
 
         @param cas: write only if this is the key's C{modify_index}; with 0, only if the key does not exist.
+        @param ttl: seconds after which the key is deleted, unless it is written again.
         @return: whether it was written.
+        @raise Unsupported: there is a C{ttl}, and the agent or a server runs Consul. Nothing was written.
         """
         params = {**({"flags": str(flags)} if flags else {}), **_cas_params(cas)}
-        return await self._write("PUT", key, params, value.encode() if isinstance(value, str) else value)
+        data = value.encode() if isinstance(value, str) else value
+        if ttl is None:
+            return await self._write("PUT", _path(key), params, data)
+        if not 0 < ttl < math.inf:
+            raise ValueError(f"ttl must be a number of seconds above 0, or None, not {ttl}")
+        params["ttl"] = f"{math.ceil(ttl * 1000)}ms"
+        with needs_txconsul("keys that expire"):  # at its own path, Consul would ignore the time and keep the key
+            return await self._write("PUT", key_path(key.removeprefix("/"), KV_PATH), params, data)
 
     @operation
     async def delete(self, key: str, *, cas: int | None = None) -> bool:
@@ -79,12 +71,53 @@ class KV(Part[Mode]):
         @param cas: delete only if this is the key's C{modify_index}.
         @return: False if the index was another one.
         """
-        return await self._write("DELETE", key, _cas_params(cas))
+        return await self._write("DELETE", _path(key), _cas_params(cas))
 
     @operation
     async def delete_all(self, prefix: str) -> None:
         """Delete all keys that start with C{prefix}."""
-        await self._write("DELETE", prefix, {"recurse": ""})
+        await self._write("DELETE", _path(prefix), {"recurse": ""})
+
+    @operation
+    async def transact(self, transaction: Transaction) -> list[OperationResult]:
+        """
+        Apply all operations of a transaction, or none.
+
+        @return: one result for each operation.
+        @raise TransactionFailed: none was applied.
+        @raise Unreachable: there is no response, so it may have been applied.
+        """
+        request = transactions.Request(transaction)
+        response = await self._connection.request(
+            "PUT", transactions.PATH, body=request.body, allowed=(transactions.CONFLICT,), repeatable=request.only_reads
+        )
+        return request.results(response.body)
+
+    @checked
+    def scan(self, prefix: str, *, page_size: int = 100, after: str = "", reverse: bool = False) -> Scan:
+        """
+        Iterate over the keys with a prefix, in their order, and read them in pages. This needs txconsul.
+
+        @param page_size: keys for each request, 1,000 at most.
+        @param after: start with the key that follows this one.
+        @param reverse: the last key comes first.
+        """
+        return Scan(self._connection, prefix.removeprefix("/"), page_size, after.removeprefix("/"), reverse)
+
+    @checked
+    def events(self, prefix: str, *, after: int | None = None) -> Events:
+        """
+        Iterate over the changes of the keys with a prefix. This needs txconsul with C{kv_events}.
+
+        @param after: the C{position} of an event, or one from L{event_position}. By default, the events start when the
+            first one is awaited.
+        """
+        return Events(self._connection, prefix.removeprefix("/"), after)
+
+    @operation
+    async def event_position(self, prefix: str) -> int:
+        """@return: the present position, for L{events}. To keep a copy of keys, get it before you read them."""
+        return await present_position(self._connection, prefix.removeprefix("/"))
 
     @checked
     def watch(self, key: str) -> Watch[Entry | None]:
@@ -128,8 +161,8 @@ class KV(Part[Mode]):
         response = await self._connection.request("GET", _path(key), params, allowed=(404,))
         return entries_of(response.status, response.body)
 
-    async def _write(self, method: str, key: str, params: Mapping[str, str], body: bytes = b"") -> bool:
-        response = await self._connection.request(method, _path(key), params, body)
+    async def _write(self, method: str, path: str, params: Mapping[str, str], body: bytes = b"") -> bool:
+        response = await self._connection.request(method, path, params, body)
         return response.text.strip() == "true"
 
 
@@ -178,28 +211,3 @@ def _cas_params(index: int | None) -> dict[str, str]:
 
 def _path(key: str) -> str:
     return key_path(key.removeprefix("/"))
-
-
-def entries_of(status: int, body: bytes) -> list[Entry]:
-    """
-    Decode the keys in a response of C{/v1/kv}; none for status 404.
-
-    @raise ClientError: it is not a response of the key-value store.
-    """
-    try:
-        return [] if status == 404 else [entry_of(fields) for fields in json.loads(body)]
-    except (ValueError, TypeError, KeyError, AttributeError) as error:
-        raise ClientError(f"the agent's response is not a list of keys: {error!r}") from None
-
-
-def entry_of(fields: Mapping[str, Any]) -> Entry:
-    """A key from its JSON object."""
-    return Entry(
-        key=fields["Key"],
-        value=b64decode(fields["Value"] or ""),
-        flags=fields["Flags"],
-        session=fields.get("Session") or "",
-        create_index=fields["CreateIndex"],
-        modify_index=fields["ModifyIndex"],
-        lock_index=fields["LockIndex"],
-    )

@@ -12,15 +12,17 @@ from __future__ import annotations
 import json
 import logging
 from base64 import b64encode
+from collections.abc import Mapping
 from contextlib import suppress
 
 from txconsul.client.blocks import Block
 from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, LockLost, NotAcquired, Refused
-from txconsul.client.kv import Entry, entries_of
+from txconsul.client.keys import transactions
+from txconsul.client.keys.entries import Entry, entries_of
 from txconsul.client.operations import Mode, operation
 from txconsul.client.runtime.tasks import Future, Task
-from txconsul.client.sessions import RenewedSession
+from txconsul.client.sessions import RELEASE, RenewedSession
 from txconsul.codec.apipath import key_path
 from txconsul.codec.lock_flags import MUTEX_FLAGS
 
@@ -28,7 +30,7 @@ from txconsul.codec.lock_flags import MUTEX_FLAGS
 RETRY_SECONDS = 1.0
 #: The longest lock delay that Consul accepts, in seconds.
 LOCK_DELAY_MAX = 60.0
-_FORBIDDEN, _CONFLICT = 403, 409
+FORBIDDEN = 403
 
 _log = logging.getLogger(__name__)
 
@@ -49,6 +51,10 @@ class Lock(Block[Mode]):
         lost the lock. 0 before the acquisition.
     """
 
+    #: Of its keys, and what its session does with them at its end.
+    _flags = MUTEX_FLAGS
+    _behavior = RELEASE
+
     def __init__(
         self,
         connection: Connection,
@@ -62,7 +68,7 @@ class Lock(Block[Mode]):
         self.key = key.removeprefix("/")
         self.fencing_token = 0
         super().__init__(connection, f"lock {self.key!r}")
-        self._value = value
+        self._first_value = self._value = value
         self._ttl = ttl
         self._lock_delay = min(ttl, LOCK_DELAY_MAX) if lock_delay is None else lock_delay
         # A holder with a hanging agent gives up after the TTL. If the lock delay cannot be as long, the session must
@@ -97,6 +103,45 @@ class Lock(Block[Mode]):
                 await self._ended
         return not self.is_held
 
+    @operation
+    async def set_value(self, value: str | bytes) -> None:
+        """
+        Change the value that others read, until the release. The fencing token stays.
+
+        @raise LockLost: the lock is not held; nothing was written.
+        """
+        session = self._held_session()
+        data = value.encode() if isinstance(value, str) else value
+        # Without the check, this would acquire a lock again that another client has released or deleted.
+        check = {"Verb": "check-session", "Key": self._key_of(session.id), "Session": session.id}
+        index, reason = await self._transact(check, self._lock_operation(session.id, data), repeatable=False)
+        if "Permission denied" in reason:
+            raise Refused(FORBIDDEN, f"{self._description}: {reason}")
+        if not index:
+            session.lose(reason)
+            raise LockLost(self.key, reason)
+        if session is self._session:
+            self._value = data
+
+    def held_key(self) -> tuple[str, str]:
+        """
+        @return: the key that is held, and the ID of the session that holds it.
+        @raise LockLost: the lock is not held now.
+        """
+        session = self._held_session()
+        return self._key_of(session.id), session.id
+
+    def _held_session(self) -> RenewedSession:
+        session = self._session
+        self.check()
+        if session is None:  # another thread has acquired it in this moment
+            raise LockLost(self.key, "this process does not hold it")
+        return session
+
+    def _key_of(self, session: str) -> str:
+        """The key that a session holds."""
+        return self.key
+
     def _loss(self) -> LockLost | None:
         session = self._session
         if self.is_held:
@@ -116,7 +161,7 @@ class Lock(Block[Mode]):
     async def _open(self) -> None:
         runtime = self._connection.runtime
         self._session = self._watching = self._ended = None  # after a fork, they are the parent's
-        self.fencing_token = 0
+        self.fencing_token, self._value = 0, self._first_value
         try:
             with runtime.timeout(self._wait or None):
                 session = await self._compete()
@@ -148,7 +193,10 @@ class Lock(Block[Mode]):
             self._session = session = RenewedSession(self._connection, self._ttl, self._on_loss)
             try:
                 await session.open(
-                    lock_delay=self._lock_delay, name=f"lock {self.key}", ends_with_node=self._ends_with_node
+                    lock_delay=self._lock_delay,
+                    name=f"lock {self.key}",
+                    ends_with_node=self._ends_with_node,
+                    behavior=self._behavior,
                 )
             except ClientError as error:
                 if (is_first and not self._wait) or not error.is_temporary:
@@ -190,24 +238,34 @@ class Lock(Block[Mode]):
 
     async def _try_acquire(self, session: RenewedSession) -> int:
         """Try once to acquire the lock. Return the fencing token; 0 if the lock is not free."""
-        acquire = {"Verb": "lock", "Key": self.key, "Session": session.id, "Flags": MUTEX_FLAGS}
-        acquire["Value"] = b64encode(self._value).decode()
-        body = json.dumps([{"KV": acquire}]).encode()
-        response = await session.write(
-            self._connection.request("PUT", "/v1/txn", body=body, allowed=(_CONFLICT,), repeatable=True)
-        )
-        result = response.json()
-        if response.status != _CONFLICT:
-            return int(result["Results"][0]["KV"]["ModifyIndex"])
-        reason = result["Errors"][0]["What"]
+        token, reason = await session.write(self._transact(self._lock_operation(session.id, self._value)))
+        if token:
+            return token
         if "invalid session" in reason:
             session.lose(reason)
         elif "lock delay" in reason:
             self._record_obstacle("its last holder was lost, and the lock delay is not over")
             await self._connection.sleep(RETRY_SECONDS)
         elif "already held" not in reason:
-            raise Refused(_CONFLICT, f"lock {self.key!r}: {reason}")
+            raise Refused(transactions.CONFLICT, f"lock {self.key!r}: {reason}")
         return 0
+
+    def _lock_operation(self, session: str, value: bytes) -> dict[str, object]:
+        data = b64encode(value).decode()
+        return {"Verb": "lock", "Key": self._key_of(session), "Session": session, "Flags": self._flags, "Value": data}
+
+    async def _transact(self, *operations: Mapping[str, object], repeatable: bool = True) -> tuple[int, str]:
+        """Apply operations on keys. Return the index of the last one's key, or else 0 and the reason."""
+        body = json.dumps([{"KV": one} for one in operations]).encode()
+        response = await self._connection.request(
+            "PUT", transactions.PATH, body=body, allowed=(transactions.CONFLICT,), repeatable=repeatable
+        )
+        try:
+            if response.status == transactions.CONFLICT:
+                return 0, str(response.json()["Errors"][0]["What"])
+            return int(response.json()["Results"][-1]["KV"]["ModifyIndex"]), ""
+        except (ValueError, TypeError, LookupError) as error:
+            raise ClientError(f"the agent's response is not that of a transaction: {error!r}") from None
 
     async def _pause(self, error: ClientError) -> None:
         if self._obstacle != str(error):
@@ -266,5 +324,5 @@ class Lock(Block[Mode]):
         params = {"release": session.id, "flags": str(MUTEX_FLAGS)}
         seconds = min(self._ttl, self._connection.timeout)
         await self._connection.request(
-            "PUT", key_path(self.key), params, self._value, allowed=(_FORBIDDEN,), timeout=seconds, repeatable=True
+            "PUT", key_path(self.key), params, self._value, allowed=(FORBIDDEN,), timeout=seconds, repeatable=True
         )

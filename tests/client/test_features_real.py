@@ -1,0 +1,97 @@
+"""The client's recipes with an agent and the command C{lock} as processes."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import sys
+from collections.abc import Callable
+
+from tests.client.real import AgentTestCase, RealConsul
+from tests.client.test_documentation import PAGE
+from tests.real.process import Process
+from txconsul.client import Blocking, BlockingClient, Lock, NotAcquired, Unsupported
+
+_FOREVER = "echo inside; exec sleep 600"
+
+
+class BlockingTestCase(AgentTestCase):
+    """@ivar client: of the agent."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.client = BlockingClient(self.address, environment={})
+        self.addCleanup(self.client.close)
+
+
+class CommandTests(BlockingTestCase):
+    """The client and the command exclude each other, in both directions."""
+
+    def command(self) -> list[str]:
+        return [sys.executable, "-m", "txconsul"]
+
+    def run_lock(self, *arguments: str) -> Process:
+        return self.run_program(*self.command(), "lock", *arguments, env={"CONSUL_HTTP_ADDR": self.address})
+
+    def compete(self, make: Callable[[float | None], Lock[Blocking]], *options: str) -> None:
+        """@param make: gives a lock with this time to wait."""
+        with make(None):
+            refused = self.run_lock(*options, "-timeout=10ms", "/jobs/", "echo inside")
+            self.assertEqual(refused.wait(), 1, refused.output)
+            self.assertIn("timeout during lock acquisition", refused.output)
+        holder = self.run_lock(*options, "/jobs/", _FOREVER)
+        holder.wait_for("inside")
+        self.assertRaises(NotAcquired, make(0).__enter__)
+        holder.signal(signal.SIGTERM)
+        with make(None) as lock:
+            self.assertTrue(lock.is_held)
+        holder.wait()
+
+    def test_lock(self) -> None:
+        """With one holder."""
+        self.compete(lambda wait: self.client.lock("jobs", wait=wait, like_command=True))
+
+    def test_semaphore(self) -> None:
+        """For the second of two places."""
+        with self.client.semaphore("jobs", 2):
+            self.compete(lambda wait: self.client.semaphore("jobs", 2, wait=wait), "-n=2")
+
+
+class ConsulCommandTests(RealConsul, CommandTests):
+    """The same with Consul's agent and command, which uses the library for Go."""
+
+    def command(self) -> list[str]:
+        return [os.environ["TXCONSUL_TEST_CONSUL"]]
+
+
+class PageTests(AgentTestCase):
+    """The page about txconsul's own features."""
+
+    def start_agent(self) -> None:
+        self.started(kv_events={"enabled": True})
+
+    def test_examples(self) -> None:
+        """They print what their comments say."""
+        page = PAGE.with_name("client-features.md").read_text()
+        code = "\n".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL))
+        program = self.run_program(sys.executable, "-c", code, env={"CONSUL_HTTP_ADDR": self.address})
+        self.assertEqual(program.wait(), 0, program.output)
+        self.assertEqual(program.lines, re.findall(r"print\(.*\)  # (.*)", code))
+
+
+class MissingFeatureTests(RealConsul, BlockingTestCase):
+    """Consul has none of txconsul's own features."""
+
+    def test_keys(self) -> None:
+        """Each one raises an error that says so, and no key is written."""
+        kv = self.client.kv
+        for call in (
+            lambda: kv.put("a", "1", ttl=5),
+            lambda: list(kv.scan("")),
+            lambda: next(kv.events("")),
+            lambda: next(kv.events("", after=1)),
+            lambda: kv.event_position(""),
+        ):
+            self.assertIn("the agent runs Consul", str(self.assertRaises(Unsupported, call)))
+        self.assertEqual(kv.get_all(""), [])

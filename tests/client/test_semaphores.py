@@ -1,0 +1,242 @@
+"""Semaphores, and the values of held locks, with cut links and paused programs."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from twisted.internet.defer import CancelledError, Deferred
+
+from tests.client import test_cancellation
+from tests.client.simulated import ClientTestCase, Program
+from txconsul.client import ClientError, Lock, LockLost, NotAcquired, Transaction, Unreachable
+
+
+class HolderTestCase(ClientTestCase):
+    """@ivar inside: the locks whose bodies run."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.other = Program(self.cluster, "other").client
+        self.inside: list[Lock] = []
+        self.most_inside = 0
+
+    def hold(self, lock: Lock, seconds: float = 1) -> Deferred[Any]:
+        """Hold a lock until it is lost or this is cancelled, and advance the time."""
+
+        async def hold() -> None:
+            async with lock:
+                self.inside.append(lock)
+                self.most_inside = max(self.most_inside, len(self.inside))
+                try:
+                    await Deferred()
+                finally:
+                    self.inside.remove(lock)
+
+        held = self.start(hold())
+        self.cluster.advance(seconds)
+        return held
+
+    def release(self, held: Deferred[Any]) -> None:
+        held.cancel()
+        self.assertRaises(CancelledError, self.result, held)
+        self.cluster.advance(0.1)
+
+    def keys(self, prefix: str = "") -> dict[str, str]:
+        return {entry.key: entry.text for entry in self.result(self.other.kv.get_all(prefix))}
+
+
+class SemaphoreTests(HolderTestCase):
+    """One server."""
+
+    def test_limit(self) -> None:
+        """Of many that start together, only so many hold it. Tokens rise, and the last holder leaves no key."""
+        semaphores = [self.client.semaphore("pool", 2) for _ in range(6)]
+        held: dict[Lock, Deferred[Any]] = {semaphore: self.hold(semaphore, 0) for semaphore in semaphores}
+        self.cluster.advance(1)
+        tokens = []
+        while held:
+            self.assertEqual(len(self.inside), min(2, len(held)))
+            tokens.append(self.inside[0].fencing_token)
+            self.release(held.pop(self.inside[0]))
+        self.assertEqual((self.most_inside, tokens, self.keys()), (2, sorted(set(tokens)), {}))
+
+    def test_keys(self) -> None:
+        """They are those of Go's library."""
+        semaphore = self.client.semaphore("/pool/", 3, "me")
+        self.hold(semaphore)
+        session = semaphore.held_key()[1]
+        self.result(semaphore.set_value("busy"))
+        holders, own = self.result(self.other.kv.get_all(""))
+        self.assertEqual(
+            (holders.key, json.loads(holders.value)), ("pool/.lock", {"Limit": 3, "Holders": {session: True}})
+        )
+        self.assertEqual((own.key, own.session, own.text), (f"pool/{session}", session, "busy"))
+        self.assertEqual({holders.flags, own.flags}, {0xE0F69A2BAA414DE0})
+
+    def test_wait(self) -> None:
+        """The error says why there was no place."""
+        self.hold(self.other.semaphore("pool", 1))
+        for wait in (0, 5):
+            with self.assertRaisesRegex(NotAcquired, "all 1 places are taken"):
+                self.result(self.hold(self.client.semaphore("pool", 1, wait=wait)))
+
+    def test_conflicts(self) -> None:
+        """Another limit, and a lock at the same key, are errors. The holders keep what they have."""
+        self.hold(self.other.semaphore("pool", 2))
+        self.hold(self.other.lock("single", like_command=True))
+        for prefix, message in (("pool", "limit 2, not 3"), ("single", "is not a semaphore")):
+            with self.assertRaisesRegex(ClientError, message):
+                self.result(self.hold(self.client.semaphore(prefix, 3)))
+        self.assertEqual(len(self.inside), 2)
+
+    def test_cut_link(self) -> None:
+        """A holder without contact stops before the next one starts."""
+        first, waiting = self.hold(self.client.semaphore("pool", 1)), self.other.semaphore("pool", 1)
+        self.hold(waiting)
+        self.cluster.part(["program"], ["server1"])
+        self.cluster.advance(40)
+        self.assertEqual((self.inside, self.most_inside), ([waiting], 1))
+        self.assertRaises(LockLost, self.result, first)
+
+    def test_paused_holder(self) -> None:
+        """Its place is given to another one with a higher token, and it learns of the loss."""
+        paused, waiting = self.client.semaphore("pool", 1), self.other.semaphore("pool", 1)
+        first = self.hold(paused)
+        self.hold(waiting)
+        self.program.pause(60)
+        self.cluster.advance(50)
+        self.assertGreater(waiting.fencing_token, paused.fencing_token)
+        self.assertFalse(paused.is_held)
+        self.assertRaises(LockLost, self.result, first)
+        self.cluster.advance(5)
+        self.assertEqual(self.inside, [waiting])
+
+    def test_paused_contender(self) -> None:
+        """One whose session ends while it waits starts again."""
+        first, waiting = self.hold(self.other.semaphore("pool", 1)), self.client.semaphore("pool", 1)
+        self.hold(waiting)
+        self.program.pause(60)
+        self.cluster.advance(50)
+        self.release(first)
+        self.cluster.advance(30)
+        self.assertEqual(self.inside, [waiting])
+
+    def test_removed(self) -> None:
+        """It is lost at once if another client deletes one of its keys, or overwrites the list."""
+        kv = self.other.kv
+        for remove in (kv.delete, lambda key: kv.delete("pool/.lock"), lambda key: kv.put("pool/.lock", "?")):
+            semaphore = self.client.semaphore("pool", 2)
+            held = self.hold(semaphore)
+            self.result(remove(semaphore.held_key()[0]))
+            self.assertRaises(LockLost, self.result, held, 1)
+
+
+class ValueTests(HolderTestCase):
+    """C{set_value}."""
+
+    def test_lock(self) -> None:
+        """It is the same acquisition afterwards. The next one starts with the first value."""
+        lock = self.client.lock("jobs", "starting")
+        held, token = self.hold(lock), lock.fencing_token
+        self.result(lock.set_value("ready"))
+        entry = self.result(self.other.kv.get("jobs"))
+        self.assertEqual((entry.text, entry.lock_index, lock.fencing_token, lock.is_held), ("ready", 1, token, True))
+        self.release(held)
+        self.assertRaises(LockLost, self.result, lock.set_value("late"))
+        self.assertEqual(self.keys(), {"jobs": "ready"})
+        self.hold(lock)
+        self.assertEqual(self.keys(), {"jobs": "starting"})
+
+    def test_not_acquired_again(self) -> None:
+        """A holder that does not know yet that its key was deleted does not create it again."""
+        lock = self.client.lock("jobs")
+        held = self.hold(lock)
+        self.program.pause(2)
+        self.result(self.other.kv.delete("jobs"))
+        self.assertTrue(lock.is_held)
+        self.assertRaises(LockLost, self.result, lock.set_value("late"))
+        self.assertRaises(LockLost, self.result, held)
+        self.assertEqual(self.keys(), {})
+
+    def test_cut_link(self) -> None:
+        """A failed request does not lose the lock."""
+        lock = self.client.lock("jobs", ttl=60)
+        self.hold(lock)
+        self.cluster.part(["program"], ["server1"])
+        self.assertRaises(Unreachable, self.result, lock.set_value("ready"))
+        self.assertTrue(lock.is_held)
+
+    def test_election(self) -> None:
+        """Others see the leader's new value."""
+        election = self.client.election("leader", "a:1")
+
+        async def lead(lock: Lock) -> str | None:
+            await election.set_value("a:2")
+            return await self.other.election("leader").leader()
+
+        self.assertEqual(self.result(election.run(lead)), "a:2")
+        self.assertRaises(LockLost, self.result, election.set_value("a:3"))
+
+
+class ArgumentTests(ClientTestCase):
+    """Wrong arguments are named."""
+
+    def test_types(self) -> None:
+        """Of all of these recipes."""
+        client: Any = self.client
+        transaction: Any = Transaction()
+        calls = {
+            "limit": lambda: client.semaphore("pool", "2"),
+            "like_command": lambda: client.lock("a", like_command="yes"),
+            "value": lambda: client.lock("a").set_value(1),
+            "ttl": lambda: client.kv.put("a", "", ttl="30s"),
+            "after": lambda: client.kv.events("", after="7"),
+            "page_size": lambda: client.kv.scan("", page_size=1.5),
+            "transaction": lambda: client.kv.transact([]),
+            "key": lambda: transaction.put(b"a", ""),
+            "lock": lambda: transaction.check_lock("jobs"),
+        }
+        for name, call in calls.items():
+            self.assertIn(f"argument {name!r}", str(self.assertRaises(TypeError, call)))
+
+    def test_values(self) -> None:
+        """A semaphore needs a place and a prefix. The position 0 would skip events."""
+        self.assertRaises(ValueError, self.client.semaphore, "pool", 0)
+        self.assertRaises(ValueError, self.client.semaphore, "/", 2)
+        self.assertRaises(ValueError, self.client.kv.events, "", after=0)
+
+
+class CancellationTests(test_cancellation.CancellationTestCase):
+    """Cancellation at each await."""
+
+    def test_semaphore(self) -> None:
+        """No session and no key stays, also if the value is being changed."""
+
+        async def hold() -> None:
+            async with self.client.semaphore("pool", 2) as semaphore:
+                await semaphore.set_value("busy")
+                await self.client.kv.transact(Transaction().check_lock(semaphore))
+
+        def check() -> None:
+            self.assertEqual((self.sessions(), self.result(self.other.client.kv.get_all(""))), ([], []))
+
+        self.cancel_everywhere(hold, check)
+
+    def test_value(self) -> None:
+        """The lock is free at once."""
+
+        async def hold(program: Program) -> None:
+            async with program.client.lock("jobs", wait=0) as lock:
+                await lock.set_value("busy")
+
+        self.cancel_everywhere(lambda: hold(self.program), lambda: self.result(hold(self.other)))
+
+    def test_scan(self) -> None:
+        """No connection stays."""
+        self.result(self.other.client.kv.transact(Transaction().put("a", "").put("b", "")))
+
+        async def scan() -> None:
+            self.assertEqual([entry.key async for entry in self.client.kv.scan("", page_size=1)], ["a", "b"])
+
+        self.cancel_everywhere(scan, lambda: None)

@@ -1,0 +1,51 @@
+"""Services with several ports, each with a name."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from txconsul.client.connection import Connection
+from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
+from txconsul.net.http.response import Response
+
+FEATURE = "named ports"
+
+
+def default_port(port: int, ports: Mapping[str, int] | None) -> int:
+    """The port for clients that name none: C{port}, or else the first of C{ports}."""
+    if ports and port and port not in ports.values():
+        raise ValueError(f"port {port} must be one of the named ports, {dict(ports)}")
+    return port or next(iter((ports or {}).values()), 0)
+
+
+def port_fields(port: int, ports: Mapping[str, int] | None) -> dict[str, object]:
+    """The fields of a registration."""
+    if not ports:
+        return {"Port": port}
+    default = list(ports.values()).index(default_port(port, ports))
+    named = enumerate(ports.items())
+    return {"Ports": [{"Name": name, "Port": number, "Default": at == default} for at, (name, number) in named]}
+
+
+def ports_of(service: Mapping[str, Any]) -> dict[str, int]:
+    """The named ports of a service in a response."""
+    return {port["Name"]: port["Port"] for port in service.get("Ports") or ()}
+
+
+def find_port(ports: Mapping[str, int], name: str) -> int:
+    """The port with a name, in any case as in DNS; 0 if there is none."""
+    return next((number for other, number in ports.items() if other.lower() == name.lower()), 0)
+
+
+async def require_support(connection: Connection, response: Response, datacenter: str) -> None:
+    """
+    Tell instances without named ports from those whose ports an agent or a server has dropped.
+
+    @param response: lists the instances.
+    @raise Unsupported: none has named ports, and the agent or the servers run Consul.
+    """
+    if response.body.strip() != b"[]" and b'"Ports":' not in response.body:
+        params = {"limit": "0", "prefix": "-", **({"dc": datacenter} if datacenter else {})}
+        with needs_txconsul(FEATURE):
+            await connection.request("GET", KV_PATH, params, allowed=(403,))
