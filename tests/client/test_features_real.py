@@ -95,3 +95,16 @@ class MissingFeatureTests(RealConsul, BlockingTestCase):
         ):
             self.assertIn("the agent runs Consul", str(self.assertRaises(Unsupported, call)))
         self.assertEqual(kv.get_all(""), [])
+
+    def test_named_ports(self) -> None:
+        """No instance is registered without its ports, and a lookup by name does not just find nothing."""
+        services = self.client.services
+        services.register("db", 5432)
+        self.comes(lambda: len(services.healthy("db")), 1)
+        for call in (
+            lambda: services.register("web", ports={"http": 80}),
+            services.registered("web", ports={"http": 80}).__enter__,
+            lambda: services.healthy("db", port="metrics"),
+            lambda: next(services.watch("db", port="metrics")),
+        ):
+            self.assertIn("named ports need txconsul", str(self.assertRaises(Unsupported, call)))

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from txconsul.client.connection import Connection
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
 from txconsul.net.http.response import Response
 
-FEATURE = "named ports"
+_FEATURE = "named ports"
 
 
 def default_port(port: int, ports: Mapping[str, int] | None) -> int:
@@ -26,6 +27,11 @@ def port_fields(port: int, ports: Mapping[str, int] | None) -> dict[str, object]
     default = list(ports.values()).index(default_port(port, ports))
     named = enumerate(ports.items())
     return {"Ports": [{"Name": name, "Port": number, "Default": at == default} for at, (name, number) in named]}
+
+
+def explained(service: Mapping[str, object]) -> AbstractContextManager[None]:
+    """Around a registration: raises C{Unsupported} if the agent refuses it because it knows no named ports."""
+    return needs_txconsul(_FEATURE) if "Ports" in service else nullcontext()
 
 
 def ports_of(service: Mapping[str, Any]) -> dict[str, int]:
@@ -47,5 +53,5 @@ async def require_support(connection: Connection, response: Response, datacenter
     """
     if response.body.strip() != b"[]" and b'"Ports":' not in response.body:
         params = {"limit": "0", "prefix": "-", **({"dc": datacenter} if datacenter else {})}
-        with needs_txconsul(FEATURE):
+        with needs_txconsul(_FEATURE):
             await connection.request("GET", KV_PATH, params, allowed=(403,))

@@ -6,6 +6,7 @@ import json
 import logging
 from collections.abc import Mapping
 
+from txconsul.client import named_ports
 from txconsul.client.blocks import Block
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, Refused
@@ -177,4 +178,5 @@ class Registration(Block[Mode]):
         body = json.dumps(self._definition).encode()
         request = self._connection.request("PUT", "/v1/agent/service/register", body=body)
         self._registering = self._connection.runtime.spawn(request)  # it goes on if this is cancelled
-        await self._registering
+        with named_ports.explained(self._definition):
+            await self._registering

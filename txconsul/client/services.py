@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from txconsul.client import named_ports
 from txconsul.client.arguments import checked
 from txconsul.client.connection import is_filtered
 from txconsul.client.errors import ClientError, Refused
@@ -53,6 +54,7 @@ class Services(Part[Mode]):
         address: str = "",
         tags: Sequence[str] = (),
         meta: Mapping[str, str] | None = None,
+        ports: Mapping[str, int] | None = None,
         check: Mapping[str, object] | None = None,
     ) -> None:
         """
@@ -60,12 +62,14 @@ class Services(Part[Mode]):
 
         @param id: by default the name.
         @param address: by default that of the node.
+        @param ports: named ports, which need txconsul. The default is C{port}, or else the first one.
         @param check: a health check as in Consul's API, such as C{{"HTTP": "http://127.0.0.1/", "Interval": "10s"}}.
         """
-        service = _service_definition(name, port, id or name, address, tags, meta)
+        service = _service_definition(name, id or name, address, tags, meta) | named_ports.port_fields(port, ports)
         if check is not None:
             service["Check"] = dict(check)
-        await self._connection.request("PUT", "/v1/agent/service/register", body=json.dumps(service).encode())
+        with named_ports.explained(service):
+            await self._connection.request("PUT", "/v1/agent/service/register", body=json.dumps(service).encode())
 
     @checked
     def registered(
@@ -77,6 +81,7 @@ class Services(Part[Mode]):
         address: str = "",
         tags: Sequence[str] = (),
         meta: Mapping[str, str] | None = None,
+        ports: Mapping[str, int] | None = None,
         drain: float = DRAIN,
         ttl: float = TTL,
     ) -> Registration[Mode]:
@@ -86,11 +91,13 @@ class Services(Part[Mode]):
         Put it inside the listener's own C{async with}: the listener then stops after the deregistration.
 
         @param id: by default name and port, so that several instances of a node differ.
+        @param ports: see L{register}.
         @param drain: seconds to wait after the deregistration, so that clients notice while the listener still accepts.
         @param ttl: seconds after which the check is critical if the program does not report to the agent.
         """
-        definition = _service_definition(name, port, id or (f"{name}-{port}" if port else name), address, tags, meta)
-        return Registration(self._connection, definition, drain, ttl)
+        port = named_ports.default_port(port, ports)
+        definition = _service_definition(name, id or (f"{name}-{port}" if port else name), address, tags, meta)
+        return Registration(self._connection, definition | named_ports.port_fields(port, ports), drain, ttl)
 
     @operation
     async def deregister(self, id: str) -> None:
@@ -98,36 +105,44 @@ class Services(Part[Mode]):
         await self._connection.request("PUT", api_path("/v1/agent/service/deregister", id), allowed=(404,))
 
     @operation
-    async def healthy(self, name: str, *, tag: str = "", datacenter: str = "", near: str = "") -> list[Instance]:
+    async def healthy(
+        self, name: str, *, tag: str = "", datacenter: str = "", near: str = "", port: str = ""
+    ) -> list[Instance]:
         """
         Find instances without a critical check.
 
         @param tag: only those with this tag.
         @param near: the nearest ones first, as seen from this node; C{_agent} is the agent's own.
+        @param port: only those with a port of this name, which is then their C{port}.
         """
         path, params = _health_query(name, tag, datacenter, near)
         response = await self._connection.request("GET", path, params)
+        if port:
+            await named_ports.require_support(self._connection, response, datacenter)
         try:
-            return _to_instances(_instance_fields(json.loads(response.body)))
+            return _to_instances(_instance_fields(json.loads(response.body), port))
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise ClientError(f"the agent's response is not a list of instances: {error!r}") from None
 
     @checked
-    def watch(self, name: str, *, tag: str = "", datacenter: str = "") -> Watch[list[Instance]]:
+    def watch(self, name: str, *, tag: str = "", datacenter: str = "", port: str = "") -> Watch[list[Instance]]:
         """@return: the healthy instances, and then whenever one appears, changes or fails; see L{healthy}."""
         path, params = _health_query(name, tag, datacenter, "")
 
         async def verify(response: Response) -> None:
             if is_filtered(response) and response.body.strip() == b"[]":
                 raise Refused(403, f"GET {path}: Permission denied: the token may not read the service or its nodes")
+            if port:
+                await named_ports.require_support(self._connection, response, datacenter)
 
-        return Watch(self._connection, Plan("service", path, params, _instance_fields), _to_instances, verify)
+        plan = Plan("service", path, params, lambda entries: _instance_fields(entries, port))
+        return Watch(self._connection, plan, _to_instances, verify)
 
 
 def _service_definition(
-    name: str, port: int, id: str, address: str, tags: Sequence[str], meta: Mapping[str, str] | None
+    name: str, id: str, address: str, tags: Sequence[str], meta: Mapping[str, str] | None
 ) -> dict[str, object]:
-    return {"Name": name, "ID": id, "Port": port, "Address": address, "Tags": list(tags), "Meta": dict(meta or {})}
+    return {"Name": name, "ID": id, "Address": address, "Tags": list(tags), "Meta": dict(meta or {})}
 
 
 def _health_query(name: str, tag: str, datacenter: str, near: str) -> tuple[str, dict[str, str]]:
@@ -138,21 +153,25 @@ def _health_query(name: str, tag: str, datacenter: str, near: str) -> tuple[str,
     }
 
 
-def _instance_fields(entries: Sequence[Mapping[str, Any]]) -> list[dict[str, object]]:
+def _instance_fields(entries: Sequence[Mapping[str, Any]], port_name: str) -> list[dict[str, object]]:
     """The fields of an L{Instance} for each health entry. A watch ignores other changes, such as a check's output."""
     instances = []
     for entry in entries:
         node, service = entry["Node"], entry["Service"]
+        ports = named_ports.ports_of(service)
+        port = named_ports.find_port(ports, port_name) if port_name else _port(service)
+        if port_name and not port:
+            continue
         instances.append({
             "service": service["Service"],
             "id": service["ID"],
             "address": service.get("Address") or node["Address"],
-            "port": _port(service),
+            "port": port,
             "node": node["Node"],
             "datacenter": node.get("Datacenter", ""),
             "tags": service.get("Tags") or [],
             "meta": service.get("Meta") or {},
-            "ports": {port["Name"]: port["Port"] for port in service.get("Ports") or ()},
+            "ports": ports,
         })  # fmt: skip
     return instances
 
