@@ -9,7 +9,17 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from tests.client import test_cancellation
 from tests.client.simulated import ClientTestCase, Program
-from txconsul.client import ClientError, Lock, LockLost, NotAcquired, Transaction, Unreachable
+from txconsul.client import (
+    ClientError,
+    Lock,
+    LockLost,
+    NotAcquired,
+    Refused,
+    Transaction,
+    TransactionFailed,
+    Unreachable,
+)
+from txconsul.testing import MemoryCluster
 
 
 class HolderTestCase(ClientTestCase):
@@ -240,3 +250,41 @@ class CancellationTests(test_cancellation.CancellationTestCase):
             self.assertEqual([entry.key async for entry in self.client.kv.scan("", page_size=1)], ["a", "b"])
 
         self.cancel_everywhere(scan, lambda: None)
+
+
+class PermissionTests(HolderTestCase):
+    """Through a client agent, in a cluster that denies by default. The token may write only below C{pool/}."""
+
+    def setUp(self) -> None:
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "root", "agent": "root"}}
+        self.cluster = MemoryCluster(servers=3, clients=1, configuration={"acl": acl}).start()
+        self.addCleanup(self.cluster.stop)
+        self.other = Program(self.cluster, "other", token="root").client
+        self.inside, self.most_inside = [], 0
+        rules = 'key_prefix "pool/" { policy = "write" } key_prefix "seen/" { policy = "read" }'
+        self.create("policy", Name="pool", Rules=rules + ' session_prefix "" { policy = "write" }')
+        token = self.create("token", Policies=[{"Name": "pool"}])["SecretID"]
+        self.client = Program(self.cluster, "program", "client1", token=token).client
+        self.cluster.advance(5)
+
+    def create(self, kind: str, **fields: object) -> Any:
+        return self.result(self.other.request("PUT", f"/v1/acl/{kind}", body=json.dumps(fields).encode())).json()
+
+    def test_semaphore(self) -> None:
+        """Its own prefix is enough. Without the permission, it fails at once and leaves no session."""
+        semaphore = self.client.semaphore("pool", 2)
+        held = self.hold(semaphore)
+        self.result(semaphore.set_value("busy"))
+        self.release(held)
+        for prefix in ("seen", "secret"):
+            with self.assertRaisesRegex(Refused, "Permission denied"):
+                self.result(self.hold(self.client.semaphore(prefix, 2)), 2)
+        self.assertEqual((self.keys(), self.result(self.other.request("GET", "/v1/session/list")).json()), ({}, []))
+
+    def test_transaction(self) -> None:
+        """A write without permission is named. A key that may not be read does not look as if it did not exist."""
+        self.result(self.other.kv.put("secret", "1"))
+        with self.assertRaisesRegex(TransactionFailed, r"operation 1 \(put 'seen/a'\): Permission denied"):
+            self.result(self.client.kv.transact(Transaction().put("pool/a", "").put("seen/a", "")))
+        with self.assertRaisesRegex(Refused, "may not read the result of get 'secret'"):
+            self.result(self.client.kv.transact(Transaction().get("secret").get("pool/a")))
