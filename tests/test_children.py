@@ -7,12 +7,15 @@ import select
 import signal
 import subprocess
 from pathlib import Path
+from unittest import skipUnless
 from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul import children
-from txconsul.children import CannotStart, input_file, is_group_running, open_process, signal_group, start_program
+from txconsul.children import CannotStart, input_file, is_group_running, signal_group, start_program
+from txconsul.system import IS_LINUX
+from txconsul.system.processes import open_process
 
 
 class ProgramTests(SynchronousTestCase):
@@ -43,6 +46,7 @@ class ProgramTests(SynchronousTestCase):
             }.items():
                 self.assertEqual(str(self.assertRaises(CannotStart, start_program, [word])), reason)
 
+    @skipUnless(IS_LINUX, "needs descriptors of processes")
     def test_oldSystems(self) -> None:
         """Builds of Python for old systems lack some functions of Linux, without a difference for the programs."""
         for name in ("", "memfd_create", "pidfd_open"):
@@ -58,6 +62,7 @@ class ProgramTests(SynchronousTestCase):
     def test_group(self) -> None:
         """What a program has started is signalled with it."""
         process = start_program(["sh", "-c", "sleep 600 & echo begun; wait"], stdout=subprocess.PIPE)
+        self.addCleanup(lambda: process.returncode is None and signal_group(process, signal.SIGKILL))
         assert process.stdout is not None
         self.assertEqual(process.stdout.readline(), b"begun\n")
         self.assertTrue(is_group_running(process))

@@ -23,7 +23,7 @@ PACKAGE = Path(__file__).resolve().parent.parent / "txconsul"
 PACKAGES = {
     0: ["records", "codec", "language", "interfaces", "metrics", "errors", "deprecation"],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
-    2: ["net", "children", "storage", "plugins"],
+    2: ["net", "children", "storage", "plugins", "system"],
     3: ["process", "driver", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],
     4: ["door", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
@@ -42,6 +42,9 @@ BEYOND = {
     "serf": ["swim"],
     "state": ["connect"],
     "xds": ["connect"],
+    "net": ["system"],
+    "children": ["system"],
+    "storage": ["system"],
     "door": ["acl", "connect", "driver", "serf", "state"],
     "endpoints": ["acl", "caching", "connect", "serf", "state"],
     "api": ["driver", "http"],

@@ -11,19 +11,17 @@ import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import IO
 
 from txconsul.errors import TxconsulError
 from txconsul.language.go.quote import quote
+from txconsul.system.files import unnamed_file
+from txconsul.system.processes import has_running_member
 
 #: Sets the limit of open files, then executes the program. Python could do this between fork and exec (preexec_fn). But
 #: forking a process of a gigabyte then takes a quarter of a second, while subprocess otherwise shares the memory until
 #: exec.
 _LIMITED = 'ulimit -S -n "$0"; exec "$@"'
-
-#: The number of Linux's system call pidfd_open(2), on all architectures.
-_PIDFD_OPEN = 434
 
 #: They describe the sockets that this process has inherited, which programs do not get (sd_listen_fds(3)).
 _SOCKET_VARIABLES = ("LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "LISTEN_PIDFDID")
@@ -79,36 +77,11 @@ def start_program(
 
 
 def input_file(data: bytes) -> IO[bytes]:
-    """
-    An unnamed file for a program's standard input: unlike a pipe, it need not be read. It is in memory, or a temporary
-    file with builds of Python that lack C{os.memfd_create}, such as conda-forge's.
-    """
-    if hasattr(os, "memfd_create"):
-        file: IO[bytes] = os.fdopen(os.memfd_create("stdin"), "w+b")
-    else:
-        import tempfile
-
-        file = tempfile.TemporaryFile()  # noqa: SIM115
+    """An unnamed file for a program's standard input: unlike a pipe, it need not be read."""
+    file = unnamed_file()
     file.write(data)
     file.seek(0)
     return file
-
-
-def open_process(pid: int) -> int:
-    """
-    A descriptor of a process, readable once it has ended. Some builds of Python lack C{os.pidfd_open}, such as
-    conda-forge's.
-
-    @raise OSError: the system has no such descriptors.
-    """
-    if hasattr(os, "pidfd_open"):
-        return os.pidfd_open(pid)
-    import ctypes
-
-    descriptor: int = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_OPEN, pid, 0)
-    if descriptor < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return descriptor
 
 
 def signal_group(process: subprocess.Popen[bytes], number: int) -> None:
@@ -127,13 +100,7 @@ def is_group_running(process: subprocess.Popen[bytes]) -> bool:
     except PermissionError:
         pass
     # Ended processes stay in the group until their parent collects their status. In a container, this may never happen.
-    group = str(process.pid)
-    for entry in Path("/proc").glob("[0-9]*/stat"):
-        with suppress(OSError):
-            state, _, its_group = entry.read_text(errors="replace").rpartition(")")[2].split()[:3]
-            if its_group == group and state != "Z":
-                return True
-    return False
+    return has_running_member(process.pid)
 
 
 def _check_executable(program: str, environment: Mapping[str, str]) -> None:

@@ -5,8 +5,6 @@ The process of an agent: its file limit, its supervisor, signals, the PID file a
 from __future__ import annotations
 
 import os
-import resource
-import select
 import signal
 import socket
 import sys
@@ -18,11 +16,12 @@ from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorCore, IReactorTime
-from twisted.internet.main import installReactor
 
 from txconsul.children import set_child_file_limit
 from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IReactor
+from txconsul.system import reactors
+from txconsul.system.processes import best_file_limit, file_limit, set_file_limit
 
 T = TypeVar("T")
 
@@ -38,15 +37,11 @@ def raise_file_limit() -> int:
 
     @return: the limit now in force.
     """
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-            set_child_file_limit(soft)
-            return hard
-        except (ValueError, OSError):  # a hard limit of "no limit" that the kernel does not grant
-            return soft
-    return soft
+    former, best = file_limit(), best_file_limit()
+    if best == former or not set_file_limit(best):
+        return former
+    set_child_file_limit(former)
+    return best
 
 
 def notify(state: str, environment: Mapping[str, str] = os.environ) -> bool:
@@ -62,7 +57,7 @@ def notify(state: str, environment: Mapping[str, str] = os.environ) -> bool:
     if address.startswith("@"):
         address = "\0" + address[1:]
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as link:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as link:
             link.sendto(state.encode(), address)
     except OSError:
         return False
@@ -70,11 +65,8 @@ def notify(state: str, environment: Mapping[str, str] = os.environ) -> bool:
 
 
 def install_agent_reactor() -> None:
-    """Install L{AgentReactor<txconsul.net.epoll_reactor.AgentReactor>}, if there is epoll and no reactor yet."""
-    if hasattr(select, "epoll") and "twisted.internet.reactor" not in sys.modules:
-        from txconsul.net.epoll_reactor import AgentReactor
-
-        installReactor(AgentReactor())
+    """Install the reactor of C{txconsul agent}, unless there is one already."""
+    reactors.install_agent_reactor()
 
 
 def monotonic(reactor: IReactorTime) -> None:

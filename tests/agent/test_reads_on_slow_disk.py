@@ -9,10 +9,11 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.introspection.host_info import MEASURE_SECONDS, CPUTimes, DiskUsage, host_gauges
+from txconsul.agent.introspection.host_info import MEASURE_SECONDS, DiskUsage, host_gauges
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
 from txconsul.errors import Unavailable
 from txconsul.storage.limited_worker import TASKS_MAX, LimitedWorker
+from txconsul.system.host import CPUTimes
 
 
 class SlowDiskTests(SynchronousTestCase):

@@ -23,7 +23,7 @@ class AgentReactorTests(SynchronousTestCase):
     """A reactor that is not installed, on a clock that the test sets."""
 
     def setUp(self) -> None:
-        from txconsul.net.epoll_reactor import AgentReactor
+        from txconsul.system.epoll_reactor import AgentReactor
 
         self.now = 100.0
         self.reactor: Any = AgentReactor(lambda: self.now)

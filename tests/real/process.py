@@ -29,6 +29,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.real.forking import ForkedProgram
 from tests.waiting import ASK_AGAIN_SECONDS, DEADLINE_SECONDS, may_block
+from txconsul.system import IS_LINUX
 
 #: The log line of a server that accepts requests.
 ESTABLISHED = "Leadership is established"
@@ -44,7 +45,8 @@ TWIST = (sys.executable, "-c", "import sys; from twisted.application.twist._twis
 def environment(**more: str) -> dict[str, str]:
     """This process's environment, with the tested txconsul first on the path, and nothing that aims at an agent."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("CONSUL_", "NOTIFY_"))}
-    return {**kept, "PYTHONPATH": str(ROOT), "PYTHONUNBUFFERED": "1", **more}
+    path = os.pathsep.join(filter(None, [str(ROOT), kept.get("TXCONSUL_TEST_SITE")]))  # see script/without-linux
+    return {**kept, "PYTHONPATH": path, "PYTHONUNBUFFERED": "1", **more}
 
 
 T = TypeVar("T")
@@ -196,7 +198,7 @@ class Process:
         self._news = threading.Condition()
         self.popen: ForkedProgram | subprocess.Popen[bytes]
         with _usual_signals():
-            if tuple(arguments[:3]) in (COMMAND, TWIST) and not more:
+            if tuple(arguments[:3]) in (COMMAND, TWIST) and not more and IS_LINUX:
                 program = "twist" if arguments[1] == "-c" else "txconsul"
                 self.popen = ForkedProgram((program, *arguments[3:]), cwd=cwd, env=env)
             else:

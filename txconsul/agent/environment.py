@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import gc
 import os
-import resource
 import socket
 import time
 from collections.abc import Callable, Mapping
@@ -20,6 +19,7 @@ from uuid import UUID
 from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.process import notify, raise_file_limit
+from txconsul.system.processes import usable_file_limit
 
 _NANOSECONDS = 1_000_000_000
 
@@ -73,7 +73,7 @@ def shared_process() -> Environment:
         SystemRandom(),
         time.time_ns,
         socket.gethostname(),
-        begin=lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+        begin=usable_file_limit,
         notify=lambda state: None,
         nameserver=system_nameserver,
         environment=os.environ,

@@ -32,7 +32,7 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import Introspection, agent_info, agent_stats
-from txconsul.agent.introspection.host_info import CPUTimes, DiskUsage, host_gauges
+from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
 from txconsul.agent.introspection.operator_doctor import Examiner
 from txconsul.agent.introspection.profiles import Profiles
 from txconsul.agent.joining.retry_join_setup import resolve_entries
@@ -80,6 +80,7 @@ from txconsul.language.duration import SECOND
 from txconsul.process import PidFile
 from txconsul.rpc.dialer import Dialer
 from txconsul.storage.file_writer import FileWriter
+from txconsul.system.host import CPUTimes
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration

@@ -6,7 +6,6 @@ import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha512
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 from uuid import UUID
 
@@ -27,13 +26,11 @@ from txconsul.interfaces import INetwork
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
+from txconsul.system.host import ID_FILES, machine_id
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration
     from txconsul.agent.pending_agent import PendingAgent
-
-#: The machine's UUID, which only root may read; the installation's ID; one that lasts until the next boot.
-_ID_FILES = ("/sys/class/dmi/id/product_uuid", "/etc/machine-id", "/proc/sys/kernel/random/boot_id")
 
 _log = Logger("txconsul.agent")
 
@@ -220,15 +217,10 @@ def default_data_dir() -> str:
     return os.path.join(os.curdir, "txconsul-data")
 
 
-def host_node_id(files: Sequence[str] = _ID_FILES) -> str | None:
+def host_node_id(files: Sequence[str] = ID_FILES) -> str | None:
     """
     A node ID that is the same after each installation on this machine, and that Consul makes on Linux, too. It comes
-    from the first of the files that has an ID; None without any.
+    from L{machine_id}; None without that.
     """
-    for path in files:
-        try:
-            node_id = str(UUID(Path(path).read_text(encoding="ascii").split("\n")[0].strip()))
-        except (OSError, ValueError):
-            continue
-        return str(UUID(bytes=sha512(node_id.encode()).digest()[:16]))
-    return None
+    own = machine_id(files)
+    return None if own is None else str(UUID(bytes=sha512(own.encode()).digest()[:16]))

@@ -2,8 +2,6 @@
 A UDP port: a limited number of datagrams is received in each turn; datagrams are sent at once.
 
 A port on a wildcard address responds from the address to which the request was sent, since clients refuse others.
-
-Source: ip(7) and ipv6(7), C{IP_PKTINFO} and C{IPV6_PKTINFO}; RFC 3542, section 6.
 """
 
 from __future__ import annotations
@@ -22,6 +20,14 @@ from zope.interface import implementer
 from txconsul.net.dual_stack import ANY_IPV4, MAPPED_PREFIX, open_socket, strip_ipv4_mapping
 from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX
+from txconsul.system.sockets import (
+    ANCILLARY_BYTES,
+    Ancillary,
+    receive_destinations,
+    response_source,
+    send_from,
+    set_datagram_buffers,
+)
 
 #: Datagrams received in one turn: at about 10 us each, they take less than 2 ms.
 TURN_DATAGRAMS_MAX = 128
@@ -32,10 +38,6 @@ _log = Logger()
 
 #: Wildcard addresses.
 _WILDCARDS = frozenset({"", "0.0.0.0", "::"})
-#: Linux's number; Python's module has no name for it before 3.14.
-_IP_PKTINFO = 8
-#: Room for the ancillary data of a datagram.
-_ANCILLARY_BYTES = socket.CMSG_SPACE(20)
 
 
 class SenderAddress(tuple[str, int]):
@@ -45,18 +47,7 @@ class SenderAddress(tuple[str, int]):
     @ivar source: ancillary data for a response: the address of this machine to which the datagram was sent.
     """
 
-    source: list[tuple[int, int, bytes]]
-
-
-def _response_ancillary_data(ancillary: list[tuple[int, int, bytes]]) -> list[tuple[int, int, bytes]]:
-    """Convert ancillary data of a received datagram to that of its response."""
-    for level, kind, info in ancillary:
-        if (level, kind) == (socket.IPPROTO_IP, _IP_PKTINFO):  # interface, local address, destination address
-            return [(level, kind, bytes(4) + info[4:8] + bytes(4))]
-        if (level, kind) == (socket.IPPROTO_IPV6, socket.IPV6_PKTINFO):  # address, interface
-            is_local = info[:2] == b"\xfe\x80"  # link-local: it needs the interface
-            return [(level, kind, info if is_local else info[:16] + bytes(4))]
-    return []
+    source: Ancillary
 
 
 @implementer(IListeningPort, IReadDescriptor)
@@ -70,7 +61,7 @@ class UDPPort:
     def __init__(
         self, udp_socket: socket.socket, receiver: DatagramProtocol, reactor: IReactor, *, is_wildcard: bool = False
     ) -> None:
-        """@param is_wildcard: whether the socket is bound to a wildcard address, with C{IP_PKTINFO}."""
+        """@param is_wildcard: whether the socket is bound to a wildcard address, with L{receive_destinations}."""
         self._socket = udp_socket
         self._receive = self._receive_with_destination if is_wildcard else self._receive_plain
         self._is_ipv6 = udp_socket.family == socket.AF_INET6
@@ -140,9 +131,9 @@ class UDPPort:
         return data, name[:2]
 
     def _receive_with_destination(self) -> tuple[bytes, tuple[str, int]]:
-        data, ancillary, _, name = self._socket.recvmsg(DATAGRAM_BYTES_MAX, _ANCILLARY_BYTES)
+        data, ancillary, _, name = self._socket.recvmsg(DATAGRAM_BYTES_MAX, ANCILLARY_BYTES)
         sender = SenderAddress((strip_ipv4_mapping(name[0]), name[1]))
-        sender.source = _response_ancillary_data(ancillary)
+        sender.source = response_source(ancillary)
         return data, sender
 
     def write(self, data: bytes, address: tuple[str, int] | None = None) -> None:
@@ -157,7 +148,7 @@ class UDPPort:
             if address is None:
                 self._socket.send(data)
             elif type(address) is SenderAddress:
-                self._socket.sendmsg([data], address.source, 0, self._destination(address))
+                send_from(self._socket, data, address.source, self._destination(address))
             else:
                 self._socket.sendto(data, self._destination(address))
         except OSError:
@@ -191,11 +182,9 @@ def open_datagrams(port: int, interface: str, receiver: DatagramProtocol, reacto
 
     def bind(udp_socket: socket.socket, address: tuple[object, ...]) -> None:
         udp_socket.setblocking(False)
-        udp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-        if is_wildcard and udp_socket.family == socket.AF_INET6:
-            udp_socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
-        elif is_wildcard:
-            udp_socket.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+        set_datagram_buffers(udp_socket, RECEIVE_BUFFER_BYTES)
+        if is_wildcard:
+            receive_destinations(udp_socket)
         udp_socket.bind(address)
 
     try:

@@ -42,6 +42,7 @@ from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.poller import Poller, ReactorPoller, poller_for
 from txconsul.net.reactor import ReactorNetwork, parse_datagrams, parse_description
 from txconsul.net.stream import SocketName, Stream, address_of
+from txconsul.system.sockets import bind_unix
 
 #: Connections accepted in one turn, so that many new ones do not delay existing ones.
 TURN_ACCEPTS_MAX = 64
@@ -136,6 +137,10 @@ class DirectPort:
             if self._tcp:
                 connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        except OSError:  # macOS refuses options once the client has reset the connection
+            connected.close()
+            return
+        try:
             protocol = self._factory.buildProtocol(address_of(connected.family, name))
         except Exception:
             _log.failure("no protocol for a new connection")
@@ -244,7 +249,7 @@ class DirectNetwork:
             if os.path.exists(path) and stat.S_ISSOCK(os.stat(path).st_mode):
                 _log.warn("replacing socket {path}", path=path)
                 os.unlink(path)
-            listener.bind(path)
+            bind_unix(listener, path)
             os.chmod(path, int(named.get("mode", "666"), 8))
             listener.listen(int(named.get("backlog", BACKLOG)))
             return self._start_port(listener, factory, path)

@@ -15,11 +15,12 @@ import socket
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
-from pathlib import Path
 
 from twisted.internet.error import CannotListenError
 
 from txconsul.net.listeners import set_keepalive_times
+from txconsul.system.processes import initial_environment
+from txconsul.system.sockets import may_be_listening
 
 FIRST_DESCRIPTOR = 3
 #: The name of a descriptor without one.
@@ -40,12 +41,8 @@ def inherited_names() -> Sequence[str]:
 
 
 def _unnamed_descriptors() -> list[str]:
-    """Twisted ignores descriptors without C{LISTEN_FDNAMES}, which is optional. Linux still has the variables."""
-    try:
-        entries = Path("/proc/self/environ").read_bytes().split(b"\0")
-    except OSError:
-        return []
-    variables = {name: value for name, _, value in (entry.partition(b"=") for entry in entries)}
+    """Twisted ignores descriptors without C{LISTEN_FDNAMES}, which is optional. The system has the variables."""
+    variables = initial_environment()
     count = variables.get(b"LISTEN_FDS", b"")
     is_for_this_process = variables.get(b"LISTEN_PID") == b"%d" % os.getpid()
     return [_UNNAMED] * int(count) if is_for_this_process and count.isdigit() else []
@@ -88,7 +85,7 @@ def _duplicate(descriptor: int, domain: str) -> socket.socket:
     except OSError as error:
         raise ValueError(f"descriptor {descriptor} is not a socket: {error.strerror}") from error
     try:
-        if original.type != socket.SOCK_STREAM or not original.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+        if original.type != socket.SOCK_STREAM or not may_be_listening(original):
             raise ValueError(f"descriptor {descriptor} is not a listening socket; use ListenStream= and Accept=no")
         actual = original.family.name.removeprefix("AF_")
         if actual != domain:

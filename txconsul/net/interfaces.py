@@ -17,6 +17,8 @@ from twisted.internet.interfaces import (
 )
 from zope.interface import Attribute
 
+from txconsul.system.reactors import avoid_select_reactor
+
 
 class IStreamTransport(ITransport, IConsumer, IPushProducer):
     """The transport that a protocol gets from an C{INetwork}: TCP or a unix socket, with or without TLS."""
@@ -35,7 +37,8 @@ class IReactor(IReactorCore, IReactorTime, IReactorFDSet, IReactorFromThreads):
 
 
 def global_reactor() -> IReactor:
-    """Return the reactor of this process, installing the default one if needed. Only entry points call this."""
+    """Return the reactor of this process, installing one if needed. Only entry points call this."""
+    avoid_select_reactor()
     from twisted.internet import reactor
 
     return reactor  # type: ignore[return-value]  # this module replaces itself with the reactor

@@ -9,20 +9,19 @@ from __future__ import annotations
 import socket
 
 from txconsul.net.dual_stack import open_socket
+from txconsul.system.sockets import set_keepalive
 
 #: Connections that may wait to be accepted. The kernel's limit is net.core.somaxconn, usually 4096.
 BACKLOG = 4096
 #: Seconds of silence until the first TCP keepalive probe, and between probes; after nine without a response the
 #: connection is lost. Go's servers use the same values.
 KEEPALIVE_SECONDS = 15
-_KEEPALIVES = {"TCP_KEEPIDLE": KEEPALIVE_SECONDS, "TCP_KEEPINTVL": KEEPALIVE_SECONDS, "TCP_KEEPCNT": 9}
+KEEPALIVE_PROBES = 9
 
 
 def set_keepalive_times(listener: socket.socket) -> None:
     """Set the times of keepalive probes on a TCP socket. Its connections inherit them."""
-    for name, value in _KEEPALIVES.items():
-        if hasattr(socket, name):
-            listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    set_keepalive(listener, KEEPALIVE_SECONDS, KEEPALIVE_PROBES)
 
 
 def open_listener(interface: str, port: int, backlog: int = BACKLOG) -> socket.socket:

@@ -15,7 +15,6 @@ of the cost of a response.
 
 from __future__ import annotations
 
-import select
 from collections.abc import Sequence
 from functools import partial
 from typing import Protocol
@@ -27,6 +26,8 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.interfaces import IReactor
+from txconsul.system import IS_LINUX
+from txconsul.system.reactors import open_epoll
 
 #: Ready descriptors that are served in one turn of the reactor.
 TURN_EVENTS_MAX = 128
@@ -101,7 +102,7 @@ class EpollPoller(_WriteQueue):
 
     def __init__(self, reactor: IReactor) -> None:
         super().__init__(reactor)
-        self._epoll = select.epoll()
+        self._epoll = open_epoll()
         self._poll = self._epoll.poll
         self._descriptors: dict[int, IBufferedDescriptor] = {}
         self._left: Sequence[tuple[int, int]] = ()
@@ -203,6 +204,6 @@ class ReactorPoller(_WriteQueue):
 
 def poller_for(reactor: IReactor) -> Poller:
     """An L{EpollPoller}, where the system has epoll."""
-    if hasattr(select, "epoll"):
+    if IS_LINUX:
         return EpollPoller(reactor)
     return ReactorPoller(reactor)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
@@ -28,6 +27,7 @@ from zope.interface import implementer
 from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.poller import IBufferedDescriptor, Poller
+from txconsul.system.sockets import acknowledge_now
 
 #: Bytes that are read from one connection in one turn.
 READ_BYTES_MAX = 1 << 16
@@ -358,9 +358,7 @@ class Stream:
         Acknowledge the received bytes now, because the rest of a message is missing. A proxy with Nagle's algorithm
         holds that back until then, which would take 40 ms.
         """
-        if hasattr(socket, "TCP_QUICKACK"):
-            with suppress(OSError):  # it is a unix socket, or closed
-                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+        acknowledge_now(self._socket)
 
     def getTcpNoDelay(self) -> bool:
         return bool(self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import atexit
 import errno
-import select
+import selectors
 import socket
 import time
 from collections import deque
@@ -17,12 +17,19 @@ from collections.abc import Callable, Sequence
 from threading import RLock, Thread
 from weakref import WeakSet
 
+from txconsul.system.sockets import NO_SIGPIPE
+
 #: Bytes that wait for a slow receiver.
 BACKLOG_BYTES_MAX = 8 << 20
 #: Seconds between two attempts to connect.
 RETRY_SECONDS = 5.0
 #: Seconds that the process waits for a slow receiver at its exit, and for each message after L{UnixSender.close}.
 LINGER_SECONDS = 1.0
+#: Seconds between two attempts where the system does not say when the receiver has room again, as macOS does not.
+FULL_SECONDS = 0.01
+
+#: These need no descriptor of their own, which the process may not get.
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 class UnixSender:
@@ -51,6 +58,7 @@ class UnixSender:
         self._sent_of_first = 0
         self._thread: Thread | None = None
         self._closed = False
+        self._must_poll = False
         self.error = ""
         self._connect()
         _senders.add(self)
@@ -94,7 +102,8 @@ class UnixSender:
     def _connect(self) -> None:
         self._retry_at = self._seconds() + RETRY_SECONDS
         for kind, address in self._addresses:
-            candidate = socket.socket(socket.AF_UNIX, kind | socket.SOCK_NONBLOCK)
+            candidate = socket.socket(socket.AF_UNIX, kind)
+            candidate.setblocking(False)
             try:
                 candidate.connect(address)
             except OSError as error:
@@ -122,12 +131,15 @@ class UnixSender:
             if self._socket.type == socket.SOCK_STREAM and not data.endswith(b"\n"):
                 data += b"\n"
             try:
-                self._sent_of_first += self._socket.send(data[self._sent_of_first :], socket.MSG_NOSIGNAL)
+                self._sent_of_first += self._socket.send(data[self._sent_of_first :], NO_SIGPIPE)
                 if self._sent_of_first < len(data):
                     return False
             except BlockingIOError:
                 return False
             except OSError as error:
+                if error.errno == errno.ENOBUFS:
+                    self._must_poll = True
+                    return False
                 if error.errno != errno.EMSGSIZE:  # such a message would never be sent
                     self._disconnect()
                     self._connect()
@@ -140,20 +152,30 @@ class UnixSender:
 
     def _drain(self) -> None:
         """In the thread: send the backlog. If the receiver is gone, the rest waits for the next connection."""
-        gives_up = False
+        waited = 0.0
         while True:
             with self._lock:
                 if self._backlog and self._send_first():
-                    gives_up = False
+                    waited = 0.0
                     continue
-                if gives_up or not self._backlog or self._socket is None:
+                if waited >= LINGER_SECONDS or not self._backlog or self._socket is None:
                     self._thread = None
                     if self._closed:
                         self._disconnect()
                     return
-                writable = select.poll()
-                writable.register(self._socket, select.POLLOUT)
-            gives_up = not writable.poll(LINGER_SECONDS * 1000) and self._closed
+                full = self._socket
+            seconds = self._wait_for_room(full)
+            if self._closed:
+                waited += seconds
+
+    def _wait_for_room(self, full: socket.socket) -> float:
+        """Return the seconds that have passed without a sign of room."""
+        if self._must_poll:
+            time.sleep(FULL_SECONDS)
+            return FULL_SECONDS
+        with _Selector() as selector:
+            selector.register(full, selectors.EVENT_WRITE)
+            return 0.0 if selector.select(LINGER_SECONDS) else LINGER_SECONDS
 
     def linger(self) -> None:
         """Wait until the backlog is sent, for up to L{LINGER_SECONDS}."""

@@ -14,11 +14,10 @@ from contextlib import contextmanager, suppress
 from typing import BinaryIO
 
 from txconsul.errors import DiskFailed, DiskFull
+from txconsul.system import files as system_files
 
 #: No space: on the device, in the user's quota, under the process's file size limit, or in its table of open files.
 _NO_ROOM = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE})
-#: The file system cannot preallocate; files grow as they are written.
-_NO_PREALLOCATION = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL})
 
 
 class Files:
@@ -46,25 +45,20 @@ class Files:
 
     def allocate(self, descriptor: int, count: int) -> None:
         """Extend a new file to C{count} zero bytes, and reserve the space if the file system supports it."""
-        try:
-            os.posix_fallocate(descriptor, 0, count)
-        except OSError as error:
-            if error.errno not in _NO_PREALLOCATION:
-                raise
-            os.ftruncate(descriptor, count)
+        system_files.allocate(descriptor, count)
 
     def sync_data(self, descriptor: int) -> None:
         """Make the contents durable, and only the metadata needed to read them."""
-        os.fdatasync(descriptor)
+        system_files.sync_data(descriptor)
 
     def sync(self, descriptor: int) -> None:
         """Make contents and metadata durable, but not the file's name."""
-        os.fsync(descriptor)
+        system_files.sync(descriptor)
 
     def sync_directory(self, path: str) -> None:
         """Make the names in a directory durable."""
         with open_descriptor(self, path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
-            os.fsync(descriptor)
+            system_files.sync(descriptor)
 
     def rename(self, old: str, new: str) -> None:
         """Rename a file atomically."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import socket
-
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory
 from twisted.internet.protocol import DatagramProtocol
@@ -11,35 +9,11 @@ from twisted.internet.protocol import DatagramProtocol
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import parse_datagrams, parse_description
+from txconsul.system.ports import PortReservation
 
 __all__ = ["LOOPBACK", "FreePorts"]
 
 LOOPBACK = "127.0.0.1"
-
-
-def _reserve() -> socket.socket:
-    """
-    Reserve a port that the kernel chose, for TCP and UDP.
-
-    @return: a bound socket. While it is open, the kernel gives its TCP port to no other program, but a socket with
-        C{SO_REUSEADDR} can listen on it.
-    """
-    rejected: list[socket.socket] = []  # kept open meanwhile, so that the kernel chooses others
-    try:
-        while True:
-            reserved = socket.socket()
-            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            reserved.bind((LOOPBACK, 0))
-            with socket.socket(type=socket.SOCK_DGRAM) as datagrams:
-                try:
-                    datagrams.bind(reserved.getsockname())
-                except OSError:
-                    rejected.append(reserved)
-                else:
-                    return reserved
-    finally:
-        for reservation in rejected:
-            reservation.close()
 
 
 class FreePorts(DirectNetwork):
@@ -47,17 +21,16 @@ class FreePorts(DirectNetwork):
 
     def __init__(self, reactor: IReactor) -> None:
         super().__init__(reactor)
-        self._reserved: dict[int, socket.socket] = {}
+        self._reserved: dict[int, PortReservation] = {}
         self._waiting: dict[int, list[Deferred[int]]] = {}
 
     def port(self, number: int) -> int:
         """The actual port for a requested one. An actual port stands for itself."""
-        if any(reservation.getsockname()[1] == number for reservation in self._reserved.values()):
+        if any(reservation.number == number for reservation in self._reserved.values()):
             return number
         if number not in self._reserved:
-            self._reserved[number] = _reserve()
-        actual: int = self._reserved[number].getsockname()[1]
-        return actual
+            self._reserved[number] = PortReservation(LOOPBACK)
+        return self._reserved[number].number
 
     def close(self) -> None:
         """Release all ports."""

@@ -6,7 +6,7 @@ in the environment, a background process loads them once, and forks a process fo
 waits for that process, and passes signals on. If the command is killed, so is the agent.
 
 The background process ends when no agent has run for as many seconds as the variable says. It listens on a socket in
-Linux's abstract namespace, and serves only the same user.
+Linux's abstract namespace, and serves only the same user. On other systems, the command runs the agent itself.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from contextlib import suppress
 from typing import NoReturn
 
 from txconsul import __version__
+from txconsul.system import IS_LINUX
+from txconsul.system.forking import abstract_address, kill_on_close, peer_user
 
 #: The environment variable, in seconds.
 VARIABLE = "TXCONSUL_KEEP_LOADED"
 
 #: What the command passes on to the agent.
 _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
-#: C{struct ucred}: process, user, group.
-_CREDENTIALS = struct.Struct("3i")
 #: How often a command asks a background process that ends meanwhile.
 _ATTEMPTS = 3
 _LENGTH = struct.Struct("!I")
@@ -50,6 +50,10 @@ def run(arguments: Sequence[str], idle_seconds: str) -> int:
     if not idle_seconds.isdecimal():
         sys.stderr.write(f"==> {VARIABLE} must be a number of seconds, not {idle_seconds!r}\n")
         return 1
+    if not IS_LINUX:
+        from txconsul.cli.main import run as run_command
+
+        return run_command()
     try:
         connection, pid = _request_fork(arguments, int(idle_seconds))
         with connection:
@@ -101,8 +105,7 @@ def _send_signal(pid: int, number: int) -> None:
 def _address() -> bytes:
     """A name for this user, installation and container. An upgrade replaces the package's directory."""
     package = os.path.dirname(os.path.dirname(__file__))
-    container = os.stat("/proc/self/ns/mnt").st_ino
-    return f"\0txconsul {__version__} {os.getuid()} {container} {os.stat(package).st_ino} {sys.hexversion:x}".encode()
+    return abstract_address(f"txconsul {__version__} {os.stat(package).st_ino} {sys.hexversion:x}")
 
 
 def _connect(seconds: int) -> socket.socket:
@@ -130,8 +133,7 @@ def _connect(seconds: int) -> socket.socket:
 
 def _check_user(connection: socket.socket) -> None:
     """@raise PermissionError: another user is at the other end."""
-    option = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    _, user, _ = _CREDENTIALS.unpack(option)
+    user = peer_user(connection)
     if user != os.getuid():
         raise PermissionError(f"the socket of {VARIABLE} belongs to user {user}")
 
@@ -211,7 +213,7 @@ def _supervise(connection: socket.socket) -> NoReturn:
     """Fork a process for a command, and report its end. Kill it if the command ends before."""
     import select
 
-    from txconsul.children import open_process
+    from txconsul.system.processes import open_process
 
     pid = 0
     try:
@@ -225,7 +227,7 @@ def _supervise(connection: socket.socket) -> NoReturn:
             _run_command(files, *marshal.loads(request))
         for file in files:  # a reader of its output gets to the end once the agent has ended
             os.close(file)
-        _kill_on_close(connection, pid)
+        kill_on_close(connection, pid)
         connection.sendall(_NUMBER.pack(pid))
         poll = select.poll()
         poll.register(open_process(pid), select.POLLIN)
@@ -239,20 +241,6 @@ def _supervise(connection: socket.socket) -> NoReturn:
         if pid:  # it cannot be supervised
             _send_signal(pid, signal.SIGKILL)
         os._exit(0)
-
-
-def _kill_on_close(connection: socket.socket, pid: int) -> None:
-    """
-    Let the kernel kill a process when the other end of a connection closes.
-
-    The signal is then sent before anyone learns that the command has ended. A signal from the supervising process comes
-    later, and the agent could serve requests in between.
-    """
-    import fcntl
-
-    fcntl.fcntl(connection, fcntl.F_SETOWN, pid)
-    fcntl.fcntl(connection, fcntl.F_SETSIG, signal.SIGKILL)
-    fcntl.fcntl(connection, fcntl.F_SETFL, fcntl.fcntl(connection, fcntl.F_GETFL) | os.O_ASYNC)
 
 
 def _run_command(

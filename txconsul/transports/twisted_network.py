@@ -27,6 +27,7 @@ from txconsul.net.datagrams import RECEIVE_BUFFER_BYTES
 from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX, ReactorNetwork, parse_datagrams, parse_description
+from txconsul.system.sockets import set_datagram_buffers
 
 
 class TwistedNetwork(ReactorNetwork):
@@ -148,7 +149,7 @@ class _UnixPort(unix.Port):
 class _UDPPort(udp.Port):
     def createInternetSocket(self) -> socket.socket:
         new_socket: socket.socket = super().createInternetSocket()
-        new_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+        set_datagram_buffers(new_socket, RECEIVE_BUFFER_BYTES)
         return new_socket
 
     def write(self, datagram: bytes, addr: tuple[str, int] | None = None) -> None:

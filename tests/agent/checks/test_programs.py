@@ -116,14 +116,14 @@ class ProgramTests(TestCase):
         self.assertEqual(program.output.data, b"out\nerr\n")
 
     async def test_noDescriptors(self) -> None:
-        """Where the system has no process descriptors, SIGCHLD reports the end of programs."""
+        """Where the system has no process descriptors, the end of programs is found by polling."""
 
         def absent(pid: int) -> int:
             raise OSError(errno.ENOSYS, "Function not implemented")
 
         self.patch(programs, "open_process", absent)
         program = self.start("/bin/sh", "-c", "read line", stdin=self.pipe())
-        _reactor().callLater(0, os.close, self.writer)  # when the reactor handles signals
+        _reactor().callLater(0, os.close, self.writer)
         self.assertEqual(await program.ended, 1)
 
     def pipe(self) -> Any:

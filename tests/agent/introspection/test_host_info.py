@@ -9,18 +9,10 @@ from hypothesis import strategies as st
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.introspection.host_info import (
-    CPUTimes,
-    DiskUsage,
-    disk,
-    file_system,
-    host_gauges,
-    machine,
-    memory,
-    processors,
-)
+from txconsul.agent.introspection.host_info import DiskUsage, host_gauges, machine
 from txconsul.metrics.names import METRICS
 from txconsul.storage.disk_thread import Inline
+from txconsul.system.host import CPUTimes, disk, file_system, memory, processors
 
 MEMINFO = (
     "MemTotal: 1000 kB\nMemFree: 400 kB\nBuffers: 50 kB\nCached: 150 kB\nHugePages_Total: 3\nHugepagesize: 2048 kB\n"

@@ -16,19 +16,21 @@ from typing import IO, Any, Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReadDescriptor
-from twisted.internet.process import registerReapProcessHandler, unregisterReapProcessHandler
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.timers import cancel
-from txconsul.children import open_process, signal_group, start_program
+from txconsul.children import signal_group, start_program
 from txconsul.net.interfaces import IReactor
+from txconsul.system.processes import open_process
 
 #: Bytes of output that are read at once.
 READ_BYTES_MAX = 1 << 16
 #: Seconds between SIGTERM and SIGKILL.
 END_SECONDS = 5.0
+#: Seconds between two attempts to collect an exit status, on systems without descriptors of processes.
+POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.001, 0.1
 
 
 @implementer(IReadDescriptor)
@@ -81,15 +83,14 @@ class Program:
         self._process = process
         self._out = process.stdout
         self._code: int | None = None
-        self._reaped = self._by_signal = self._has_ended = False
+        self._reaped = self._must_poll = self._has_ended = False
         self._kill_call: IDelayedCall | None = None
         os.set_blocking(self._out.fileno(), False)
         reactor.addReader(self)
         try:
             _Exit(reactor, process.pid, self.reapProcess)
         except OSError:
-            self._by_signal = True
-            registerReapProcessHandler(process.pid, self)
+            self._must_poll = True  # a handler of SIGCHLD would need the main thread, and a reactor that may set it
 
     def end(self) -> None:
         """Send SIGTERM to the process group, and SIGKILL after L{END_SECONDS}."""
@@ -115,7 +116,15 @@ class Program:
         if not self._out.closed:
             self._reactor.removeReader(self)
             self._out.close()
+            if self._must_poll:
+                self._poll_exit(POLL_SECONDS_MIN)
         self._notify_if_ended()
+
+    def _poll_exit(self, seconds: float) -> None:
+        """Ask for the exit status until there is one. Nearly all programs end just after their output is closed."""
+        self.reapProcess()
+        if not self._reaped:
+            self._reactor.callLater(seconds, self._poll_exit, min(2 * seconds, POLL_SECONDS_MAX))
 
     def _notify_if_ended(self) -> None:
         if self._reaped and self._out.closed and not self._has_ended:
@@ -153,14 +162,12 @@ class Program:
         self._close_output()
 
     def reapProcess(self) -> None:
-        """A child process has ended, maybe this one."""
+        """Collect the exit status, if the program has ended."""
         try:
             pid, status = os.waitpid(self._process.pid, os.WNOHANG)
         except ChildProcessError:
             pid, status = self._process.pid, 0
         if pid:
-            if self._by_signal:
-                unregisterReapProcessHandler(pid, self)
             self.processEnded(status)
 
     def processEnded(self, status: int) -> None:
@@ -200,7 +207,7 @@ def program_starter(reactor: Any) -> Start:
     """
     Create a L{Start} that uses the environment and working directory of this process.
 
-    @param reactor: an L{IReactorFDSet} that reaps processes.
+    @param reactor: an L{IReactorFDSet}.
     """
 
     def start(

@@ -1,7 +1,7 @@
 """
 Gauges that are computed when the metrics are read: of the process, of Raft, of the state.
 
-Source: Consul's "Agent telemetry reference"; proc(5). For Consul's metrics of Go's runtime, these are the closest
+Source: Consul's "Agent telemetry reference". For Consul's metrics of Go's runtime, these are the closest
 values of Python's: see docs/metrics.md.
 """
 
@@ -13,8 +13,6 @@ import threading
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from math import nan
-from pathlib import Path
-from resource import getpagesize
 from typing import TYPE_CHECKING
 
 from cryptography.x509 import load_pem_x509_certificate
@@ -25,6 +23,7 @@ from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.raft.log import NO_TIME
+from txconsul.system.processes import own_memory
 
 if TYPE_CHECKING:
     from txconsul.agent.monitoring.telemetry import Telemetry
@@ -44,10 +43,10 @@ _MESH_KINDS = (
 def runtime_gauges(telemetry: Telemetry) -> Iterator[Gauge]:
     """Memory, objects and threads of this process."""
     try:
-        pages = Path("/proc/self/statm").read_text().split()
-        yield Gauge("runtime.alloc_bytes", int(pages[1]) * getpagesize())
-        yield Gauge("runtime.sys_bytes", int(pages[0]) * getpagesize())
-    except (OSError, ValueError, IndexError):  # this system does not have the file
+        resident, virtual = own_memory()
+        yield Gauge("runtime.alloc_bytes", resident)
+        yield Gauge("runtime.sys_bytes", virtual)
+    except (OSError, ValueError):  # this system does not report it
         pass
     yield from (
         Gauge("runtime.heap_objects", sys.getallocatedblocks()),

@@ -9,6 +9,7 @@ from typing import Protocol
 
 from txconsul.errors import TxconsulError
 from txconsul.storage.file_system import Files, write_all
+from txconsul.system.files import uncached
 
 
 class StorageFailed(TxconsulError):
@@ -62,13 +63,12 @@ class Directory:
         """See L{Storage}."""
         descriptor = self._files.open(self._path_of(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         try:
-            size = 0
-            for piece in pieces:
-                write_all(self._files, descriptor, piece, size)
-                size += len(piece)
-            self._files.sync(descriptor)
-            # What is read back then comes from the disk.
-            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            with uncached(descriptor):
+                size = 0
+                for piece in pieces:
+                    write_all(self._files, descriptor, piece, size)
+                    size += len(piece)
+                self._files.sync(descriptor)
         finally:
             self._files.close(descriptor)
 

@@ -33,6 +33,7 @@ from txconsul.net.tls.contexts import (
 from txconsul.net.tls.errors import set_untrusted, untrusted_reason, verify_callback
 from txconsul.net.tls.records import is_resumed
 from txconsul.net.tls.sessions import ClientSessions, SessionLifetime
+from txconsul.system.authorities import extra_authorities_file
 
 
 class CertificateError(Exception):
@@ -69,6 +70,8 @@ class ClientTLS:
         self._protocols = list(protocols)
         self._sessions = ClientSessions() if resume else None
         self._context = CertificateOptions(**options, enableSessionTickets=resume).getContext()
+        if verify and not identity.trusted and (authorities := extra_authorities_file()):
+            self._context.load_verify_locations(authorities)
         identity.load_into(self._context)
         limits.apply(self._context)
         if verify:

@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 import os
-import resource
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from txconsul.agent.configuration.host.network_interfaces import Interface, read_interfaces
-
-
-def _open_files_limit() -> int:
-    """The hard limit of open files; the agent raises its soft limit to it."""
-    return resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+from txconsul.system.processes import best_file_limit
 
 
 @dataclass(frozen=True)
@@ -26,5 +21,5 @@ class HostInfo:
 
     hostname: Callable[[], str] = socket.gethostname
     interfaces: Callable[[], Sequence[Interface]] = read_interfaces
-    descriptors: Callable[[], int] = _open_files_limit
+    descriptors: Callable[[], int] = best_file_limit
     environment: Mapping[str, str] = field(default_factory=lambda: os.environ)

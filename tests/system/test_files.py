@@ -1,0 +1,59 @@
+"""Durable writes where the system has C{F_FULLFSYNC}, whose results are simulated."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+from unittest.mock import patch
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.storage.file_system import Files
+
+
+class FullSyncTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.calls: list[str] = []
+        self.error = 0
+        self.apply(patch.dict(os.__dict__, fsync=lambda descriptor: self.calls.append("fsync")))
+        self.apply(patch.dict(fcntl.__dict__, F_FULLFSYNC=51, fcntl=self.control))
+        for name in ("fdatasync", "posix_fallocate"):
+            os.__dict__.pop(name, None)
+        files = Files()
+        self.syncs = (lambda: files.sync(0), lambda: files.sync_data(0), lambda: files.sync_directory("."))
+
+    def apply(self, context):
+        context.start()
+        self.addCleanup(context.stop)
+
+    def control(self, descriptor: int, command: int, argument: int) -> None:
+        self.calls.append(f"fcntl {command}")
+        if self.error:
+            raise OSError(self.error, os.strerror(self.error))
+
+    def test_flushesTheDrive(self) -> None:
+        """Each kind of sync uses it."""
+        for sync in self.syncs:
+            sync()
+        self.assertEqual(self.calls, ["fcntl 51"] * 3)
+
+    def test_unsupported(self) -> None:
+        """A file system without it gets an fsync."""
+        self.error = errno.ENOTSUP
+        for sync in self.syncs:
+            sync()
+        self.assertEqual(self.calls, ["fcntl 51", "fsync"] * 3)
+
+    def test_failure(self) -> None:
+        """No fsync hides an error of the disk."""
+        self.error = errno.EIO
+        for sync in self.syncs:
+            self.assertEqual(self.assertRaises(OSError, sync).errno, errno.EIO)
+        self.assertNotIn("fsync", self.calls)
+
+    def test_allocate(self) -> None:
+        """A file gets its size although no space can be reserved."""
+        with open(self.mktemp(), "w+b") as file:
+            Files().allocate(file.fileno(), 100)
+            self.assertEqual(file.read(), bytes(100))

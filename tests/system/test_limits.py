@@ -1,0 +1,97 @@
+"""The limits of open files and of sockets. Where macOS differs from Linux, its responses are simulated."""
+
+from __future__ import annotations
+
+import errno
+import os
+import resource
+import socket
+import sys
+import tempfile
+from unittest.mock import patch
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.net.unix_sender import UnixSender
+from txconsul.system import processes, sockets
+
+
+class FileLimitTests(SynchronousTestCase):
+    def best(self, soft: int, hard: int, reactor: str = "OtherReactor") -> int:
+        with (
+            patch.object(resource, "getrlimit", return_value=(soft, hard)),
+            patch.dict(sys.modules, {"twisted.internet.reactor": type(reactor, (), {})()}),
+        ):
+            return processes.best_file_limit()
+
+    def test_unlimited(self) -> None:
+        """An unlimited hard limit stands for C{OPEN_MAX}, or for a higher soft limit."""
+        unlimited = resource.RLIM_INFINITY
+        found = [self.best(soft, unlimited) for soft in (256, 50000, unlimited)]
+        self.assertEqual([*found, self.best(256, 99999)], [10240, 50000, 10240, 99999])
+
+    def test_select(self) -> None:
+        """The limit stays within what select(2) can wait for."""
+        self.assertEqual([self.best(256, hard, "SelectReactor") for hard in (512, 99999)], [512, 1024])
+
+
+class StrictSocket(socket.socket):
+    """Refuses large buffers and source addresses."""
+
+    def setsockopt(self, level: int, option: int, value: int) -> None:
+        if value > 100_000:
+            raise OSError(errno.ENOBUFS, "No buffer space available")
+        super().setsockopt(level, option, value)
+
+    def sendmsg(self, *arguments: object) -> int:
+        raise OSError(errno.EINVAL, "Invalid argument")
+
+
+class SocketTests(SynchronousTestCase):
+    def test_buffers(self) -> None:
+        """A refused size is reduced, and a small send buffer is enlarged. Linux reports twice the size."""
+        self.patch(sockets, "IS_LINUX", False)
+        with StrictSocket(type=socket.SOCK_DGRAM) as udp:
+            udp.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 9216)
+            sockets.set_datagram_buffers(udp, 4 << 20)
+            sizes = [udp.getsockopt(socket.SOL_SOCKET, option) for option in (socket.SO_RCVBUF, socket.SO_SNDBUF)]
+        self.assertEqual(sizes, [2 * 65536] * 2)
+
+    def test_refusedSource(self) -> None:
+        """The response is sent although its source cannot be chosen."""
+        with StrictSocket(type=socket.SOCK_DGRAM) as udp:
+            udp.bind(("127.0.0.1", 0))
+            udp.settimeout(DEADLINE_SECONDS)
+            sockets.send_from(udp, b"response", [], udp.getsockname())
+            self.assertEqual(udp.recv(100), b"response")
+
+    def test_unixPath(self) -> None:
+        """The error for a long path names the limit."""
+        with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX) as listener:
+            longest = f"{directory}/".ljust(sockets.UNIX_PATH_BYTES_MAX, "a")
+            error = self.assertRaises(OSError, sockets.bind_unix, listener, longest + "a")
+            self.assertIn(f"at most {len(longest)} bytes", error.strerror)
+            sockets.bind_unix(listener, longest)
+            self.assertTrue(os.path.exists(longest))
+
+    def test_fullUnixSocket(self) -> None:
+        """Messages wait for a receiver that is reported full by C{ENOBUFS}."""
+        refusals = [OSError(errno.ENOBUFS, "No buffer space available")] * 3
+
+        def send(sender: socket.socket, data: bytes, flags: int) -> int:
+            if refusals:
+                raise refusals.pop()
+            return os.write(sender.fileno(), data)
+
+        with (
+            tempfile.TemporaryDirectory() as directory,
+            socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver,
+            patch.object(socket.socket, "send", send),
+        ):
+            receiver.bind(f"{directory}/log")
+            receiver.settimeout(DEADLINE_SECONDS)
+            sender = UnixSender([f"{directory}/log"], [socket.SOCK_DGRAM])
+            self.addCleanup(sender.close)
+            self.assertEqual([sender.send(b"1"), sender.send(b"2")], [True, True])
+            self.assertEqual([receiver.recv(10), receiver.recv(10)], [b"1", b"2"])

@@ -1,0 +1,87 @@
+"""
+Durable writes, reserved space, and the cache of files.
+
+Source: fsync(2) and fcntl(2) of Linux and of macOS.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import IO
+
+if sys.platform != "win32":
+    import fcntl
+
+#: The file system lacks a function. Other errors mean that the function has failed.
+_UNSUPPORTED = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL, errno.ENOTTY})
+
+
+def sync(descriptor: int) -> None:
+    """Make the contents and metadata of a file durable, or the names in a directory."""
+    if not _flush_drive(descriptor):
+        os.fsync(descriptor)
+
+
+def sync_data(descriptor: int) -> None:
+    """Make the contents of a file durable, and at least the metadata needed to read them."""
+    if sys.platform == "linux" and hasattr(os, "fdatasync"):
+        os.fdatasync(descriptor)
+    else:
+        sync(descriptor)
+
+
+def _flush_drive(descriptor: int) -> bool:
+    """
+    The fsync of macOS leaves data in the drive's cache, where a power failure loses it. C{F_FULLFSYNC} does not.
+
+    @return: False if the system or the file system does not have it.
+    """
+    try:
+        return _control(descriptor, "F_FULLFSYNC")
+    except OSError as error:
+        if error.errno not in _UNSUPPORTED:
+            raise  # an fsync could now succeed, although the data is lost
+        return False
+
+
+def _control(descriptor: int, command: str, argument: int = 0) -> bool:
+    """Call fcntl(2), and return whether the system has this command."""
+    if sys.platform != "win32" and hasattr(fcntl, command):
+        fcntl.fcntl(descriptor, getattr(fcntl, command), argument)
+        return True
+    return False
+
+
+def allocate(descriptor: int, count: int) -> None:
+    """Extend a new file to C{count} zero bytes, and reserve the space if that is possible."""
+    if sys.platform == "linux" and hasattr(os, "posix_fallocate"):
+        try:
+            os.posix_fallocate(descriptor, 0, count)
+            return
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+    os.ftruncate(descriptor, count)
+
+
+@contextmanager
+def uncached(descriptor: int) -> Iterator[None]:
+    """Ask the system not to cache what the block writes and syncs, so that it is read back from the disk."""
+    with suppress(OSError):
+        _control(descriptor, "F_NOCACHE", 1)
+    yield
+    if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def unnamed_file() -> IO[bytes]:
+    """An empty file in memory. Without C{os.memfd_create}, as also in conda-forge's Python, it is a temporary file."""
+    if sys.platform == "linux" and hasattr(os, "memfd_create"):
+        return os.fdopen(os.memfd_create("unnamed"), "w+b")
+    import tempfile
+
+    return tempfile.TemporaryFile()

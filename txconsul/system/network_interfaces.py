@@ -1,0 +1,141 @@
+"""
+Reads the network interfaces of this machine: from the Linux kernel, or with psutil.
+
+Source: rtnetlink(7), proc(5).
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import struct
+from dataclasses import dataclass
+from pathlib import Path
+
+from txconsul.system import IS_LINUX
+
+
+@dataclass(frozen=True)
+class Interface:
+    """
+    One address of one interface.
+
+    @ivar address: with its network.
+    @ivar up: the interface is up.
+    @ivar loopback: it is a loopback interface.
+    @ivar default: the default route leads through it.
+    @ivar flags: further flags, by their names in Go.
+    """
+
+    name: str
+    address: ipaddress.IPv4Interface | ipaddress.IPv6Interface
+    up: bool = True
+    loopback: bool = False
+    default: bool = False
+    flags: frozenset[str] = frozenset()
+
+
+_AF_NETLINK = 16
+_RTM_GETLINK, _RTM_GETADDR = 18, 22
+_NLMSG_ERROR, _NLMSG_DONE = 2, 3
+_NLM_F_DUMP_REQUEST = 0x301
+_IFA_ADDRESS, _IFA_LOCAL = 1, 2
+_IFLA_IFNAME = 3
+_IFF_UP, _IFF_LOOPBACK = 0x1, 0x8
+_IFF_OTHERS = {0x2: "broadcast", 0x10: "point-to-point", 0x40: "running", 0x1000: "multicast"}
+
+
+def read_interfaces() -> list[Interface]:
+    """
+    All addresses of all interfaces, in the order of the interfaces' numbers.
+
+    @return: an empty list if the kernel does not respond.
+    """
+    return _read_by_netlink() if IS_LINUX else _read_by_psutil()
+
+
+def _read_by_psutil() -> list[Interface]:
+    from txconsul.system.portable_facts import default_route_interfaces, interface_addresses
+
+    routes, others = default_route_interfaces(), frozenset(_IFF_OTHERS.values())
+    try:
+        return [
+            Interface(name, address, "up" in flags, "loopback" in flags, name in routes, others & flags)
+            for name, address, flags in interface_addresses()
+        ]
+    except (OSError, ValueError):
+        return []
+
+
+def _read_by_netlink() -> list[Interface]:
+    try:
+        links = {}
+        for body in _dump_table(_RTM_GETLINK, struct.pack("=BxHiII", socket.AF_UNSPEC, 0, 0, 0, 0)):
+            _, _, index, flags, _ = struct.unpack_from("=BxHiII", body)
+            links[index] = (_parse_attributes(body[16:]).get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(), flags)
+        routes = _default_route_interfaces()
+        numbered_interfaces = []
+        for body in _dump_table(_RTM_GETADDR, struct.pack("=BBBBi", socket.AF_UNSPEC, 0, 0, 0, 0)):
+            family, prefix, _, _, index = struct.unpack_from("=BBBBi", body)
+            attributes = _parse_attributes(body[8:])
+            packed = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
+            if packed is None or index not in links or family not in (socket.AF_INET, socket.AF_INET6):
+                continue
+            name, flags = links[index]
+            address = ipaddress.ip_interface((packed, prefix))
+            up, loopback = bool(flags & _IFF_UP), bool(flags & _IFF_LOOPBACK)
+            others = frozenset(word for bit, word in _IFF_OTHERS.items() if flags & bit)
+            numbered_interfaces.append((index, Interface(name, address, up, loopback, name in routes, others)))
+    except (OSError, struct.error):  # a sandbox may forbid netlink
+        return []
+    return [interface for _, interface in sorted(numbered_interfaces, key=lambda numbered: numbered[0])]
+
+
+def _dump_table(message_type: int, body: bytes) -> list[bytes]:
+    """Request a table from the kernel by netlink, and return the bodies of the replies."""
+    bodies: list[bytes] = []
+    with socket.socket(_AF_NETLINK, socket.SOCK_RAW, 0) as kernel:
+        kernel.settimeout(5)
+        kernel.send(struct.pack("=IHHII", 16 + len(body), message_type, _NLM_F_DUMP_REQUEST, 1, 0) + body)
+        while True:
+            data = kernel.recv(1 << 16)
+            at = 0
+            while at + 16 <= len(data):
+                length, kind, _, _, _ = struct.unpack_from("=IHHII", data, at)
+                if kind == _NLMSG_DONE:
+                    return bodies
+                if kind == _NLMSG_ERROR or length < 16:
+                    raise OSError("the kernel refused")
+                bodies.append(data[at + 16 : at + length])
+                at += (length + 3) & ~3
+
+
+def _parse_attributes(data: bytes) -> dict[int, bytes]:
+    attributes, at = {}, 0
+    while at + 4 <= len(data):
+        length, kind = struct.unpack_from("=HH", data, at)
+        if length < 4:
+            break
+        attributes[kind] = data[at + 4 : at + length]
+        at += (length + 3) & ~3
+    return attributes
+
+
+def _default_route_interfaces() -> set[str]:
+    """Names of the interfaces that default routes lead through."""
+    names = set()
+    for path, destination, is_ipv6 in (("/proc/net/route", 1, 0), ("/proc/net/ipv6_route", 0, 1)):
+        try:
+            lines = Path(path).read_text(encoding="ascii").splitlines()
+        except OSError:
+            continue
+        for line in lines:
+            fields = line.split()
+            if len(fields) < 8 or set(fields[destination]) != {"0"}:
+                continue
+            if is_ipv6:
+                if fields[1] == "00" and fields[-1] != "lo":
+                    names.add(fields[-1])
+            elif set(fields[7]) == {"0"}:
+                names.add(fields[0])
+    return names

@@ -1,0 +1,116 @@
+"""This process and its children: the limit of open files, memory, and the end of processes."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+from txconsul.system import IS_LINUX
+
+if sys.platform != "win32":  # commands import this module on Windows too
+    import resource
+
+#: C{OPEN_MAX} of macOS. Its hard limit is usually "unlimited", which the kernel does not grant (setrlimit(2)).
+OPEN_MAX = 10240
+#: C{FD_SETSIZE}: select(2) cannot wait for a descriptor with a higher number.
+SELECT_FILES_MAX = 1024
+
+#: The number of Linux's system call pidfd_open(2), on all architectures.
+_PIDFD_OPEN = 434
+
+
+def file_limit() -> int:
+    """The limit of open files that is in force."""
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+
+def usable_file_limit() -> int:
+    """How many open files this process can use without a change of its limit."""
+    return _within_reactor_limit(file_limit())
+
+
+def best_file_limit() -> int:
+    """The highest limit of open files that the system grants, and that the reactor can use. -1 for no limit."""
+    if sys.platform == "win32":  # a command reads a configuration
+        return -1
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard == resource.RLIM_INFINITY:
+        hard = OPEN_MAX if soft == resource.RLIM_INFINITY else max(soft, OPEN_MAX)
+    return _within_reactor_limit(hard)
+
+
+def _within_reactor_limit(files: int) -> int:
+    uses_select = type(sys.modules.get("twisted.internet.reactor")).__name__ == "SelectReactor"
+    return min(files, SELECT_FILES_MAX) if uses_select else files
+
+
+def set_file_limit(files: int) -> bool:
+    """Set the soft limit of open files, and return whether the system has granted it."""
+    try:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+    except (ValueError, OSError):
+        return False
+    return True
+
+
+def own_memory() -> tuple[int, int]:
+    """
+    The resident and the virtual memory of this process, in bytes.
+
+    @raise OSError: the system does not report them.
+    """
+    if not IS_LINUX:
+        from txconsul.system import portable_facts
+
+        return portable_facts.own_memory()
+    virtual, resident, *_ = Path("/proc/self/statm").read_text().split()
+    return int(resident) * resource.getpagesize(), int(virtual) * resource.getpagesize()
+
+
+def initial_environment() -> dict[bytes, bytes]:
+    """The variables with which this process was started, also those removed since. Empty if they cannot be read."""
+    if not IS_LINUX:
+        from txconsul.system import portable_facts
+
+        return portable_facts.initial_environment()
+    try:
+        entries = Path("/proc/self/environ").read_bytes().split(b"\0")
+    except OSError:
+        return {}
+    return {name: value for name, _, value in (entry.partition(b"=") for entry in entries)}
+
+
+def open_process(pid: int) -> int:
+    """
+    A descriptor of a process, readable once it has ended. Some builds of Python lack C{os.pidfd_open}, such as
+    conda-forge's.
+
+    @raise OSError: the system has no such descriptors.
+    """
+    if sys.platform == "linux" and hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    if not IS_LINUX:  # the number means another call there
+        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+    import ctypes
+
+    descriptor: int = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_OPEN, pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
+
+
+def has_running_member(group: int) -> bool:
+    """Return whether a process of a group runs. Those that have ended stay in it until their status is collected."""
+    if not IS_LINUX:
+        from txconsul.system import portable_facts
+
+        return portable_facts.has_running_member(group)
+    for entry in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(OSError):
+            state, _, its_group = entry.read_text(errors="replace").rpartition(")")[2].split()[:3]
+            if its_group == str(group) and state != "Z":
+                return True
+    return False

@@ -1,0 +1,47 @@
+"""Which reactor a program of ours uses, and epoll."""
+
+from __future__ import annotations
+
+import os
+import select
+import sys
+from typing import Protocol
+
+from twisted.internet.main import installReactor
+
+from txconsul.system import IS_LINUX
+
+
+class Epoll(Protocol):
+    """What we use of C{select.epoll}."""
+
+    def register(self, descriptor: int, events: int, /) -> None: ...
+    def modify(self, descriptor: int, events: int, /) -> None: ...
+    def unregister(self, descriptor: int, /) -> None: ...
+    def poll(self, seconds: float, events_max: int, /) -> list[tuple[int, int]]: ...
+    def fileno(self) -> int: ...
+    def close(self) -> None: ...
+
+
+def open_epoll() -> Epoll:
+    """@raise OSError: this is not Linux."""
+    if sys.platform == "linux" and IS_LINUX:
+        return select.epoll()
+    raise OSError("this system has no epoll")
+
+
+def install_agent_reactor() -> None:
+    """Install the fastest reactor for an agent, unless there is one already."""
+    if IS_LINUX and "twisted.internet.reactor" not in sys.modules:
+        from txconsul.system.epoll_reactor import AgentReactor
+
+        installReactor(AgentReactor())
+    avoid_select_reactor()
+
+
+def avoid_select_reactor() -> None:
+    """Twisted's default on macOS handles only 1024 descriptors. Install a better reactor, if there is none yet."""
+    if not IS_LINUX and os.name == "posix" and "twisted.internet.reactor" not in sys.modules:
+        from txconsul.system.selector_reactor import SelectorReactor
+
+        installReactor(SelectorReactor())
