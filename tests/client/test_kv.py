@@ -170,7 +170,7 @@ class ConfigurationTests(ClientTestCase):
         with self.assertLogs("txconsul.client", "ERROR") as logs:
             self.put(workers="eight")
             self.cluster.advance(1)
-        self.assertIn("configuration 'web/': Expected `int`, got `str` - at `$.workers`", logs.output[0])
+        self.assertIn("configuration 'web/': key 'web/workers': Expected `int`, got `str`", logs.output[0])
         self.assertNoResult(following)
         self.put(workers="9")
         self.assertEqual(self.result(following).workers, 9)

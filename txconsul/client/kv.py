@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from base64 import b64decode
+from collections.abc import Mapping
 from typing import Any, TypeVar, overload
-
-import msgspec
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection, is_filtered
-from txconsul.client.errors import InvalidValue
 from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import Entry, entries_of, entry_of
 from txconsul.client.keys.events import Events, present_position
@@ -18,7 +16,6 @@ from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
 from txconsul.client.keys.pages import Scan
 from txconsul.client.keys.transactions import OperationResult, Transaction
 from txconsul.client.operations import Mode, Part, operation
-from txconsul.client.typed_values import field_names, from_string, from_strings
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
 from txconsul.net.http.response import Response
@@ -135,27 +132,31 @@ class KV(Part[Mode]):
         Watch the configuration of a program.
 
         @param name: a folder, with a slash at its end, or a single key.
-        @param kind: for a folder, a dataclass or L{msgspec.Struct} whose fields have the names of the keys, or a
-            C{dict}. For a key, also a simple type such as C{int}. Types that are not simple are JSON in the key.
+        @param kind: for a folder, a dataclass, L{msgspec.Struct} or pydantic model whose fields have the names of the
+            keys, or a C{dict}. For a key, also a simple type such as C{int}. Lists and objects are JSON in their key.
         @return: a value of this type, and a new one after each change. Keys that change together, by a transaction, are
             one change. If the first value is invalid, L{InvalidValue} is raised; a later one is only logged, so that a
             typing error does not stop a program. If the token may not read a key, C{Refused}
             is raised, and the default is not used.
         """
+        from txconsul.client.typed_values import ConfigDecoder  # scripts that do not need it start faster
+
+        decoder = ConfigDecoder(name, kind)
+        # The values stay in base64 while changes are detected, which needs JSON.
         if name and not name.endswith("/"):
-            plan = Plan("key", _path(name), {}, lambda entry: entry_of(entry).text, absent=True, single=True)
-            return Watch(self._connection, plan, lambda text: _convert(name, kind, from_string, text))
-        start = len(name.removeprefix("/"))
+            plan = Plan("key", _path(name), {}, lambda entry: entry["Value"] or "", absent=True, single=True)
+            return Watch(self._connection, plan, lambda text: decoder.decode(None if text is None else b64decode(text)))
+        folder = name.removeprefix("/")
 
-        def strings(entries: list[dict[str, object]]) -> dict[str, str]:
-            values = map(entry_of, entries)
-            return {entry.key[start:]: entry.text for entry in values if not entry.key.endswith("/")}
+        def encoded(entries: list[dict[str, str]]) -> dict[str, str]:
+            keys = (entry for entry in entries if not entry["Key"].endswith("/"))
+            return {entry["Key"].removeprefix(folder): entry["Value"] or "" for entry in keys}
 
-        plan = Plan("keyprefix", _path(name), {"recurse": ""}, strings, absent=True)
-        missing_keys = _MissingKeys(self._connection, name.removeprefix("/"), field_names(kind))
-        return Watch(
-            self._connection, plan, lambda values: _convert(name, kind, from_strings, values or {}), missing_keys.verify
-        )
+        def decode(values: dict[str, str] | None) -> object:
+            return decoder.decode({key: b64decode(text) for key, text in (values or {}).items()})
+
+        plan = Plan("keyprefix", _path(name), {"recurse": ""}, encoded, absent=True)
+        return Watch(self._connection, plan, decode, _MissingKeys(self._connection, folder, decoder.field_names).verify)
 
     async def _read(self, key: str, params: Mapping[str, str]) -> list[Entry]:
         response = await self._connection.request("GET", _path(key), params, allowed=(404,))
@@ -186,7 +187,8 @@ class _MissingKeys:
         if is_filtered(response) or (self._keys is None and not self._connection.has_token):
             missing |= self._missing_fields(keys)
         for key in sorted(missing):
-            await self._connection.request("GET", key_path(key), allowed=(404,))
+            # A transaction can write a key that is too long for a URL, or is refused in one.
+            await self._connection.request("GET", key_path(key), allowed=(400, 404, 414, 431))
         self._keys = keys
 
     def _missing_fields(self, keys: set[str]) -> set[str]:
@@ -194,15 +196,6 @@ class _MissingKeys:
             return {self._folder} if self._folder and not keys else set()
         present = {key.removeprefix(self._folder).partition("/")[0] for key in keys}
         return {self._folder + field for field in self._fields if field not in present}
-
-
-def _convert(name: str, kind: object, convert: Callable[[T, object], object], data: T | None) -> object:
-    """Convert a watched configuration to the type C{kind}. C{data} is None for a key that does not exist."""
-    try:
-        return msgspec.convert(None, kind) if data is None else convert(data, kind)
-    except msgspec.ValidationError as error:
-        cause = "it does not exist" if data is None else str(error)
-        raise InvalidValue(f"configuration {name!r}: {cause}") from None
 
 
 def _cas_params(index: int | None) -> dict[str, str]:
