@@ -65,6 +65,7 @@ BENCHMARKS = (
     Benchmark("long_requests", "", "--scale 0.01 --only catalog --only list", 200),
     Benchmark("startup", "", "--keys 1000", 15),
     Benchmark("dev_start", "--times 5", "--times 1", 10),
+    Benchmark("client_start", "", "--times 3", 15),
     Benchmark("store", "", "1000", 25),
     Benchmark("http_edge", "--seconds 2", "--seconds 1", 12),
     Benchmark("watchers", "", "--watchers 100", 15),

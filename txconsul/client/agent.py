@@ -123,7 +123,7 @@ class Agent:
         try:
             response, is_reusable = await exchange.run(stream, data, has_body=method != "HEAD")
         except BaseException:
-            stream.close()
+            stream.abort()
             raise
         if is_reusable and len(self._idle) < self._idle_max:
             self._idle.append(stream)

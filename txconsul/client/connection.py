@@ -27,6 +27,8 @@ REQUESTS_MAX = 16
 WAIT_SECONDS = 60.0
 #: The same while there are too many, and they take turns.
 TURN_SECONDS = 1.0
+#: Seconds for which the agent may still count a connection that was closed to make room.
+_CLOSING_SECONDS = 0.25
 #: Servers add up to this part of the time, so that not all queries end at once.
 _WAIT_SPREAD = 1 / 16
 #: Seconds for a connection, if there is another agent to try.
@@ -238,6 +240,7 @@ class Connection:
                     finally:
                         if scope in pool.long_waits:
                             pool.long_waits.remove(scope)
+                await self.sleep(_CLOSING_SECONDS)
 
     async def _send(
         self,

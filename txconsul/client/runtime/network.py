@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from typing import cast
 from urllib.parse import SplitResult
 
 from twisted.internet.interfaces import IProtocol
@@ -16,6 +17,7 @@ from txconsul.net.dialing import LOOPBACK, OutgoingTLS, Target, TLSOptions, as_g
 from txconsul.net.http.agent_settings import Settings
 from txconsul.net.http.client import tunnel
 from txconsul.net.http.proxy_settings import PORTS
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import TLSUnusable, identity
 
 #: Seconds for a connection, unless the request has less.
@@ -110,6 +112,11 @@ class _NetworkStream(Stream):
     def close(self) -> None:
         if not self._end and self.protocol.transport is not None:
             self.protocol.transport.loseConnection()
+        self.connection_lost("the connection was closed")
+
+    def abort(self) -> None:
+        if not self._end:
+            cast("IStreamTransport", self.protocol.transport).abortConnection()
         self.connection_lost("the connection was closed")
 
 

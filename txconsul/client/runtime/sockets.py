@@ -6,6 +6,8 @@ names cannot be resolved without blocking. TLS is imported only if it is configu
 from __future__ import annotations
 
 import socket
+import struct
+import sys
 import threading
 from contextlib import suppress
 from urllib.parse import SplitResult
@@ -23,6 +25,7 @@ from txconsul.net.os_errors import system_error
 HANDSHAKE_SECONDS = 10.0
 #: Bytes to read or write at once: more than a record of TLS, so that none stays half read.
 _PIECE_BYTES = 1 << 16
+_NO_LINGER = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
 
 
 class SocketConnector:
@@ -125,6 +128,11 @@ class _SocketStream(Stream):
     def close(self) -> None:
         self._runtime.close_socket(self._socket)
         self.connection_lost("the connection was closed")
+
+    def abort(self) -> None:
+        with suppress(OSError):  # it may be closed already
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+        self.close()
 
     def _send(self) -> None:
         try:

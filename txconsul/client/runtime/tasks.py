@@ -279,6 +279,10 @@ class Stream(ABC):
     def close(self) -> None:
         """Close the connection, unless it is closed."""
 
+    @abstractmethod
+    def abort(self) -> None:
+        """Reset the connection. After L{close}, an agent would keep it for a while, to send a response."""
+
     @property
     def is_idle(self) -> bool:
         """Whether it is open, and has nothing to read."""

@@ -57,20 +57,28 @@ class ThreadRuntime(Runtime):
             return
         with self._lock:
             self._submitted.append(function)
-            if self._waker is not None:
+            if self._waker is None:
+                self._start()
+            else:
                 with suppress(BlockingIOError):
                     self._waker[1].send(b"!")
-                return
-            waker = socket.socketpair()
+
+    def _start(self) -> None:
+        waker = socket.socketpair()
+        for end in waker:
+            end.setblocking(False)
+        thread = threading.Thread(target=self._run, args=waker, name="txconsul.client", daemon=True)
+        if self._waker is not None:  # a finalizer or a signal handler has started one meanwhile
             for end in waker:
-                end.setblocking(False)
-            self._waker = waker
-            try:
-                threading.Thread(target=self._run, args=waker, name="txconsul.client", daemon=True).start()
-            except RuntimeError:
-                self._waker = None
-                self._submitted.remove(function)
-                raise
+                end.close()
+            return
+        self._waker = waker
+        try:
+            thread.start()
+        except RuntimeError:
+            self._waker = None
+            self._submitted.clear()
+            raise
 
     def call_later(self, seconds: float, function: Function) -> Function:
         if len(self._deadlines) > 2 * len(self._timers) + 64:  # most timers are cancelled

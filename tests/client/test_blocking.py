@@ -1,0 +1,162 @@
+"""The blocking client and the thread behind both clients, with a real agent."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Any, assert_type
+
+from tests.client.real import AgentTestCase, RealConsul
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.client import Blocking, BlockingClient, Client, Entry, Lock, LockLost
+
+LOG = "txconsul.client"
+
+if TYPE_CHECKING:
+
+    async def _types(blocking: BlockingClient, client: Client) -> None:
+        assert_type(blocking.kv.get("a"), Entry | None)
+        assert_type(await client.kv.get("a"), Entry | None)
+        assert_type(asyncio.run(client.kv.put("a", "1")), bool)
+        assert_type(next(blocking.kv.watch("a")), Entry | None)
+        assert_type(blocking.election("a").run(lambda lock: lock.wait_lost(1)), bool)
+        blocking.kv.put("a", 1)  # type: ignore[arg-type]
+
+
+#: A child uses its parent's client, and leaves its parent's lock alone.
+_FORK = """
+import os, sys, warnings
+from txconsul.client import BlockingClient
+warnings.simplefilter("ignore", DeprecationWarning)  # newer releases of Python warn of any thread
+client = BlockingClient()
+with client.lock("parent") as lock:
+    child = os.fork()
+    if not child:
+        with client.lock("child"):
+            print("child", lock.is_held, all(client.kv.put("b", "2") for _ in range(20)), flush=True)
+    else:
+        assert all(client.kv.put("a", "1") for _ in range(20)) and os.waitpid(child, 0)[1] == 0
+        print("parent", lock.is_held, bool(client.kv.get("parent").session), bool(client.kv.get("child").session))
+        print(sorted({"twisted", "asyncio", "cryptography", "ssl"} & set(sys.modules)))
+"""
+
+#: Interrupted while it waits for a lock.
+_INTERRUPT = """
+import os, signal, threading
+from txconsul.client import BlockingClient
+
+def interrupt():
+    while len(client.request("GET", "/v1/session/list").json()) < 2:
+        pass
+    os.kill(os.getpid(), signal.SIGINT)
+
+with BlockingClient() as client, client.lock("jobs"):
+    try:
+        threading.Thread(target=interrupt).start()
+        with client.lock("jobs"):
+            print("held twice")
+    except KeyboardInterrupt:
+        print("interrupted")
+"""
+
+
+class BlockingTests(AgentTestCase):
+    """Each test does several things, since an agent takes long to start."""
+
+    def client(self) -> BlockingClient:
+        """A client of the agent."""
+        client = BlockingClient(self.address, environment={})
+        self.addCleanup(client.close)
+        return client
+
+    def run_python(self, code: str) -> list[str]:
+        """Run a program, and return its output."""
+        program = self.run_program(sys.executable, "-c", code, env={"CONSUL_HTTP_ADDR": self.address})
+        self.assertEqual(program.wait(), 0, program.output)
+        return program.lines
+
+    def test_threads(self) -> None:
+        """Threads share a client, exclude each other with a lock, and see their watch end with it."""
+        client = self.client()
+        client.kv.put("count", "0")
+        has_seen_all = threading.Event()
+
+        def add(_: int) -> None:
+            with client.lock("jobs"):
+                entry = client.kv.get("count")
+                assert entry is not None
+                client.kv.put("count", str(int(entry.text) + 1))
+
+        def watch() -> None:
+            for entry in client.kv.watch("count"):
+                if entry is not None and entry.text == "12":
+                    has_seen_all.set()
+
+        with ThreadPoolExecutor(5) as pool:
+            watching = pool.submit(watch)
+            try:
+                list(pool.map(add, range(12)))
+                self.assertTrue(has_seen_all.wait(DEADLINE_SECONDS))
+            finally:
+                client.close()
+            watching.result(DEADLINE_SECONDS)
+        self.assertTrue(client.kv.put("large", bytes(500_000)))
+        self.assertEqual([len(entry.value) for entry in client.kv.get_all("large")], [500_000])
+
+    def test_loss(self) -> None:
+        """A holder learns of a loss when it waits, when it checks, and at the end. A leader then competes again."""
+        client = self.client()
+        with self.assertRaisesRegex(LockLost, "its key was deleted"), self.assertLogs(LOG), client.lock("jobs") as lock:
+            lock.check()
+            self.assertFalse(lock.wait_lost(0))
+            client.kv.delete("jobs")
+            self.assertTrue(lock.wait_lost(DEADLINE_SECONDS))
+            self.assertRaises(LockLost, lock.check)
+        tokens: list[int] = []
+
+        def lead(lock: Lock[Blocking]) -> str:
+            tokens.append(lock.fencing_token)
+            if len(tokens) == 1:
+                client.kv.delete("leader")
+                lock.wait_lost(DEADLINE_SECONDS)
+            return "done"
+
+        with self.assertLogs(LOG):
+            self.assertEqual(client.election("leader").run(lead), "done")
+        self.assertEqual(len(set(tokens)), 2)
+        with client.services.registered("web", 80, drain=0):
+            self.assertEqual(list(self.ask("GET", "/v1/agent/services").json()), ["web-80"])
+        self.assertEqual(self.ask("GET", "/v1/agent/services").json(), {})
+
+    def test_processes(self) -> None:
+        """A fork, and Ctrl-C. The program loads neither Twisted nor asyncio."""
+        self.assertEqual(self.run_python(_FORK), ["child False True", "parent True True False", "[]"])
+        self.assertEqual(self.run_python(_INTERRUPT), ["interrupted"])
+        self.comes(lambda: self.ask("GET", "/v1/session/list").json(), [])
+
+    def test_cancelledTask(self) -> None:
+        """A task that is cancelled after it was given a result, but has not seen it, loses nothing."""
+        client = Client(self.address, environment={})
+
+        async def cancel_late(result: Any) -> None:
+            task = asyncio.create_task(result)
+            result.addCallback(lambda _: task.cancel())
+            with self.assertRaises(asyncio.CancelledError):
+                await task
+
+        async def main() -> None:
+            async with client:
+                await client.kv.put("colour", "blue")
+                watch = client.kv.watch("colour")
+                await cancel_late(anext(watch))
+                self.assertIsNotNone(await asyncio.wait_for(anext(watch), DEADLINE_SECONDS))
+                await cancel_late(client.sessions.create(ttl=600))
+
+        asyncio.run(main())
+        self.comes(lambda: self.ask("GET", "/v1/session/list").json(), [])
+
+
+class ConsulTests(RealConsul, BlockingTests):
+    """The same with a real Consul."""

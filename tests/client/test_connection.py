@@ -1,0 +1,163 @@
+"""Several agents, many watches, outages, and the end of a client."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from tests.client.simulated import ClientTestCase, Program
+from txconsul.client import Client, Closed, Refused, Unreachable
+
+LOG = "txconsul.client"
+
+
+class FailoverTests(ClientTestCase):
+    """A program that knows two client agents."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.first, self.second = agents = [self.cluster.add(server=False) for _ in range(2)]
+        for agent in agents:
+            agent.start()
+        self.cluster.advance(5)
+        addresses = [f"{agent.address}:8500" for agent in agents]
+        self.client = Client(addresses, timeout=5, network=self.program.network, environment={})
+        self.server = self.cluster["server1"]
+
+    def test_refusedConnection(self) -> None:
+        """A write that was never sent goes to the next agent. Without any, the error names all."""
+        self.first.kill()
+        self.assertTrue(self.result(self.client.kv.put("colour", "blue"), 1))
+        self.second.kill()
+        error = self.assertRaises(Unreachable, self.result, self.client.kv.get("colour"))
+        self.assertRegex(str(error), f"{self.second.address}:8500.*; .*{self.first.address}:8500")
+
+    def test_hostWithoutPower(self) -> None:
+        """A connection that is not accepted is given up early."""
+        self.first.kill(silent=True)
+        self.assertTrue(self.result(self.client.kv.put("colour", "blue"), 3.5))
+
+    def test_writeIsNotRepeated(self) -> None:
+        """A write without a response is an error, and the next one goes to the other agent."""
+        self.result(self.client.kv.put("colour", "blue"))
+        self.cluster.wire.cut([self.first.name], ["program"])
+        error = self.assertRaises(Unreachable, self.result, self.client.kv.put("new", "1", cas=0))
+        self.assertTrue(error.was_sent)
+        self.assertEqual(self.server.ask("GET", "/v1/kv/new?raw").text, "1")
+        self.assertTrue(self.result(self.client.kv.put("colour", "red"), 1))
+
+    def test_readIsRepeated(self) -> None:
+        """An agent that hangs, or has no server, does not fail a read."""
+        self.result(self.client.kv.put("colour", "blue"))
+        self.first.pause(8)
+        self.assertIsNotNone(self.result(self.client.kv.get("colour"), 6))
+        self.cluster.advance(10)
+        self.cluster.part([self.second.name], ["server1"])
+        self.assertIsNotNone(self.result(self.client.kv.get("colour"), 6))
+
+    def test_watch(self) -> None:
+        """A watch leaves an agent that has silently gone within seconds."""
+        watch = self.client.kv.watch("colour")
+        self.result(anext(watch))
+        following = anext(watch)
+        self.cluster.advance(1)
+        self.first.kill(silent=True)
+        self.server.ask("PUT", "/v1/kv/colour", "blue")
+        self.assertIsNotNone(self.result(following, 11))
+
+    def test_lock(self) -> None:
+        """A lock outlives the agent at which it was acquired, and that agent's node."""
+        lock = self.client.lock("jobs")
+        self.result(lock.__aenter__())
+        self.first.kill(silent=True)
+        self.cluster.advance(120)
+        self.assertEqual(len(self.server.ask("GET", "/v1/health/state/critical").json()), 1)
+        self.assertTrue(lock.is_held)
+        self.result(lock.__aexit__(None, None, None))
+        self.assertEqual(self.server.ask("GET", "/v1/session/list").json(), [])
+
+    def test_services(self) -> None:
+        """An instance is never registered at the second agent: it would get that node's address."""
+        self.first.kill()
+        self.assertEqual(self.result(self.client.services.healthy("web")), [])
+        self.assertRaises(Unreachable, self.result, self.client.services.register("web", 80))
+        self.assertEqual(self.second.ask("GET", "/v1/agent/services").json(), {})
+
+
+class WatchTests(ClientTestCase):
+    """One server."""
+
+    def waiting(self, key: str) -> Deferred[Any]:
+        """A watch that waits for its second value."""
+        watch = self.client.kv.watch(key)
+        self.result(anext(watch))
+        return anext(watch)
+
+    def test_many(self) -> None:
+        """With more watches than the agent allows connections, writes and renewals go on, and each sees its change."""
+        lock = self.client.lock("jobs", ttl=10)
+        self.result(lock.__aenter__())
+        with self.assertNoLogs(LOG):
+            waiting = [self.waiting(f"key{number}") for number in range(300)]
+            self.cluster.advance(11)
+            self.assertLess(len(self.program.network.streams), 180)
+            for number in range(300):
+                self.result(self.client.kv.put(f"key{number}", "1"), 0.1)
+            self.cluster.advance(4)
+        self.assertEqual({self.successResultOf(one).text for one in waiting}, {"1"})
+        self.assertTrue(lock.is_held)
+        self.result(lock.__aexit__(None, None, None))
+
+    def test_afterRestart(self) -> None:
+        """However long the agent was gone, a watch goes on within seconds. The failure is not logged each time."""
+        waiting = self.waiting("colour")
+        with self.assertLogs(LOG, "WARNING") as logs:
+            self.cluster["server1"].kill()
+            self.cluster.advance(300)
+            self.cluster.start()
+            self.cluster["server1"].ask("PUT", "/v1/kv/colour", "blue")
+            self.result(waiting, 4)
+        self.assertLess(len(logs.output), 5)
+
+    def test_afterCut(self) -> None:
+        """The same if nothing tells the program that its connection is gone."""
+        waiting = self.waiting("colour")
+        self.cluster.advance(1)
+        with self.assertLogs(LOG, "WARNING"):
+            self.cluster["server1"].kill(silent=True)
+            self.cluster.advance(20)
+            self.cluster.start()
+            self.cluster["server1"].ask("PUT", "/v1/kv/colour", "blue")
+            self.result(waiting, 10)
+
+    def test_close(self) -> None:
+        """Watches end, also those that do not wait now. A wait for a lock fails. The client can be used again."""
+        held = Program(self.cluster, "other").client.lock("jobs")
+        self.result(held.__aenter__())
+        idle = self.client.kv.watch("idle")
+        self.result(anext(idle))
+        waiting, acquiring = self.waiting("colour"), self.start(self.client.lock("jobs").__aenter__())
+        self.cluster.advance(1)
+        self.result(self.client.close(), 1)
+        self.failureResultOf(waiting, StopAsyncIteration)
+        self.failureResultOf(anext(idle), StopAsyncIteration)
+        self.failureResultOf(acquiring, Closed)
+        self.assertEqual(len(self.cluster["server1"].ask("GET", "/v1/session/list").json()), 1)
+        self.cluster.advance(1)
+        self.assertEqual(list(self.program.network.streams), [])
+        self.assertIsNone(self.result(anext(self.client.kv.watch("colour"))))
+        self.result(held.__aexit__(None, None, None))
+
+    def test_permanentErrors(self) -> None:
+        """They are raised at once, although their status is 500."""
+
+        async def lead(lock: object) -> None:
+            self.fail("elected")
+
+        for attempt in (
+            lambda: anext(self.client.services.watch("web", datacenter="nowhere")),
+            lambda: self.client.lock("jobs", ttl=1, wait=60).__aenter__(),
+            lambda: self.client.election("jobs", ttl=1).run(lead),
+        ):
+            self.assertEqual(self.assertRaises(Refused, self.result, attempt(), 10).status, 500)
