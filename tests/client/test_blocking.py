@@ -61,6 +61,23 @@ with BlockingClient() as client, client.lock("jobs"):
         print("interrupted")
 """
 
+#: Without the modules and calls that Windows lacks, and with a loop that cannot watch sockets, like its default one.
+_PORTABLE = """
+import asyncio, os, select, selectors, sys, time
+sys.modules.update(dict.fromkeys(["fcntl", "grp", "pty", "pwd", "resource", "termios", "tty"]))
+del os.register_at_fork, os.fork, select.poll, select.epoll, selectors.PollSelector
+del time.clock_gettime, time.CLOCK_BOOTTIME
+asyncio.SelectorEventLoop.add_reader = asyncio.SelectorEventLoop.add_writer = None
+from txconsul.client import BlockingClient, Client
+
+async def main():
+    async with Client() as client, client.lock("jobs"), client.services.registered("web", 80, drain=0):
+        print(await client.kv.put("a", "1"))
+
+asyncio.run(main())
+print(BlockingClient().kv.get("a").text)
+"""
+
 
 class BlockingTests(AgentTestCase):
     """Each test does several things, since an agent takes long to start."""
@@ -131,7 +148,8 @@ class BlockingTests(AgentTestCase):
         self.assertEqual(self.ask("GET", "/v1/agent/services").json(), {})
 
     def test_processes(self) -> None:
-        """A fork, and Ctrl-C. The program loads neither Twisted nor asyncio."""
+        """A Python with fewer calls, a fork, and Ctrl-C. The blocking client loads neither Twisted nor asyncio."""
+        self.assertEqual(self.run_python(_PORTABLE), ["True", "1"])
         self.assertEqual(self.run_python(_FORK), ["child False True", "parent True True False", "[]"])
         self.assertEqual(self.run_python(_INTERRUPT), ["interrupted"])
         self.comes(lambda: self.ask("GET", "/v1/session/list").json(), [])
@@ -147,14 +165,20 @@ class BlockingTests(AgentTestCase):
                 await task
 
         async def main() -> None:
+            asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
             async with client:
+                entering = asyncio.create_task(client.lock("jobs").__aenter__())
+                asyncio.get_running_loop().call_soon(entering.cancel)  # at its first await
+                await asyncio.wait([entering])
                 await client.kv.put("colour", "blue")
                 watch = client.kv.watch("colour")
                 await cancel_late(anext(watch))
                 self.assertIsNotNone(await asyncio.wait_for(anext(watch), DEADLINE_SECONDS))
                 await cancel_late(client.sessions.create(ttl=600))
 
+        errors: list[object] = []
         asyncio.run(main())
+        self.assertEqual(errors, [])
         self.comes(lambda: self.ask("GET", "/v1/session/list").json(), [])
 
 

@@ -193,7 +193,7 @@ class _CurrentBody:
         task = _current_task()
         if task is not None:
             future = asyncio.get_running_loop().create_future()
-            future.get_loop().call_soon(lambda: future.done() or future.set_result(None))  # unless it is cancelled
+            future.get_loop().call_soon(lambda: None if future.cancelled() else future.set_result(None))
             if (yield from _is_run_by_task(future)):
                 return _TaskBody(task)
         driver = _Driver()
