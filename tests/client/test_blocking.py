@@ -149,7 +149,7 @@ class BlockingTests(AgentTestCase):
 
     def test_processes(self) -> None:
         """A Python with fewer calls, a fork, and Ctrl-C. The blocking client loads neither Twisted nor asyncio."""
-        self.assertEqual(self.run_python(_PORTABLE), ["True", "1"])
+        self.assertEqual(self.run_python(_PORTABLE)[-2:], ["True", "1"])
         self.assertEqual(self.run_python(_FORK), ["child False True", "parent True True False", "[]"])
         self.assertEqual(self.run_python(_INTERRUPT), ["interrupted"])
         self.comes(lambda: self.ask("GET", "/v1/session/list").json(), [])

@@ -38,9 +38,10 @@ if sys.platform == "win32":
         return 0  # as in the result of fstat. Each user has a temporary directory
 
 else:
-    import fcntl
+    with suppress(ImportError):  # the rest of the client works without it
+        import fcntl
 
-    _OPEN_FLAGS = os.O_NOFOLLOW
+    _OPEN_FLAGS = getattr(os, "O_NOFOLLOW", 0)
 
     def _lock(file: int, mode: int) -> bool:
         try:
@@ -50,6 +51,8 @@ else:
         return True
 
     def _lock_shared(file: int) -> bool:
+        if "fcntl" not in globals():
+            raise OSError("this Python has no locks for files")
         return _lock(file, fcntl.LOCK_SH)
 
     def _make_exclusive(file: int) -> bool:
@@ -138,5 +141,5 @@ def _close_in_child() -> None:
         lock.close()
 
 
-if sys.platform != "win32":
+if sys.platform != "win32" and hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_close_in_child)
