@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
@@ -15,6 +16,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import Invalid
 from zope.interface.verify import verifyObject
+
+from txconsul.errors import not_on_windows
+
+if sys.platform == "win32":  # before the imports that would fail there
+    raise ImportError(not_on_windows("An agent"))
 
 from txconsul import plugins as plugin_kinds
 from txconsul.agent.agent import Agent

@@ -316,3 +316,8 @@ class UnknownService(UnknownMethod):
 
 class GapInLog(ValueError):
     """Entries were appended to a log that do not follow its newest one."""
+
+
+def not_on_windows(what: str) -> str:
+    """The message for an agent, or another part that needs the calls of POSIX, on Windows."""
+    return f"{what} does not run on Windows: it needs Linux, macOS or WSL."

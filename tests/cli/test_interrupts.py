@@ -23,11 +23,11 @@ class InterruptingTests(SynchronousTestCase):
 
     def test_inADestructor(self) -> None:
         """A signal during a destructor is raised later, and once."""
-        before = signal.getsignal(signal.SIGALRM)
+        before = signal.getsignal(signal.SIGTERM)
         with interruptible():
             caught = self.assertRaises(Interrupted, self.end)
         self.assertEqual(caught.number, signal.SIGTERM)
-        self.assertIs(signal.getsignal(signal.SIGALRM), before)
+        self.assertIs(signal.getsignal(signal.SIGTERM), before)
 
     def end(self) -> None:
         """Run the destructor, and wait."""

@@ -18,10 +18,12 @@ class Command(NamedTuple):
     """
     @ivar synopsis: one line for the list of commands.
     @ivar target: where its L{txconsul.cli.command_call.CommandFunction} is; empty for a group.
+    @ivar on_windows: whether it runs on Windows.
     """
 
     synopsis: str
     target: str = ""
+    on_windows: bool = True
 
 
 COMMANDS: dict[tuple[str, ...], Command] = {
@@ -67,7 +69,7 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("acl", "token", "list"): Command("List the tokens", ".commands.acl.token:list_"),
     ("acl", "token", "read"): Command("Show a token", ".commands.acl.token:read"),
     ("acl", "token", "update"): Command("Change a token", ".commands.acl.token:update"),
-    ("agent",): Command("Run an agent", ".commands.agent:run"),
+    ("agent",): Command("Run an agent", ".commands.agent:run", on_windows=False),
     ("catalog",): Command("List datacenters, nodes and services"),
     ("catalog", "datacenters"): Command("List the datacenters", ".commands.catalog:datacenters"),
     ("catalog", "nodes"): Command("List the nodes of a datacenter", ".commands.catalog:nodes"),
@@ -83,10 +85,10 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("connect", "ca", "set-config"): Command("Change the authority's configuration", ".commands.mesh.ca:set_config"),
     ("connect", "envoy"): Command("Run Envoy as a service's proxy or as a gateway", ".commands.mesh.envoy:run"),
     ("connect", "envoy", "pipe-bootstrap"): Command(
-        "Pass a bootstrap configuration through a named pipe", ".commands.mesh.pipe_bootstrap:run"
+        "Pass a bootstrap configuration through a named pipe", ".commands.mesh.pipe_bootstrap:run", on_windows=False
     ),
     ("connect", "expose"): Command("Expose a service through an ingress gateway", ".commands.mesh.expose:run"),
-    ("connect", "proxy"): Command("Run the built-in proxy for a service", ".commands.mesh.proxy:run"),
+    ("connect", "proxy"): Command("Run the built-in proxy for a service", ".commands.mesh.proxy:run", on_windows=False),
     ("connect", "redirect-traffic"): Command(
         "Send all connections through a transparent proxy", ".commands.mesh.redirect_traffic:run"
     ),
@@ -134,7 +136,9 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("operator", "doctor"): Command("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
     ("operator", "raft"): Command("Show and change the Raft configuration"),
     ("operator", "raft", "list-peers"): Command("List the servers", ".commands.operator.raft:list_peers"),
-    ("operator", "raft", "recover"): Command("Recover after most servers are lost", ".commands.operator.raft:recover"),
+    ("operator", "raft", "recover"): Command(
+        "Recover after most servers are lost", ".commands.operator.raft:recover", on_windows=False
+    ),
     ("operator", "raft", "remove-peer"): Command("Remove a server", ".commands.operator.raft:remove_peer"),
     ("operator", "raft", "transfer-leader"): Command(
         "Transfer the leadership", ".commands.operator.raft:transfer_leader"
@@ -152,7 +156,7 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("peering", "generate-token"): Command("Make a token for another cluster", ".commands.peering:generate_token"),
     ("peering", "list"): Command("List the peerings", ".commands.peering:list_"),
     ("peering", "read"): Command("Show a peering", ".commands.peering:read"),
-    ("plugins",): Command("List the installed plugins", ".commands.plugins:run"),
+    ("plugins",): Command("List the installed plugins", ".commands.plugins:run", on_windows=False),
     ("reload",): Command("Make the agent read its configuration again", ".commands.agent_control:reload"),
     ("rtt",): Command("Estimate the round trip time between two nodes", ".commands.rtt:run"),
     ("services",): Command("Register and export services"),
@@ -177,7 +181,7 @@ COMMANDS: dict[tuple[str, ...], Command] = {
     ("troubleshoot", "ports"): Command("Show which ports of a host are open", ".commands.troubleshoot.ports:run"),
     ("troubleshoot", "proxy"): Command("Check one upstream of an Envoy", ".commands.troubleshoot.envoy:proxy"),
     ("troubleshoot", "upstreams"): Command("List the upstreams of an Envoy", ".commands.troubleshoot.envoy:upstreams"),
-    ("validate",): Command("Check configuration files", ".commands.validate:run"),
+    ("validate",): Command("Check configuration files", ".commands.validate:run", on_windows=False),
     ("version",): Command("Show the version", ".commands.version:run"),
     ("watch",): Command("Run a program on each change of some data", ".commands.watch:run"),
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 
 from txconsul.cli.api_client import TransportFailed
 from txconsul.net.http.agent_settings import Settings
@@ -26,6 +27,8 @@ def dial(settings: Settings) -> socket.socket:
 
 
 def _dial_unix(path: str) -> socket.socket:
+    if sys.platform == "win32":
+        raise TransportFailed(f"dial unix {path}: Python has no Unix sockets on Windows, so use HOST:PORT")
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         connection.connect(path)
@@ -64,7 +67,7 @@ def _dial_tcp(settings: Settings) -> socket.socket:
 def _enable_keepalive(connection: socket.socket) -> None:
     """Detect a dead host, since a blocking query may wait for minutes without data."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option in ("TCP_KEEPIDLE", "TCP_KEEPINTVL"):  # not every system has them
+    for option in ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL"):  # the second is macOS's name for the first
         if hasattr(socket, option):
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), KEEPALIVE_SECONDS)
 

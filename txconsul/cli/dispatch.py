@@ -8,6 +8,7 @@ words start with, flags left out; the rest are its arguments. Exit status 127 me
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from importlib import import_module
 from typing import BinaryIO
@@ -15,6 +16,7 @@ from typing import BinaryIO
 from txconsul.cli.command_call import CommandFunction, Connect, write_line
 from txconsul.cli.command_table import COMMANDS, SHOW_HELP, Command
 from txconsul.cli.go_error_messages import go_quoted, to_bytes
+from txconsul.errors import not_on_windows
 
 #: The exit status without a command, or with an unknown one; shells use the same.
 UNKNOWN_COMMAND = 127
@@ -64,6 +66,9 @@ def dispatch(
 
         (stdout if only_help else stderr).write(to_bytes(program_help(_subcommands((), table))))
         return 0 if only_help else UNKNOWN_COMMAND
+    if sys.platform == "win32" and not table[name].on_windows:
+        write_line(stderr, not_on_windows(f"txconsul {' '.join(name)}"))
+        return 1
     if wants_help:
         stdout.write(_help_text(name, table))
         return 0

@@ -1,16 +1,33 @@
-"""Signals for commands that run until they are interrupted: each signal to end becomes an exception."""
+"""
+Signals for commands that run until they are interrupted: each signal to end becomes an exception.
+
+On Windows a signal does not interrupt a call that waits. So commands wait in steps of L{POLL_SECONDS} there.
+"""
 
 from __future__ import annotations
 
+import _thread
 import signal
+import sys
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
-#: Signals that stay ignored if the command was started so, such as by nohup(1).
-_MAY_BE_IGNORED = (signal.SIGHUP, signal.SIGQUIT)
+if sys.platform == "win32":
+    _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGBREAK)
+    _MAY_BE_IGNORED = ()
+else:
+    _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+    #: Signals that stay ignored if the command was started so, such as by nohup(1).
+    _MAY_BE_IGNORED = (signal.SIGHUP, signal.SIGQUIT)
+
+#: Seconds that a child process has between the signal to end and being killed, and seconds to wait after that.
+END_SECONDS = 5.0
+KILL_SECONDS = 1.0
+#: Seconds between two checks for what cannot be waited for.
+POLL_SECONDS = 0.05
 #: Seconds until the next try, if a signal came where an exception would be lost.
 _AGAIN_SECONDS = 0.01
 
@@ -33,13 +50,14 @@ class Interruptions:
     def __init__(self) -> None:
         self._received: int | None = None
         self._deferred = False
+        self._again: threading.Timer | None = None
 
     def receive(self, number: int, frame: FrameType | None) -> None:
         """Raise L{Interrupted} for the first signal, unless it is deferred. Later signals are ignored."""
         if self._received is None:
             if _is_destructor(frame):  # Python ignores exceptions there
-                signal.signal(signal.SIGALRM, lambda _, later: self.receive(number, later))
-                signal.setitimer(signal.ITIMER_REAL, _AGAIN_SECONDS)
+                self._again = threading.Timer(_AGAIN_SECONDS, _signal_main_thread, (number,))
+                self._again.start()
                 return
             self._received = number
             if not self._deferred:
@@ -47,9 +65,13 @@ class Interruptions:
 
     def interrupt(self) -> None:
         """Interrupt the command from another thread."""
-        main = threading.main_thread().ident
-        if main is not None:
-            signal.pthread_kill(main, signal.SIGTERM)
+        _signal_main_thread(signal.SIGTERM)
+
+    def cancel_repeat(self) -> None:
+        """Do not repeat a signal that came during a destructor."""
+        if self._again is not None:
+            self._again.cancel()
+            self._again.join()
 
     @contextmanager
     def defer(self) -> Iterator[None]:
@@ -68,6 +90,20 @@ class Interruptions:
         self._deferred = True
 
 
+def _signal_main_thread(number: int) -> None:
+    if sys.platform == "win32":
+        _thread.interrupt_main(signal.Signals(number))
+    elif (main := threading.main_thread().ident) is not None:
+        signal.pthread_kill(main, number)
+
+
+def sleep(seconds: float) -> None:
+    """Like C{time.sleep}, which on Windows is interrupted only by Ctrl-C, not by Ctrl-Break."""
+    deadline = time.monotonic() + seconds
+    while (left := deadline - time.monotonic()) > 0:
+        time.sleep(min(left, POLL_SECONDS) if sys.platform == "win32" else left)
+
+
 def _is_destructor(frame: FrameType | None) -> bool:
     while frame is not None:
         if frame.f_code.co_name == "__del__":
@@ -80,13 +116,14 @@ def _is_destructor(frame: FrameType | None) -> bool:
 def interruptible() -> Iterator[Interruptions]:
     """Raise L{Interrupted} inside the block when the first signal comes. The block must catch it."""
     interruptions = Interruptions()
-    before = [(signal.SIGALRM, signal.getsignal(signal.SIGALRM))]
+    before = []
     for number in _SIGNALS:
         if number not in _MAY_BE_IGNORED or signal.getsignal(number) is not signal.SIG_IGN:
             before.append((number, signal.signal(number, interruptions.receive)))
     try:
         yield interruptions
     finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
+        interruptions.ignore()
+        interruptions.cancel_repeat()
         for number, handler in before:
             signal.signal(number, handler)

@@ -34,13 +34,24 @@ def run() -> int:
             return 0
         status = dispatch(sys.argv[1:], os.environ, stdin, stdout, stderr, _connect)
         stdout.flush()
-    except BrokenPipeError:
+    except OSError as error:
+        if not _is_closed_pipe(error):
+            raise
         # the reader of a pipe has ended, such as head: end quietly, and let the interpreter not flush again
         os.dup2(os.open(os.devnull, os.O_WRONLY), stdout.fileno())
         return _PIPE_CLOSED
     except KeyboardInterrupt:
         return _INTERRUPTED
     return status
+
+
+def _is_closed_pipe(error: OSError) -> bool:
+    """Whether a write failed because the pipe has no reader. Windows reports that as an invalid argument."""
+    from errno import EINVAL
+
+    if sys.platform == "win32" and error.errno == EINVAL and error.filename is None:
+        return True
+    return isinstance(error, BrokenPipeError)
 
 
 def _connect(settings: Settings) -> Client:

@@ -40,6 +40,14 @@ def connect(settings: Settings) -> Client:
     return Client(settings, _Sockets(settings, lambda: dial(settings)).exchange)
 
 
+def _reader_of(sock: socket.socket) -> BufferedReader:
+    if sys.platform == "win32":
+        from txconsul.cli.windows.socket_reader import SocketReader
+
+        return BufferedReader(SocketReader(sock))
+    return sock.makefile("rb")
+
+
 class _Sockets:
     """The transport. It keeps at most one idle connection."""
 
@@ -51,7 +59,7 @@ class _Sockets:
     def exchange(self, request: Request) -> Response:
         """Send a request, and return its response. See L{txconsul.cli.api_client.Transport}."""
         sock = self._get_connection()
-        file = sock.makefile("rb")
+        file = _reader_of(sock)
         try:
             return self._send_and_receive(sock, file, request)
         except BaseException:
@@ -83,7 +91,7 @@ class _Sockets:
         except OSError as error:
             write_failure = self.failure(error, route, "write")
             # the agent may have sent a response before it stopped reading
-            if not isinstance(error, BrokenPipeError | ConnectionResetError) and self._tls_text(error) != "EOF":
+            if not isinstance(error, ConnectionError) and self._tls_text(error) != "EOF":
                 raise write_failure from None
         try:
             reader = ResponseReader(file)

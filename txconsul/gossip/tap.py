@@ -8,6 +8,7 @@ members see a failure.
 from __future__ import annotations
 
 import socket
+import sys
 from base64 import b64decode
 from collections.abc import Callable, Generator, Sequence
 from ipaddress import ip_address
@@ -19,6 +20,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.python.usage import Options as UsageOptions
 from twisted.python.usage import UsageError
+
+from txconsul.errors import not_on_windows
+
+if sys.platform == "win32":  # before the imports that would fail there
+    raise SystemExit(not_on_windows("twist txconsul-gossip"))
 
 from txconsul.driver import Alarm
 from txconsul.gossip.addresses import BadAddress, address_of, format_address, parse

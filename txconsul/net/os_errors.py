@@ -14,6 +14,8 @@ def system_error(error: OSError) -> str:
     """
     if error.errno is None:
         return str(error)
+    if getattr(error, "winerror", None):  # on Windows, os.strerror does not know the errors of sockets
+        return error.strerror or str(error)
     words = os.strerror(error.errno)
     return words[:1].lower() + words[1:] if words[1:2].islower() else words
 

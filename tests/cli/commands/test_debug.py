@@ -85,7 +85,7 @@ class DebugTests(SynchronousTestCase):
     def setUp(self) -> None:
         """An agent that answers each request, and a fake clock."""
         self.waits: list[float] = []
-        self.patch(debug.time, "sleep", self.waits.append)
+        self.patch(debug, "sleep", self.waits.append)
         self.output = self.mktemp()
         peers = {"Servers": [self.peer("a", True, 9), self.peer("b", False, 8), self.peer("c", False, 5)]}
         self.agent = FakeAgent(
@@ -174,7 +174,7 @@ class DebugTests(SynchronousTestCase):
         def interrupt(seconds: float) -> None:
             raise Interrupted(signal.SIGINT)
 
-        self.patch(debug.time, "sleep", interrupt)
+        self.patch(debug, "sleep", interrupt)
         outcome = self.debug("-capture=logs")
         expected = "==> Error encountered during collection: stopping collection due to shutdown signal\n"
         self.assertEqual((outcome.status, outcome.err), (0, expected))

@@ -249,7 +249,7 @@ class ChildTests(SynchronousTestCase):
             os.kill(os.getpid(), signal.SIGTERM)
             return process
 
-        with patch("txconsul.cli.child_process.start_program", start), interruptible() as interruptions:
+        with patch("txconsul.cli.posix_child.start_program", start), interruptible() as interruptions:
             self.assertRaises(Interrupted, run_child, ["sleep", "600"], PATH, b"", interruptions)
         self.assertEqual(started[0].wait(), -signal.SIGTERM)
 

@@ -15,8 +15,9 @@ from dataclasses import dataclass
 from txconsul.cli.api_client import ApiError, Client, Response
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.operator.raft import peers_table
+from txconsul.cli.files import replace_file
 from txconsul.cli.http_flags import CLIENT_FLAGS
-from txconsul.cli.interrupts import Interrupted, interruptible
+from txconsul.cli.interrupts import Interrupted, interruptible, sleep
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, LIST, STRING, Flag
 from txconsul.net.os_errors import file_error, system_error
@@ -89,7 +90,7 @@ def run(call: Call) -> None:
     """
     try:
         with interruptible():
-            record(call, time.sleep)
+            record(call, sleep)
     except Interrupted:
         raise Failed("==> interrupted") from None
     except Failed as error:
@@ -201,7 +202,7 @@ def pack(folder: str, name: str) -> None:
                 archive.add(folder, os.path.basename(os.path.normpath(folder)))
             file.flush()
             os.fsync(file.fileno())
-        os.replace(temporary, name)
+        replace_file(temporary, name)
         temporary = ""
         shutil.rmtree(folder)
     except OSError as error:

@@ -31,7 +31,9 @@ _CLOCK = Clock(time.monotonic, time.sleep)
     Flag("n", INT, "Number of holders at the same time.", default=1),
     Flag("name", STRING, "Name of the lock's session. By default it contains the program and the prefix."),
     Flag("pass-stdin", BOOL, "Pass standard input on to the program."),
-    Flag("shell", BOOL, "Let a shell run the program: /bin/sh, or that of the variable SHELL.", default=True),
+    Flag(
+        "shell", BOOL, "Let a shell run the program: that of the variable SHELL, or /bin/sh or cmd.exe.", default=True
+    ),
     Flag("timeout", DURATION, "How long to wait for the lock; without limit by default."),
     Flag("try", DURATION, "An older name of -timeout.", into="timeout"),
     Flag("verbose", BOOL, "Show each step."),
@@ -127,8 +129,7 @@ def _run_program(
 
     @return: the exit status for -child-exit-code.
     """
-    if call.flags["shell"]:
-        words = shell_words(words, call.environment)
+    program = shell_words(words, call.environment) if call.flags["shell"] else words
     environment = {**call.environment, "CONSUL_LOCK_HELD": "true"}
     call.print_verbose("Starting handler")
     if call.flags["pass-stdin"]:
@@ -148,7 +149,7 @@ def _run_program(
 
     try:
         with interruptions.defer():  # otherwise a program that was just started would continue
-            child = Child(words, environment, None if call.flags["pass-stdin"] else subprocess.DEVNULL)
+            child = Child(program, environment, None if call.flags["pass-stdin"] else subprocess.DEVNULL)
             child.guard()
             for target in (watch, watch_expiry):
                 threading.Thread(target=target, daemon=True).start()

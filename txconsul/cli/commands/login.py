@@ -6,6 +6,7 @@ import os
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.object_requests import call_api
+from txconsul.cli.files import replace_file
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import KEY_VALUES, STRING, Flag
@@ -17,7 +18,7 @@ def _write(name: str, secret: str) -> None:
     temporary = os.fsencode(f"{name}.tmp")
     with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
         file.write(secret)
-    os.replace(temporary, os.fsencode(name))
+    replace_file(temporary, os.fsencode(name))
 
 
 @command(

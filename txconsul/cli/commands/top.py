@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -60,6 +61,15 @@ def _replace_unprintable(text: str) -> str:
     return "".join([character if character.isprintable() else "?" for character in text])
 
 
+def _can_clear(call: Call) -> bool:
+    """Whether standard output is a terminal that understands L{_CLEAR}."""
+    if sys.platform == "win32":
+        from txconsul.cli.windows.api import enable_escape_sequences
+
+        return enable_escape_sequences()
+    return call.writes_to_terminal
+
+
 @command(
     *CLIENT_FLAGS,
     Flag(
@@ -83,7 +93,7 @@ def run(call: Call) -> None:
     if part or not 1 <= interval <= COUNTED_SECONDS_MAX:
         raise Failed(f"-interval must be whole seconds from 1s to {COUNTED_SECONDS_MAX}s")
     client = call.client()
-    clear = _CLEAR if call.writes_to_terminal and not call.flags["once"] else ""
+    clear = _CLEAR if not call.flags["once"] and _can_clear(call) else ""
     while True:
         counts = client.call(
             "GET", "/v1/txconsul/requests", {"seconds": str(interval)}, error_prefix="Error counting the requests"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import time
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -13,9 +12,10 @@ from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
+from txconsul.cli.files import replace_file
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
-from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
+from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible, sleep
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.go.strconv import parse_bool
 from txconsul.net.os_errors import file_error
@@ -34,7 +34,9 @@ from txconsul.watches.result_json import render
     Flag("state", STRING, "With type checks: only checks in this state."),
     Flag("name", STRING, "With type event: only events of this name."),
     Flag("filter", STRING, "Filter expression."),
-    Flag("shell", BOOL, "Let a shell run the program: /bin/sh, or that of the variable SHELL.", default=True),
+    Flag(
+        "shell", BOOL, "Let a shell run the program: that of the variable SHELL, or /bin/sh or cmd.exe.", default=True
+    ),
     Flag(
         "cursor-file",
         STRING,
@@ -91,7 +93,7 @@ def run(call: Call) -> int:
         call.log("ERROR", "watch", f"Watch errored: {details}")
 
     with interruptible() as interruptions, suppress(Interrupted):
-        follow(client, plan, progress, handle, failed, time.sleep)
+        follow(client, plan, progress, handle, failed, sleep)
     return 0
 
 
@@ -203,6 +205,6 @@ class CursorFile:
                 file.write(json.dumps(cursor.write()).encode() + b"\n")
                 file.flush()
                 os.fsync(file.fileno())
-            os.replace(temporary, os.fsencode(self._name))
+            replace_file(temporary, os.fsencode(self._name))
         except OSError as error:
             raise Failed(f"Error writing cursor file: {file_error(error, self._name)}") from None

@@ -7,12 +7,12 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from tempfile import TemporaryFile
 from typing import Any, BinaryIO
 
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.files import is_seekable, temporary_file
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import open_source, source_name, source_pieces
 from txconsul.language.go.base64 import BadBase64, decode_base64
@@ -78,10 +78,10 @@ def _open_seekable(call: Call, argument: str) -> Iterator[BinaryIO]:
     except Failed as error:
         raise Failed(f"Error! {error}") from None
     with source as file:
-        if file.seekable():
+        if is_seekable(file):
             yield file
             return
-        with TemporaryFile() as copy:
+        with temporary_file() as copy:
             for piece in source_pieces(argument, file):
                 copy.write(piece)
             copy.seek(0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 from typing import Any
 
 from txconsul.cli.api_client import ApiError
@@ -90,6 +91,8 @@ def run(call: Call) -> int:
           $ txconsul connect envoy -sidecar-for web -- -l debug
           $ txconsul connect envoy -sidecar-for web -bootstrap
     """
+    if sys.platform == "win32" and not call.flags["bootstrap"]:
+        raise Failed("txconsul connect envoy cannot start Envoy on Windows: use -bootstrap, and start it yourself.")
     options = _read_options(call)
     with failing("Invalid setting of the proxy", BadSetting):
         text = json.dumps(bootstrap(options, lambda problem: warn(call, problem)), indent=2)

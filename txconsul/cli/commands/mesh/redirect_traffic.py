@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
+import sys
 from collections.abc import Callable, Iterator
 from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple, TypeVar
@@ -66,6 +67,8 @@ def run(call: Call) -> None:
           $ txconsul connect redirect-traffic -proxy-uid 99 \\
               -proxy-inbound-port 20000
     """
+    if not sys.platform.startswith("linux"):
+        raise Failed("txconsul connect redirect-traffic needs Linux, whose firewall it sets.")
     flags = call.flags
     with failing("==> Failed to create configuration to apply traffic redirection rules", Failed, ValueError):
         redirection = _redirection(call)
@@ -214,7 +217,7 @@ def _ports(text: str) -> Span:
 
 def _uids(text: str) -> Span:
     """A user's ID or name, or a range of IDs."""
-    from pwd import getpwnam
+    from pwd import getpwnam  # type: ignore[attr-defined]  # only Linux comes here
 
     if span := _span(text, _UID_MAX):
         return span

@@ -7,12 +7,12 @@ The modules of the servers' storage are imported when a file is opened, since th
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO
 
 from txconsul.cli.command_call import Call, Failed, failing
+from txconsul.cli.files import temporary_file
 from txconsul.errors import Corrupt, TxconsulError
 from txconsul.net.os_errors import file_error, system_error
 from txconsul.records.command import Command
@@ -49,7 +49,7 @@ def open_snapshot(name: str) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
         if os.path.basename(name).lower() == "state.bin":
             yield _read_meta_file(name), file
             return
-        with tempfile.TemporaryFile() as spool:
+        with temporary_file() as spool:
             yield _read(file, spool, "Error reading snapshot: "), spool
 
 
@@ -60,7 +60,7 @@ def verify_snapshot(name: str) -> int:
     @return: the number of keys in it that expire.
     @raise Failed: the archive is damaged.
     """
-    with _open(name, "Error opening snapshot file for verify: ") as file, tempfile.TemporaryFile() as spool:
+    with _open(name, "Error opening snapshot file for verify: ") as file, temporary_file() as spool:
         _read(file, spool, "Error verifying snapshot file: ")
         return _count_expiring_keys(spool)
 

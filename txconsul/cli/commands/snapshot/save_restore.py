@@ -10,6 +10,7 @@ from typing import BinaryIO
 from txconsul.cli.api_client import Client, Response
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import file_argument, verify_snapshot
+from txconsul.cli.files import replace_file, sync_folder
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import OPTIONAL_STRING, Flag
@@ -75,12 +76,8 @@ def _write(response: Response, name: str) -> None:
 
 def _rename_durably(old: str, new: str) -> None:
     try:
-        os.replace(os.fsencode(old), os.fsencode(new))
-        folder = os.open(os.path.dirname(os.fsencode(new)) or b".", os.O_RDONLY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
+        replace_file(os.fsencode(old), os.fsencode(new))
+        sync_folder(os.path.dirname(os.fsencode(new)) or b".")
     except OSError as error:
         raise Failed(f"Error renaming {go_quoted(old)} to {go_quoted(new)}: {system_error(error)}") from None
 

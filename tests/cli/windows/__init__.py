@@ -1,0 +1,1 @@
+"""The command line on a Python that looks like that of Windows."""
