@@ -7,6 +7,7 @@ agents to join it elects itself, and its data directory is C{./txconsul-data}.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -17,6 +18,11 @@ import msgspec
 from twisted.application.service import IService, MultiService
 from twisted.logger import ILogObserver, LogEvent, globalLogPublisher
 from twisted.python.usage import UsageError
+
+from txconsul.errors import not_on_windows
+
+if sys.platform == "win32":  # before the imports that would fail there
+    raise SystemExit(not_on_windows("twist txconsul"))
 
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
@@ -102,6 +108,15 @@ def _with_bootstrap(configuration: Configuration) -> Configuration:
     return msgspec.structs.replace(configuration, bootstrap=True)
 
 
+def _has_log_format(arguments: list[str]) -> bool:
+    """
+    Whether the user gave C{--log-format}, which may be abbreviated. The parsed options do not tell: without a terminal
+    they have JSON by default.
+    """
+    names = (argument.partition("=")[0] for argument in arguments)
+    return any(name.startswith("--log-fo") and "--log-format".startswith(name) for name in names)
+
+
 def _formatter(factory: Callable[[TextIO], ILogObserver]) -> Callable[[LogEvent], str]:
     """Return a function that formats an event as the observers of C{factory} write it."""
 
@@ -136,15 +151,17 @@ def makeService(options: Options) -> IService:
         reactor.addSystemEventTrigger("after", "shutdown", close_logs)
         stop_failed(reactor)
 
+    configuration = options.configuration
+    own_line = json_line if configuration.log.json else text_line
     if options.parent is not None and _LOG_FACTORY in options.parent:  # twist starts to log after this function
-        options.parent[_LOG_FACTORY] = partial(open_log, line=_formatter(options.parent[_LOG_FACTORY]))
+        twist_line = _formatter(options.parent[_LOG_FACTORY]) if _has_log_format(sys.argv) else own_line
+        options.parent[_LOG_FACTORY] = partial(open_log, line=twist_line)
 
     parent = MultiService()
-    configuration = options.configuration
     try:
         file = log_file(configuration)
         if file is not None:  # in addition to the log of twist's own options
-            lines = open_log(file, json_line if configuration.log.json else text_line)
+            lines = open_log(file, own_line)
             globalLogPublisher.addObserver(filter_by_level(lines, configuration.log.level))
         to_syslog = syslog(configuration)
         if to_syslog is not None:

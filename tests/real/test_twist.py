@@ -20,7 +20,7 @@ class TwistTests(ProcessTestCase):
 
     def twist(self, *arguments: str) -> Process:
         """The plugin with these arguments, in a directory of its own."""
-        return self.run_program(*TWIST, "--log-format=text", "txconsul", *arguments)
+        return self.run_program(*TWIST, "txconsul", *arguments)
 
     def listening(self) -> str:
         """The flag for the test's Unix socket, without other ports."""
@@ -90,6 +90,19 @@ class TwistTests(ProcessTestCase):
         process = self.twist("--help")
         self.assertEqual(process.wait(), 0)
         self.assertIn("-bootstrap-expect", process.output)
+
+    def test_logFormat(self) -> None:
+        """A pipe gets the agent's text lines, unless a format is asked for."""
+        for of_twist, of_agent, line in (
+            ((), (), r"\d{4}-\S+Z \[INFO\]  agent\S*: Starting txconsul"),
+            ((), ("--log-json",), r'"@message": ?"Starting txconsul'),
+            (("--log-format", "json"), (), r'\x1e\{.*"log_format": "Starting txconsul'),
+            (("--log-format=text",), (), r"#info\] Starting txconsul"),
+        ):
+            process = self.run_program(*TWIST, *of_twist, "txconsul", "--dev", *of_agent, self.listening())
+            process.wait_for("Starting txconsul")
+            process.kill()
+            self.assertRegex(process.output, line)
 
     def test_inMemory(self) -> None:
         """C{--dev} keeps nothing on disk."""
