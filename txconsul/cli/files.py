@@ -9,6 +9,8 @@ import time
 from io import UnsupportedOperation
 from typing import BinaryIO, cast
 
+from txconsul.system.files import sync
+
 #: Seconds between the tries to replace a file on Windows: about two in all.
 _REPLACE_PAUSES = (0.01, 0.05, 0.2, 0.5, 1.25)
 
@@ -33,7 +35,7 @@ def sync_folder(path: bytes) -> None:
     if sys.platform != "win32":
         folder = os.open(path, os.O_RDONLY)
         try:
-            os.fsync(folder)
+            sync(folder)
         finally:
             os.close(folder)
 

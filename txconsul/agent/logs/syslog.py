@@ -16,13 +16,14 @@ from zope.interface import implementer
 
 from txconsul.agent.logs.formatting import json_line, text_message
 from txconsul.net.unix_sender import UnixSender
+from txconsul.system.sockets import UNIX_DATAGRAM_BYTES_MAX
 
 #: Where syslog programs listen.
 SOCKETS = ("/dev/log", "/var/run/syslog", "/var/run/log")
 #: The name of the program in each line.
 TAG = "consul"
 #: Longer lines are cut: syslog programs do so as well.
-LINE_BYTES_MAX = 8192
+LINE_BYTES_MAX = min(8192, UNIX_DATAGRAM_BYTES_MAX)
 
 _FIRST = ("KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP")
 FACILITIES = {name: code for code, name in enumerate(_FIRST)} | {f"LOCAL{number}": 16 + number for number in range(8)}

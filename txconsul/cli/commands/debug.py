@@ -21,6 +21,7 @@ from txconsul.cli.interrupts import Interrupted, interruptible, sleep
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, LIST, STRING, Flag
 from txconsul.net.os_errors import file_error, system_error
+from txconsul.system.files import sync
 
 #: What can be recorded; by default all.
 TARGETS = ("metrics", "logs", "pprof", "host", "agent", "members")
@@ -201,7 +202,7 @@ def pack(folder: str, name: str) -> None:
             with tarfile.open(fileobj=file, mode="w:gz") as archive:
                 archive.add(folder, os.path.basename(os.path.normpath(folder)))
             file.flush()
-            os.fsync(file.fileno())
+            sync(file.fileno())
         replace_file(temporary, name)
         temporary = ""
         shutil.rmtree(folder)

@@ -19,6 +19,7 @@ from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible, s
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.go.strconv import parse_bool
 from txconsul.net.os_errors import file_error
+from txconsul.system.files import sync
 from txconsul.watches.change_detection import BadResponse, Change, Cursor, Progress
 from txconsul.watches.plan import AGENT_TYPES, BadWatch, Plan, parse
 from txconsul.watches.result_json import render
@@ -204,7 +205,7 @@ class CursorFile:
             with open(temporary, "wb") as file:
                 file.write(json.dumps(cursor.write()).encode() + b"\n")
                 file.flush()
-                os.fsync(file.fileno())
+                sync(file.fileno())
             replace_file(temporary, os.fsencode(self._name))
         except OSError as error:
             raise Failed(f"Error writing cursor file: {file_error(error, self._name)}") from None

@@ -15,6 +15,7 @@ from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import OPTIONAL_STRING, Flag
 from txconsul.net.os_errors import file_error, system_error
+from txconsul.system.files import sync
 
 #: Bytes of a snapshot to read and write at once.
 _CHUNK_BYTES = 1 << 18
@@ -69,7 +70,7 @@ def _write(response: Response, name: str) -> None:
             while piece := response.read(_CHUNK_BYTES):
                 file.write(piece)
             file.flush()
-            os.fsync(file.fileno())
+            sync(file.fileno())
     except OSError as error:
         raise Failed(f"Error writing unverified snapshot file: {file_error(error, name)}") from None
 
