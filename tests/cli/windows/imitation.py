@@ -151,6 +151,8 @@ def imitate_windows() -> None:
     def import_(name: str, *arguments: Any, **more: Any) -> ModuleType:
         if name in _MODULES and _is_for_txconsul():
             raise ModuleNotFoundError(f"No module named {name!r} on Windows", name=name)
+        if name == "msvcrt" and _is_for_txconsul():
+            return ModuleType(name)  # it can be imported, but its functions are not imitated
         return real_import(name, *arguments, **more)
 
     builtins.__import__ = import_

@@ -166,7 +166,7 @@ class CommandTests(ProcessTestCase):
         self.comes(lambda: len(fetch(self.host, self.port, "GET", "/v1/health/service/consul?passing").json()), 1)
         for python in ((sys.executable, "-c"), _PYTHON):
             program = self.run_program(*python, code, env=self.env)
-            self.assertEqual((program.wait(), program.lines), (0, printed))
+            self.assertEqual((program.wait(), program.lines), (0, printed), program.output)
 
     def test_watch(self) -> None:
         """The program gets each value. Ctrl-C ends the command, although no signal interrupts its blocking query."""

@@ -9,12 +9,14 @@ from __future__ import annotations
 import ctypes
 import sys
 from ctypes import Structure, byref, c_int32, c_int64, c_size_t, c_uint32, c_uint64, c_void_p, sizeof
+from typing import TYPE_CHECKING
 
-assert sys.platform == "win32"
+assert sys.platform == "win32" or not TYPE_CHECKING  # mypy skips the rest for other systems
 
-_kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
-_kernel32.CreateJobObjectW.restype = _kernel32.OpenProcess.restype = _kernel32.GetStdHandle.restype = c_void_p
-_ntdll = ctypes.WinDLL("ntdll")
+if sys.platform == "win32":
+    _kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
+    _kernel32.CreateJobObjectW.restype = _kernel32.OpenProcess.restype = _kernel32.GetStdHandle.restype = c_void_p
+    _ntdll = ctypes.WinDLL("ntdll")
 
 #: JobObjectBasicAccountingInformation and JobObjectExtendedLimitInformation.
 _ACCOUNTING, _LIMITS = 1, 9

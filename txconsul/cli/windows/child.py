@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from txconsul.children import CannotStart
 from txconsul.cli.interrupts import END_SECONDS, KILL_SECONDS, POLL_SECONDS
@@ -20,7 +21,7 @@ from txconsul.cli.windows import api
 from txconsul.language.go.quote import quote
 from txconsul.net.os_errors import system_error
 
-assert sys.platform == "win32"
+assert sys.platform == "win32" or not TYPE_CHECKING  # mypy skips the rest for other systems
 
 #: CREATE_SUSPENDED and CREATE_NEW_PROCESS_GROUP.
 _CREATION_FLAGS = 0x0004 | 0x0200
