@@ -42,7 +42,7 @@ def run_isolated(case: SynchronousTestCase, module: str, *libraries: str) -> Non
     os.makedirs(home)
     environment = {
         "PATH": os.environ.get("PATH", ""),
-        "PYTHONPATH": str(ROOT),
+        "PYTHONPATH": os.pathsep.join(filter(None, [str(ROOT), os.environ.get("TXCONSUL_TEST_SITE")])),
         "HOME": home,
         "AWS_EC2_METADATA_DISABLED": "true",
     }
