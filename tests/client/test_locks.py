@@ -92,6 +92,17 @@ class LockTests(ClientTestCase):
         self.assertNoResult(second)
         self.cancel(second)
 
+    def test_paused_while_waiting(self) -> None:
+        """A session that has expired here may still acquire the lock. The program then competes with a new one."""
+        first, second = self.start(self.hold(self.other)), self.start(self.hold(self.program))
+        self.cluster.advance(1)
+        self.assertEqual(self.holder(), "other")
+        self.program.pause(20)
+        self.cancel(first)
+        self.cluster.advance(21)
+        self.assertEqual(self.holder(), "program")
+        self.cancel(second)
+
     def test_notInTime(self) -> None:
         """The error says who holds it. Nothing remains of the attempt."""
         held = self.start(self.hold(self.program))

@@ -204,8 +204,9 @@ class Lock(Block[Mode]):
                 await self._pause(error)
                 continue
             is_first = False
-            self.fencing_token = await self._acquire_when_free(session)
-            if self.fencing_token:
+            token = await self._acquire_when_free(session)
+            if token and session.seconds_left:  # servers keep a session for longer than this client trusts it
+                self.fencing_token = token
                 return session
             self._connection.clean_up(session.end(self._release))
 
