@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.client.simulated import Program
-from txconsul.client import Refused
+from txconsul.client import Refused, Transaction
 from txconsul.testing import MemoryCluster
 
 ANONYMOUS = "00000000-0000-0000-0000-000000000002"
@@ -52,6 +52,17 @@ class RightsTests(SynchronousTestCase):
             error = self.assertRaises(Refused, self.cluster.result, running, 1)
             self.assertEqual(error.status, 403)
             self.assertIn("Permission denied: anonymous token", str(error))
+
+    def test_transaction_with_unreadable_key(self) -> None:
+        """Agents would apply the writes, and only leave out the result of the read."""
+        self.put("/v1/acl/policy", {"Name": "own", "Rules": 'key_prefix "own/" { policy = "write" }'})
+        token = self.put("/v1/acl/token", {"Policies": [{"Name": "own"}]}).json()["SecretID"]
+        kv = self.program(token=token).client.kv
+        with self.assertRaisesRegex(Refused, "^the token may not read the result of get 'secret'$"):
+            self.cluster.result(kv.transact(Transaction().put("own/a", "1").get("secret")))
+        self.assertIsNone(self.cluster.result(kv.get("own/a")))
+        written, missing = self.cluster.result(kv.transact(Transaction().put("own/a", "1").get("own/b")))
+        self.assertEqual((written.text, missing), ("1", None))
 
     def put(self, target: str, body: Any, method: str = "PUT") -> Any:
         """Write with the management token."""

@@ -149,6 +149,18 @@ class Request:
         self.only_reads = all(one.name.startswith(("get", "check")) for one in self._operations)
         self.body = json.dumps([operation.to_json() for operation in self._operations]).encode()
 
+    def permission_check(self) -> Request | None:
+        """
+        The reads to send beforehand, if any. Agents do not refuse a C{get} of a key that the token may not read: they
+        leave out its result, and apply the rest. For the key of a write or a check, they do require the permission.
+        """
+        enforced = {one.key for one in self._operations if one.name not in ("get", "get_all", "delete_all")}
+        reads = Transaction()
+        for one in self._operations:
+            if one.name == "get" and one.key not in enforced:
+                reads.get(one.key)
+        return Request(reads) if reads and not self.only_reads else None
+
     def results(self, body: bytes) -> list[OperationResult]:
         """
         Decode the response.
@@ -164,7 +176,7 @@ class Request:
             raise ClientError(f"the agent's response is not that of a transaction: {error!r}") from None
         if failures:
             raise TransactionFailed(failures)
-        return [_take_result(operation, entries) for operation in self._operations]
+        return [_take_result(operation, entries, has_written=not self.only_reads) for operation in self._operations]
 
     def _failure(self, error: Mapping[str, str]) -> FailedOperation:
         position = int(error["OpIndex"])
@@ -172,7 +184,7 @@ class Request:
         return FailedOperation(position, operation.name, operation.key, error["What"])
 
 
-def _take_result(operation: _Operation, entries: deque[Entry]) -> OperationResult:
+def _take_result(operation: _Operation, entries: deque[Entry], *, has_written: bool) -> OperationResult:
     """Remove the entries that belong to an operation from the start of a response."""
     if operation.verb in ("delete", "delete-cas", "delete-tree", "check-not-exists"):
         return None
@@ -185,7 +197,8 @@ def _take_result(operation: _Operation, entries: deque[Entry]) -> OperationResul
             tree.append(entries.popleft())
         return tree
     if not entries or entries[0].key != operation.key:
-        raise Refused(403, f"the transaction was applied, but the token may not read the result of {operation}")
+        applied = "the transaction was applied, but " if has_written else ""
+        raise Refused(403, f"{applied}the token may not read the result of {operation}")
     entry = entries.popleft()
     if operation.name == "put":
         return replace(entry, value=operation.value)  # agents do not send it back
