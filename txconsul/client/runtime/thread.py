@@ -110,7 +110,7 @@ class ThreadRuntime(Runtime):
     def _run(self, reading_end: socket.socket, writing_end: socket.socket) -> None:
         self._thread_id = threading.get_ident()
         self._selector.register(reading_end, selectors.EVENT_READ, lambda: reading_end.recv(4096))
-        while True:
+        while self.process == os.getpid():  # with gevent, this is a greenlet, which goes on in the child of a fork
             while self._submitted:
                 self._call(self._submitted.popleft())
             wait = self._run_timers()
@@ -126,8 +126,9 @@ class ThreadRuntime(Runtime):
                 self._call(key.data)
 
     def _call(self, function: Function) -> None:
-        self.call_soon(function)
-        self._run_ready()
+        if self.process == os.getpid():
+            self.call_soon(function)
+            self._run_ready()
 
     def _run_timers(self) -> float:
         """Call the timers that are due. @return: seconds until the next one."""

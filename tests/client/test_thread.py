@@ -1,0 +1,32 @@
+"""The client's thread."""
+
+from __future__ import annotations
+
+import threading
+from queue import Queue
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.real.process import DEADLINE_SECONDS
+from txconsul.client.runtime.thread import ThreadRuntime
+
+
+class ThreadTests(SynchronousTestCase):
+    """A runtime without sockets."""
+
+    def test_survives_fork(self) -> None:
+        """With gevent, the thread goes on in the child of a fork. There it ends, and runs none of the parent's work."""
+        runtime = ThreadRuntime()
+        threads: Queue[threading.Thread] = Queue()
+        renewals: list[str] = []
+
+        def fork() -> None:
+            runtime.call_later(0, lambda: renewals.append("renewed"))
+            runtime.process = 0
+            threads.put(threading.current_thread())
+
+        runtime.submit(fork)
+        thread = threads.get(timeout=DEADLINE_SECONDS)
+        thread.join(DEADLINE_SECONDS)
+        runtime.close_inherited()
+        self.assertEqual((thread.is_alive(), renewals), (False, []))
