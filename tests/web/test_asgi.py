@@ -199,6 +199,26 @@ class WrapperTests(ProcessTestCase):
         self.assertIn("is deregistered when any of its workers ends", logs.output[0])
         self.assertEqual(self.ask("GET", "/v1/agent/services").json(), {})
 
+    @in_asyncio
+    async def test_blocked_loop(self) -> None:
+        """The client's thread does not report an application as healthy while it cannot serve."""
+        self.started()
+        server = self.serve(ttl=1)
+        await eventually(self.healthy)
+        self.comes(self.healthy, [])  # this blocks the loop
+        await eventually(self.healthy)
+        await server.shut_down()
+
+    @in_asyncio
+    async def test_containers(self) -> None:
+        """Applications with one agent and one port, but addresses of their own, do not replace each other."""
+        self.started()
+        servers = [self.serve(address=address) for address in ("10.0.0.1", "10.0.0.2")]
+        await eventually(lambda: self.healthy() == ["web-10.0.0.1-8000", "web-10.0.0.2-8000"])
+        await servers[0].shut_down()
+        await eventually(lambda: self.healthy() == ["web-10.0.0.2-8000"])
+        await servers[1].shut_down()
+
     def test_killed(self) -> None:
         """The instance of a killed program becomes critical."""
         self.started()

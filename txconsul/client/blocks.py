@@ -10,7 +10,7 @@ from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
 from txconsul.client.operations import Mode, Part
 from txconsul.client.runtime.call import run_blocking
-from txconsul.client.runtime.tasks import Cancelled, Runtime, Task
+from txconsul.client.runtime.tasks import Cancelled, Future, Runtime, Task
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -78,6 +78,15 @@ class Block(Part[Mode], ABC):
             from txconsul.client.runtime.async_results import call_in_loop
 
             call_in_loop(use.runtime, use.loop, use.cancel_body)
+
+    async def _wait_for_users_loop(self) -> None:
+        """Wait until the event loop with the body of C{async with} has had a turn. Without such a body, do nothing."""
+        if (use := self._use) is not None and use.body is not None:
+            from txconsul.client.runtime.async_results import call_in_loop
+
+            turn = Future[None](use.runtime)
+            call_in_loop(use.runtime, use.loop, lambda: use.runtime.submit(lambda: turn.set_result(None)))
+            await turn
 
     @property
     def _is_in_use(self) -> bool:

@@ -155,6 +155,7 @@ class Registration(Block[Mode]):
         while True:
             await self._connection.sleep(pause)
             try:
+                await self._wait_for_users_loop()  # a program whose loop is blocked serves nobody
                 await self._join_workers()
                 await self._pass_check()
                 self._failure, pause = "", self._interval

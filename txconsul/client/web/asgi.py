@@ -17,6 +17,7 @@ from types import FrameType
 from typing import Any
 
 from txconsul.client import Client, Refused, Registration
+from txconsul.client.named_ports import default_port
 
 __all__ = ["RegisteredApp"]
 
@@ -66,6 +67,9 @@ class RegisteredApp:
         self._drain = drain
         self._owns_client = client is None
         self._client = Client() if client is None else client
+        if options.get("address") and not options.get("id"):  # containers of one node often have the same port
+            number = default_port(port, options.get("ports"))
+            options["id"] = f"{name}-{options['address']}" + (f"-{number}" if number else "")
         self._registration = self._client.services.registered(name, port, drain=0, ttl=ttl, **options)
         self._worker: _Worker | None = None
         self._has_warned = False
