@@ -12,56 +12,7 @@ import sys
 import weakref
 from contextlib import suppress
 
-if sys.platform == "win32":
-    import msvcrt
-
-    #: Windows has only exclusive locks here, of ranges. Each worker locks one of these bytes, and the last one all.
-    _WORKERS_MAX = 1024
-    _OPEN_FLAGS = 0
-
-    def _lock_range(file: int, start: int, size: int, mode: int) -> bool:
-        os.lseek(file, start, os.SEEK_SET)
-        try:
-            msvcrt.locking(file, mode, size)
-        except PermissionError:
-            return False
-        return True
-
-    def _lock_shared(file: int) -> bool:
-        return any(_lock_range(file, start, 1, msvcrt.LK_NBLCK) for start in range(_WORKERS_MAX))
-
-    def _make_exclusive(file: int) -> bool:
-        msvcrt.locking(file, msvcrt.LK_UNLCK, 1)  # the position is still that of the locked byte
-        return _lock_range(file, 0, _WORKERS_MAX, msvcrt.LK_NBLCK)
-
-    def _user() -> int:
-        return 0  # as in the result of fstat. Each user has a temporary directory
-
-else:
-    with suppress(ImportError):  # the rest of the client works without it
-        import fcntl
-
-    _OPEN_FLAGS = getattr(os, "O_NOFOLLOW", 0)
-
-    def _lock(file: int, mode: int) -> bool:
-        try:
-            fcntl.flock(file, mode | fcntl.LOCK_NB)
-        except BlockingIOError:
-            return False
-        return True
-
-    def _lock_shared(file: int) -> bool:
-        if "fcntl" not in globals():
-            raise OSError("this Python has no locks for files")
-        return _lock(file, fcntl.LOCK_SH)
-
-    def _make_exclusive(file: int) -> bool:
-        # Unlock first: of several workers that leave at the same time, one must find no other.
-        fcntl.flock(file, fcntl.LOCK_UN)
-        return _lock(file, fcntl.LOCK_EX)
-
-    def _user() -> int:
-        return os.geteuid()
+from txconsul.system.file_locks import NO_FOLLOW, lock_shared, make_exclusive, user_id
 
 
 class WorkerLock:
@@ -88,12 +39,12 @@ class WorkerLock:
 
             self.close()
             digest = hashlib.sha256(self._key.encode()).hexdigest()[:32]
-            self._path = os.path.join(tempfile.gettempdir(), f"txconsul-{_user()}-{digest}.lock")
-            self._file = os.open(self._path, os.O_RDWR | os.O_CREAT | _OPEN_FLAGS, 0o600)
+            self._path = os.path.join(tempfile.gettempdir(), f"txconsul-{user_id()}-{digest}.lock")
+            self._file = os.open(self._path, os.O_RDWR | os.O_CREAT | NO_FOLLOW, 0o600)
             try:
-                if os.fstat(self._file).st_uid != _user():
+                if os.fstat(self._file).st_uid != user_id():
                     raise PermissionError(f"{self._path} belongs to another user")
-                is_locked = _lock_shared(self._file) and self._is_current()
+                is_locked = lock_shared(self._file) and self._is_current()
             except OSError:
                 self.close()
                 raise
@@ -111,7 +62,7 @@ class WorkerLock:
         """
         if self._file is None:
             return True
-        self._is_last = _make_exclusive(self._file)
+        self._is_last = make_exclusive(self._file)
         return self._is_last
 
     def close(self) -> None:
