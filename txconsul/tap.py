@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from io import StringIO
+from itertools import takewhile
 from typing import Any, TextIO
 
 import msgspec
@@ -26,7 +27,7 @@ if sys.platform == "win32":  # before the imports that would fail there
 
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
-from txconsul.agent.logs.formatting import BackgroundLines, filter_by_level, json_line, text_line
+from txconsul.agent.logs.formatting import LEVELS, BackgroundLines, filter_by_level, json_line, text_line
 from txconsul.agent.logs.thread import Out
 from txconsul.agent.startup import assemble, default_data_dir, explain_error, log_file, syslog
 from txconsul.agent.startup_validation import load_and_validate
@@ -108,13 +109,13 @@ def _with_bootstrap(configuration: Configuration) -> Configuration:
     return msgspec.structs.replace(configuration, bootstrap=True)
 
 
-def _has_log_format(arguments: list[str]) -> bool:
+def _twist_has(option: str) -> bool:
     """
-    Whether the user gave C{--log-format}, which may be abbreviated. The parsed options do not tell: without a terminal
-    they have JSON by default.
+    Whether the user gave this option to C{twist} itself, perhaps abbreviated. The parsed options do not tell, since
+    they have defaults.
     """
-    names = (argument.partition("=")[0] for argument in arguments)
-    return any(name.startswith("--log-fo") and "--log-format".startswith(name) for name in names)
+    words = takewhile(lambda word: word != "txconsul", sys.argv[1:])
+    return any(len(name := word.partition("=")[0]) > 2 and option.startswith(name) for word in words)
 
 
 def _formatter(factory: Callable[[TextIO], ILogObserver]) -> Callable[[LogEvent], str]:
@@ -154,8 +155,10 @@ def makeService(options: Options) -> IService:
     configuration = options.configuration
     own_line = json_line if configuration.log.json else text_line
     if options.parent is not None and _LOG_FACTORY in options.parent:  # twist starts to log after this function
-        twist_line = _formatter(options.parent[_LOG_FACTORY]) if _has_log_format(sys.argv) else own_line
+        twist_line = _formatter(options.parent[_LOG_FACTORY]) if _twist_has("--log-format") else own_line
         options.parent[_LOG_FACTORY] = partial(open_log, line=twist_line)
+        if not _twist_has("--log-level"):
+            options.parent["logLevel"] = LEVELS[configuration.log.level.lower()]
 
     parent = MultiService()
     try:

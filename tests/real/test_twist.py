@@ -104,6 +104,14 @@ class TwistTests(ProcessTestCase):
             process.kill()
             self.assertRegex(process.output, line)
 
+    def test_logLevel(self) -> None:
+        """The agent's level applies, unless C{twist} has its own."""
+        for of_twist, has_info in (((), False), (("--log-level=info",), True)):
+            process = self.run_program(*TWIST, *of_twist, "txconsul", "--dev", "--log-level=error", self.listening())
+            self.comes(lambda: self.ask("PUT", "/v1/kv/a", "1").status, 200)
+            self.stopped(process)
+            self.assertEqual("Starting txconsul" in process.output, has_info, process.output)
+
     def test_inMemory(self) -> None:
         """C{--dev} keeps nothing on disk."""
         process = self.twist("--dev", self.listening())
