@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 
+from twisted.internet.interfaces import IReactorDaemonize
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.system.selector_reactor import SelectorReactor
@@ -31,7 +32,7 @@ class Descriptor:
 class SelectorReactorTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.reactor = SelectorReactor()
-        self.addCleanup(self.reactor._selector.close)
+        self.addCleanup(lambda: self.reactor._selector.close())
         self.addCleanup(self.reactor.waker.connectionLost, None)
         self.descriptor = Descriptor(self)
         self.reactor.addReader(self.descriptor)
@@ -46,6 +47,15 @@ class SelectorReactorTests(SynchronousTestCase):
         self.reactor.doIteration(0)
         self.assertEqual(self.descriptor.calls, ["read", "write", "write"])
         self.assertEqual((self.reactor.getReaders(), self.reactor.getWriters()), ([self.reactor.waker], []))
+
+    def test_daemonize(self) -> None:
+        """No selector is kept across the fork of C{twistd}, but the descriptors are."""
+        former = self.reactor._selector
+        IReactorDaemonize(self.reactor).beforeDaemonize()
+        self.assertIsNone(former.get_map())
+        self.reactor.afterDaemonize()
+        self.reactor.doIteration(0)
+        self.assertEqual(self.descriptor.calls, ["read", "write"])
 
     def test_removedMeanwhile(self) -> None:
         """It gets no event after its removal in the same turn."""

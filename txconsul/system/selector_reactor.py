@@ -7,9 +7,16 @@ This module relies on private names of Twisted; tests fail if they change.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from selectors import EVENT_READ, EVENT_WRITE, DefaultSelector, SelectorKey
 
-from twisted.internet.interfaces import IFileDescriptor, IReactorFDSet, IReadDescriptor, IWriteDescriptor
+from twisted.internet.interfaces import (
+    IFileDescriptor,
+    IReactorDaemonize,
+    IReactorFDSet,
+    IReadDescriptor,
+    IWriteDescriptor,
+)
 from twisted.internet.posixbase import PosixReactorBase, _PollLikeMixin
 from twisted.logger import Logger
 from zope.interface import implementer
@@ -23,14 +30,14 @@ _log = Logger()
 class _Poller:
     """The wait, under the name with which L{txconsul.agent.monitoring.long_turns} finds it in other reactors."""
 
-    def __init__(self, selector: DefaultSelector) -> None:
+    def __init__(self, selector: Callable[[], DefaultSelector]) -> None:
         self._selector = selector
 
     def poll(self, seconds: float) -> list[tuple[SelectorKey, int]]:
-        return self._selector.select(seconds)
+        return self._selector().select(seconds)
 
 
-@implementer(IReactorFDSet)
+@implementer(IReactorFDSet, IReactorDaemonize)
 class SelectorReactor(PosixReactorBase, _PollLikeMixin):
     """A reactor without a limit of descriptors."""
 
@@ -39,10 +46,21 @@ class SelectorReactor(PosixReactorBase, _PollLikeMixin):
 
     def __init__(self) -> None:
         self._selector = DefaultSelector()
-        self._poller = _Poller(self._selector)
+        self._poller = _Poller(lambda: self._selector)
         #: A closed descriptor no longer knows its number.
         self._keys: dict[IFileDescriptor, SelectorKey] = {}
         super().__init__()
+
+    def beforeDaemonize(self) -> None:
+        """A kqueue does not survive the fork of C{twistd}."""
+        self._selector.close()
+
+    def afterDaemonize(self) -> None:
+        """Watch the same descriptors with a new selector."""
+        self._selector = DefaultSelector()
+        keys, self._keys = self._keys, {}
+        for descriptor, key in keys.items():
+            self._watch(descriptor, key.events)
 
     def _events(self, descriptor: IFileDescriptor) -> int:
         key = self._keys.get(descriptor)
