@@ -48,7 +48,7 @@ def tar(members: Sequence[tuple[str, bytes]], tail: bytes = b"", kind: bytes = t
         info = tarfile.TarInfo(name)
         info.size, info.type = len(data), kind
         plain += info.tobuf(tarfile.USTAR_FORMAT) + data + bytes(-len(data) % 512)
-    return gzip.compress(plain + bytes(1024) + tail)
+    return gzip.compress(plain + bytes(1024) + tail, mtime=0)
 
 
 def read(data: bytes, piece: int = 1 << 16, **limits: int) -> tuple[SnapshotMeta, bytes]:

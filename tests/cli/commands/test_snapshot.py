@@ -63,7 +63,7 @@ def archive(state: bytes = STATE, **meta: object) -> bytes:
             info.size = len(data)
             info.mode = 0o600
             tar.addfile(info, io.BytesIO(data))
-    return gzip.compress(out.getvalue())
+    return gzip.compress(out.getvalue(), mtime=0)
 
 
 class SurveyTests(SynchronousTestCase):
