@@ -39,8 +39,14 @@ class SettingsTests(Files):
         self.assertIn("it is only for the link wan", self.refusal(transports={"lan": "mesh-gateway"}))
 
     def test_noCertificate(self) -> None:
-        """Gateways route only TLS."""
-        self.assertIn("mesh-gateway: the agent has no certificate", self.refusal(**ENABLED, tls={}))
+        """Gateways route only TLS. Without it, the server starts as in earlier releases, and warns."""
+        shown = self.start(**ENABLED, tls={})
+        self.assertIs(shown["DebugConfig"]["ConnectMeshGatewayWANFederationEnabled"], False)
+        self.assertIn(
+            "has no effect without cert_file", " ".join(self.cluster["server1"].agent.reloading.current.warnings)
+        )
+        refusal = self.refusal(**ENABLED, tls={}, transports={"wan": "mesh-gateway"})
+        self.assertIn("mesh-gateway: the agent has no certificate", refusal)
 
     def test_gatewaysAlone(self) -> None:
         """C{primary_gateways} does not turn it on."""

@@ -296,7 +296,12 @@ def _refuse_negative(values: Values, key: str) -> None:
 
 def _validate_federation(configuration: Configuration, values: Values) -> None:
     key = "connect.enable_mesh_gateway_wan_federation"
-    if configuration.connect.enable_mesh_gateway_wan_federation:
+    if values.flag(key):
+        values.warn_if(
+            not configuration.connect.enable_mesh_gateway_wan_federation,
+            f"'{key} = true' has no effect without cert_file and ca_file or ca_path in tls.internal_rpc: servers of"
+            " other datacenters are reached directly",
+        )
         values.refuse_if(not configuration.server, f"'{key} = true' requires 'server = true'", key, "server")
         values.refuse_if(
             "/" in configuration.node_name, f"'{key} = true' requires that 'node_name' not contain '/' characters", key

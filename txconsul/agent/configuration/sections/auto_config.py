@@ -85,3 +85,10 @@ class AutoConfigAuthorization(Section, frozen=True, kw_only=True):
     clock_skew_leeway: float = setting(
         "Allowed difference between clocks; negative: none.", _method("ClockSkewLeeway"), otherwise="`60s`"
     )
+
+    @staticmethod
+    def derive_fields(values: Values) -> dict[str, object]:
+        if values.flag("auto_config.authorization.enabled"):
+            return {}
+        # Earlier releases accepted any text for these, and such files must still work.
+        return dict.fromkeys(("expiration_leeway", "not_before_leeway", "clock_skew_leeway"), 0.0)

@@ -9,6 +9,7 @@ from ipaddress import ip_address
 from typing import Any
 
 from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.sections.transports import federates_through_gateways
 from txconsul.agent.configuration.setting_declaration import (
     CommaSeparated,
     SecondOrMore,
@@ -264,6 +265,7 @@ class Connect(Section, frozen=True, kw_only=True):
         settings = values.mapping("connect.ca_config").items()
         return {
             "enabled": values.flag("connect.enabled") or implied,
+            "enable_mesh_gateway_wan_federation": federates_through_gateways(values),
             "ca_config": {CA_KEYS.get(name.lower(), name): value for name, value in settings},
         }
 

@@ -87,12 +87,23 @@ def installed_transports(plugins: Iterable[object] = ()) -> str:
     return f"installed transports: {', '.join(TRANSPORTS.including(plugins).names())}"
 
 
+def federates_through_gateways(values: Values) -> bool:
+    """Whether L{FEDERATION_KEY} takes effect. Gateways route only TLS, so it needs a certificate and a CA."""
+
+    def is_set(key: str) -> bool:
+        own = values.get(f"tls.internal_rpc.{key}")
+        return bool(values.string(f"tls.defaults.{key}") if own is None else own)
+
+    return values.flag(FEDERATION_KEY) and is_set("cert_file") and (is_set("ca_file") or is_set("ca_path"))
+
+
 def _transport_of_federation(values: Values) -> dict[str, object]:
     key = "transports.wan"
-    name, is_enabled = parse_choice(values.string(key)).name, values.flag(FEDERATION_KEY)
+    name = parse_choice(values.string(key)).name
     if name == FEDERATION_TRANSPORT:
-        values.refuse_if(not is_enabled, f"{key}: {name} requires '{FEDERATION_KEY} = true'", key)
+        values.refuse_if(not values.flag(FEDERATION_KEY), f"{key}: {name} requires '{FEDERATION_KEY} = true'", key)
         return {}
+    is_enabled = federates_through_gateways(values)
     values.refuse_if(
         is_enabled and name != DEFAULT_TRANSPORT, f"{key}: {name} is incompatible with '{FEDERATION_KEY} = true'", key
     )
