@@ -9,6 +9,7 @@ from tests.mesh.harness import Address, Cluster, MeshTestCase, examples, new_add
 from tests.real.process import COMMAND
 from txconsul.agent.configuration import load
 from txconsul.agent.configuration.flags import AgentFlags
+from txconsul.agent.configuration.sections.transports import FEDERATION_KEY
 
 ALIVE = 1
 
@@ -24,7 +25,7 @@ class FederationTestCase(MeshTestCase):
         return {
             "primary_datacenter": example.primary_datacenter,
             "primary_gateways": list(example.primary_gateways) or None,
-            "connect": {"enable_mesh_gateway_wan_federation": example.connect.enable_mesh_gateway_wan_federation},
+            "connect": {"enable_mesh_gateway_wan_federation": example.raw[FEDERATION_KEY]},
             "retry_join_wan": None,
             "advertise_addr_wan": new_address().host,
             "gossip_wan": {"probe_interval": "1s", "probe_timeout": "900ms", "suspicion_mult": 600},
