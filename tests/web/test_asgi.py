@@ -210,6 +210,18 @@ class WrapperTests(ProcessTestCase):
         await server.shut_down()
 
     @in_asyncio
+    async def test_blockedWhileEntering(self) -> None:
+        """Nor if the loop is blocked before the body of C{async with} begins."""
+        self.started()
+        registration = self.client().services.registered("web", 8000, ttl=1, drain=0)
+        entering = asyncio.create_task(registration.__aenter__())
+        while registration._use is None:
+            await asyncio.sleep(0)
+        self.comes(lambda: len(self.ask("GET", "/v1/health/state/critical").json()), 1)  # this blocks the loop
+        await entering
+        await registration.__aexit__(None, None, None)
+
+    @in_asyncio
     async def test_containers(self) -> None:
         """Applications with one agent and one port, but addresses of their own, do not replace each other."""
         self.started()

@@ -26,6 +26,7 @@ class Use:
     One use of a L{Block}.
 
     @ivar body: the coroutine that is inside C{async with} now, and C{loop} its event loop.
+    @ivar is_awaited: whether there is such a coroutine, also while it is still entering.
     @ivar is_cancelled: whether the body was cancelled because of a loss.
     """
 
@@ -33,7 +34,7 @@ class Use:
         self.runtime = runtime
         self.body: Body | None = None
         self.loop: AbstractEventLoop | None = None
-        self.is_cancelled = False
+        self.is_awaited = self.is_cancelled = False
         self.closing: Task[None] | None = None
 
     def cancel_body(self) -> None:
@@ -81,7 +82,7 @@ class Block(Part[Mode], ABC):
 
     async def _wait_for_users_loop(self) -> None:
         """Wait until the event loop with the body of C{async with} has had a turn. Without such a body, do nothing."""
-        if (use := self._use) is not None and use.body is not None:
+        if (use := self._use) is not None and use.is_awaited:
             from txconsul.client.runtime.async_results import call_in_loop
 
             turn = Future[None](use.runtime)
@@ -126,6 +127,7 @@ class Block(Part[Mode], ABC):
             from txconsul.client.runtime.async_results import current_body, running_loop
 
             body, use.loop = await current_body(), running_loop()
+            use.is_awaited = body is not None
         try:
             await self._call(self._begin(use))
             if (lost := self._loss()) is not None:
