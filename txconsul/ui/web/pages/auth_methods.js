@@ -5,7 +5,10 @@ import { url } from "../api.js";
 import { useLive } from "../live.js";
 import { Facts, Heading, Pairs } from "../parts.js";
 import { address } from "../router.js";
+import { loadStyles } from "../styles.js";
 import { AccessList, Stored } from "./access_list.js";
+
+await loadStyles("access");
 
 export const AuthMethods = ({ dc }) => html`<${AccessList} dc=${dc} title="Auth methods" kind="auth-methods"
   path="auth-methods"

@@ -2,8 +2,12 @@
 import { html } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { useLive } from "../live.js";
-import { Checks, Empty, Facts, Heading, Loaded, Pairs, Status, Tags, ports, worst } from "../parts.js";
+import { Checks, ports, worst } from "../health.js";
+import { Empty, Facts, Heading, Loaded, Pairs, Status, Tags } from "../parts.js";
 import { address, serviceAddress } from "../router.js";
+import { loadStyles } from "../styles.js";
+
+await loadStyles("catalog");
 
 const addresses = (tagged) =>
   Object.fromEntries(

@@ -7,8 +7,11 @@ import { useLive } from "../live.js";
 import { Heading, Loaded } from "../parts.js";
 import { Missing, usePermissions } from "../permission_checks.js";
 import { address, go } from "../router.js";
+import { loadStyles } from "../styles.js";
 import { accessOf, nameOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";
+
+await loadStyles("mesh");
 
 const NEW = { SourceName: "", DestinationName: "", Action: "allow", Description: "" };
 const ACCESSES = [

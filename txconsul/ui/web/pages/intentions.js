@@ -5,6 +5,9 @@ import { Filters, List, matches } from "../list.js";
 import { useLive } from "../live.js";
 import { Heading, Loaded, Nothing, plural } from "../parts.js";
 import { address, useRoute } from "../router.js";
+import { loadStyles } from "../styles.js";
+
+await loadStyles("mesh");
 
 const CHOICES = [
   {

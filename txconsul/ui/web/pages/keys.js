@@ -4,8 +4,11 @@ import { url } from "../api.js";
 import { useLive } from "../live.js";
 import { Loaded } from "../parts.js";
 import { go, keyAddress } from "../router.js";
+import { loadStyles } from "../styles.js";
 import { Folder } from "./folder.js";
 import { Key } from "./key.js";
+
+await loadStyles("keys");
 
 // An address without a slash or an action at its end: a key, if there is one of this name, else a folder.
 function KeyOrFolder({ dc, name }) {

@@ -2,7 +2,8 @@
 import { html } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { useLive } from "../live.js";
-import { Loaded, Nothing, Status, Tags, plural, statusOf } from "../parts.js";
+import { statusOf } from "../health.js";
+import { Loaded, Nothing, Status, Tags, plural } from "../parts.js";
 import { address } from "../router.js";
 
 export function Linked({ dc, gateway }) {

@@ -3,10 +3,14 @@ import { html } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { useLive } from "../live.js";
 import { options } from "../options.js";
-import { Checks, Empty, Facts, Heading, Loaded, Status, Tabs, Tags, worst } from "../parts.js";
+import { Checks, worst } from "../health.js";
+import { Empty, Facts, Heading, Loaded, Status, Tabs, Tags } from "../parts.js";
 import { address } from "../router.js";
+import { loadStyles } from "../styles.js";
 import { RoundTrips } from "./round_trips.js";
 import { Sessions } from "./sessions.js";
+
+await loadStyles("catalog");
 
 const TABS = [
   ["health-checks", "Checks"],
@@ -36,7 +40,7 @@ function Services({ dc, node }) {
   )}</ul>`;
 }
 
-export function Node({ dc, name, tab }) {
+export function Node({ dc, name, tab = "health-checks" }) {
   const result = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}`);
   const node = result.data;
   const tabs = TABS.map(([part, text]) => [part, address(dc, "nodes", name, part), text]);

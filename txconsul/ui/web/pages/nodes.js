@@ -3,8 +3,12 @@ import { html, useMemo } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { Filters, List, matches } from "../list.js";
 import { useLive } from "../live.js";
-import { Heading, Loaded, Nothing, Status, attention, plural, rank, worst } from "../parts.js";
+import { attention, rank, worst } from "../health.js";
+import { Heading, Loaded, Nothing, Status, plural } from "../parts.js";
 import { address, useRoute } from "../router.js";
+import { loadStyles } from "../styles.js";
+
+await loadStyles("catalog");
 
 const CHOICES = [
   {

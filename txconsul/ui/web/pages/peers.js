@@ -7,6 +7,9 @@ import { useLive } from "../live.js";
 import { Empty, Facts, Heading, Loaded, Nothing, plural } from "../parts.js";
 import { Missing, usePermissions } from "../permission_checks.js";
 import { address, go, serviceAddress } from "../router.js";
+import { loadStyles } from "../styles.js";
+
+await loadStyles("access");
 
 const TONES = { ACTIVE: "passing", FAILING: "critical", TERMINATED: "critical" };
 const State = ({ state }) => html`<span class=${`state ${TONES[state] || "warning"}`}>${state.toLowerCase()}</span>`;

@@ -4,8 +4,11 @@ import { url } from "../api.js";
 import { Restored, useFields } from "../draft.js";
 import { Heading } from "../parts.js";
 import { address } from "../router.js";
+import { loadStyles } from "../styles.js";
 import { AccessList, Buttons, Stored, change, remove, useStored } from "./access_list.js";
 import { explained } from "./rules.js";
+
+await loadStyles("access");
 
 const BUILT_IN = /^00000000-0000-0000-0000-00000000000[12]$/;
 

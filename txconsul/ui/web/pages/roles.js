@@ -4,7 +4,10 @@ import { url } from "../api.js";
 import { Restored, useFields } from "../draft.js";
 import { Heading } from "../parts.js";
 import { address } from "../router.js";
+import { loadStyles } from "../styles.js";
 import { AccessList, Buttons, Identities, Links, Names, Stored, change, remove, useStored } from "./access_list.js";
+
+await loadStyles("access");
 
 export const Roles = ({ dc }) => html`<${AccessList} dc=${dc} title="Roles" kind="roles" path="roles" create="New role"
   about="A role gives a name to some policies, so that many tokens can share them."

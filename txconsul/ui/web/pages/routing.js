@@ -3,6 +3,9 @@ import { html } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { useLive } from "../live.js";
 import { Facts, Loaded } from "../parts.js";
+import { loadStyles } from "../styles.js";
+
+await loadStyles("mesh");
 
 // What a route looks at, in words.
 function condition({ Match: match }) {

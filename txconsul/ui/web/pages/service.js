@@ -4,13 +4,17 @@ import { url } from "../api.js";
 import { Filters, List, matches } from "../list.js";
 import { useLive } from "../live.js";
 import { dashboardOf, options } from "../options.js";
-import { Heading, Loaded, Nothing, Status, Tabs, Tags, attention, plural, ports, rank, worst } from "../parts.js";
+import { attention, ports, rank, worst } from "../health.js";
+import { Heading, Loaded, Nothing, Status, Tabs, Tags, plural } from "../parts.js";
 import { address, serviceAddress, useRoute } from "../router.js";
+import { loadStyles } from "../styles.js";
 import { Graphs } from "./graphs.js";
 import { IntentionList } from "./intentions.js";
 import { Linked } from "./linked.js";
 import { Routing } from "./routing.js";
 import { Topology } from "./topology.js";
+
+await loadStyles("catalog");
 
 const CHOICES = [
   {
@@ -91,7 +95,7 @@ const TagsPage = ({ instances }) =>
       : html`<${Nothing} result=${instances} title="No tags">No instance has a tag.<//>`;
   }}<//>`;
 
-export function Service({ dc, peer, name, tab }) {
+export function Service({ dc, peer, name, tab = "instances" }) {
   const instances = useLive(url`/v1/health/service/${name}?dc=${dc}` + (peer && url`&peer=${peer}`));
   const all = instances.data || [];
   const bad = all.filter((entry) => worst(entry.Checks) !== "passing").length;

@@ -3,8 +3,12 @@ import { html, useMemo } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { Filters, List, matches } from "../list.js";
 import { useLive } from "../live.js";
-import { Heading, Loaded, Nothing, Status, Tags, attention, plural, rank, statusOf } from "../parts.js";
+import { attention, rank, statusOf } from "../health.js";
+import { Heading, Loaded, Nothing, Status, Tags, plural } from "../parts.js";
 import { address, useRoute } from "../router.js";
+import { loadStyles } from "../styles.js";
+
+await loadStyles("catalog");
 
 const SHOWN = 2; // failing checks in a row of the list
 

@@ -7,7 +7,10 @@ import { logInWith } from "../login.js";
 import { Heading } from "../parts.js";
 import { address, go } from "../router.js";
 import { storedToken } from "../token.js";
+import { loadStyles } from "../styles.js";
 import { AccessList, Buttons, Identities, Links, Names, Stored, change, remove, useStored } from "./access_list.js";
+
+await loadStyles("access");
 
 const nameOf = (token) => token.Description || token.AccessorID;
 const MANAGEMENT = "00000000-0000-0000-0000-000000000001";

@@ -2,8 +2,12 @@
 import { html } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { useLive } from "../live.js";
-import { Loaded, Status, statusOf } from "../parts.js";
+import { statusOf } from "../health.js";
+import { Loaded, Status } from "../parts.js";
 import { address } from "../router.js";
+import { loadStyles } from "../styles.js";
+
+await loadStyles("mesh");
 
 function Allowed({ intention }) {
   if (intention?.HasPermissions) return html`<div class="soft">allowed for some requests</div>`;

@@ -1,0 +1,55 @@
+// Which page belongs to which address. The addresses are those of Consul's UI, where it has the page.
+
+// [path behind the datacenter, module in pages/, component]. The first row that matches counts. ":name" becomes a
+// property of the page, ":name?" may be absent, and "*" gives all further segments as the property "parts".
+const PAGES = [
+  ["", "services", "Services"],
+  ["overview/*", "servers", "Servers"],
+
+  ["services", "services", "Services"],
+  ["services/:name/instances/:node/:id/:tab?", "instance", "Instance"],
+  ["services/:name/:tab?/*", "service", "Service"],
+  ["nodes", "nodes", "Nodes"],
+  ["nodes/:name/:tab?", "node", "Node"],
+
+  ["kv/*", "keys", "Keys"],
+
+  ["intentions", "intentions", "Intentions"],
+  ["intentions/:id", "intention", "Intention"],
+
+  ["acls", "tokens", "Tokens"],
+  ["acls/tokens", "tokens", "Tokens"],
+  ["acls/tokens/:id", "tokens", "Token"],
+  ["acls/policies", "policies", "Policies"],
+  ["acls/policies/:id", "policies", "Policy"],
+  ["acls/roles", "roles", "Roles"],
+  ["acls/roles/:id", "roles", "Role"],
+  ["acls/auth-methods", "auth_methods", "AuthMethods"],
+  ["acls/auth-methods/:id/:tab?", "auth_methods", "AuthMethod"],
+  ["peers", "peers", "Peers"],
+  ["peers/:name/:tab?", "peers", "Peer"],
+
+  ["settings", "settings", "Settings"],
+  ["*", "not_found", "NotFound"],
+];
+
+// The properties that a path gives to some segments, or null if it does not match them.
+function match(path, segments) {
+  const patterns = path.split("/");
+  const properties = {};
+  for (const [i, pattern] of patterns.entries()) {
+    const segment = segments[i] || "";
+    if (pattern === "*") return { ...properties, parts: segments.slice(i) };
+    if (!pattern.startsWith(":")) {
+      if (pattern !== segment) return null;
+    } else if (segment) properties[pattern.replace(/[:?]/g, "")] = segment;
+    else if (!pattern.endsWith("?")) return null;
+  }
+  return segments.slice(patterns.length).some(Boolean) ? null : properties;
+}
+
+// The page for the segments behind the datacenter in an address.
+export function pageFor(segments) {
+  const [path, module, component] = PAGES.find(([path]) => match(path, segments));
+  return { module, component, properties: match(path, segments) };
+}

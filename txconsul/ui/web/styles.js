@@ -1,0 +1,14 @@
+// The style sheets that only some pages need.
+
+const loads = new Map();
+
+// Load styles/NAME.css. A module awaits this before its components are shown.
+export function loadStyles(name) {
+  if (!loads.has(name)) {
+    const href = new URL(`styles/${name}.css`, import.meta.url);
+    const link = Object.assign(document.createElement("link"), { rel: "stylesheet", href });
+    loads.set(name, new Promise((done) => Object.assign(link, { onload: done, onerror: done })));
+    document.head.append(link);
+  }
+  return loads.get(name);
+}

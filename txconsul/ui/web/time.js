@@ -1,0 +1,44 @@
+// Times and durations in words.
+import { html, useEffect, useState } from "./vendor/preact-htm.js";
+
+const UNITS = [
+  [86400, "d"],
+  [3600, "h"],
+  [60, "min"],
+];
+const SECOND_MS = 1000;
+
+// "45 s", "12 min", "3 h", "9 d". Below two of a unit, the next smaller unit is used.
+export function duration(seconds) {
+  const [length, unit] = UNITS.find(([length]) => seconds >= 2 * length) || [1, "s"];
+  return `${Math.floor(Math.max(seconds, 0) / length).toLocaleString("en")} ${unit}`;
+}
+
+// time: text of RFC 3339, or milliseconds. Null if it is absent, or the zero time of the API.
+export function dateOf(time) {
+  const date = new Date(time || 0);
+  return date.getTime() > 0 ? date : null;
+}
+
+// A time that follows the clock. words: gives the text for the seconds that have passed since.
+function Relative({ time, words }) {
+  const [, setNow] = useState(0);
+  const date = dateOf(time);
+  const passed = date ? (Date.now() - date) / SECOND_MS : Infinity;
+  useEffect(() => {
+    const timer = setTimeout(() => setNow(Date.now()), Math.abs(passed) < 150 ? SECOND_MS : 30 * SECOND_MS);
+    return () => clearTimeout(timer);
+  });
+  if (!date) return "not known";
+  return html`<time datetime=${date.toISOString()} title=${date.toLocaleString()}>${words(passed)}</time>`;
+}
+
+// "5 min ago"
+export const Ago = ({ time }) => html`<${Relative} time=${time} words=${(passed) => `${duration(passed)} ago`} />`;
+
+// "5 min", as in "failing for 5 min"
+export const Elapsed = ({ time }) => html`<${Relative} time=${time} words=${duration} />`;
+
+// "in 5 min", or "5 min ago" once it has passed
+export const Until = ({ time }) => html`<${Relative} time=${time}
+  words=${(passed) => (passed < 0 ? `in ${duration(-passed)}` : `${duration(passed)} ago`)} />`;
