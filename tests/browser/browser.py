@@ -1,4 +1,4 @@
-"""An agent with the web UI, and a browser that shows it."""
+"""Agents with the web UI, and a browser that shows it."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ import os
 import shutil
 from collections.abc import Callable
 from functools import cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 from unittest import SkipTest
 
-from tests.real.process import DEADLINE_SECONDS, ProcessTestCase
+from tests.real.process import DEADLINE_SECONDS, LISTENING, ProcessTestCase
 
 try:
     from selenium import webdriver
@@ -28,6 +28,8 @@ except ImportError:
 
 if TYPE_CHECKING:
     from selenium.webdriver.remote.webelement import WebElement
+
+Test = TypeVar("Test")
 
 #: A token that may do everything, where access control is on.
 MANAGER = "8a4ad1b2-0000-4000-8000-000000000001"
@@ -78,31 +80,31 @@ def running_browser(chromium: str, driver: str) -> Any:
     return browser
 
 
-class BrowserTestCase(ProcessTestCase):
-    """
-    A server, and a window of a browser. The server's address is new, and so are the cookies and the storage for it.
+def task(name: str) -> Callable[[Test], Test]:
+    """Mark the test of a task that Consul's UI can do. A test may have several."""
 
-    @ivar more: configuration of the server; C{ui}: of its web UI.
-    @ivar site: the address of the server's HTTP API.
+    def mark(test: Test) -> Test:
+        vars(test).setdefault("tasks", []).append(name)
+        return test
+
+    return mark
+
+
+class WindowTestCase(ProcessTestCase):
+    """
+    A window of a browser. A test uses a new address, so the cookies and the storage are new too.
+
+    @ivar site: the address of the HTTP API of the agent that serves the page.
     """
 
-    more: dict[str, Any] = {}
-    ui: dict[str, Any] = {}
+    site: str
 
     def setUp(self) -> None:
-        """Start both. The test is skipped where there is no browser."""
+        """Open the window. The test is skipped where there is no browser."""
         chromium, driver = next(filter(None, map(shutil.which, PROGRAMS)), None), shutil.which("chromedriver")
         if webdriver is None or chromium is None or driver is None:
             raise SkipTest("needs the programs chromium and chromedriver, and the Python package selenium")
         super().setUp()
-        host, port = self.own_address()
-        self.site = f"http://{host}:{port}"
-        self.process = self.started(
-            addresses={"http": f"unix://{self.socket_path} {host}"},
-            ports={"http": port},
-            ui_config={"enabled": True, **self.ui},
-            **self.more,
-        )
         self.browser = running_browser(chromium, driver)
         self.browser.switch_to.new_window("window")
         self.addCleanup(self.close_window)
@@ -114,28 +116,6 @@ class BrowserTestCase(ProcessTestCase):
         self.browser.close()
         self.browser.switch_to.window(self.browser.window_handles[0])
 
-    # ---- the API ----
-
-    def api(self, method: str, path: str, value: object = None) -> Any:
-        """The decoded answer to a request with every right; C{None} where there is nothing."""
-        body = value if value is None or isinstance(value, bytes) else json.dumps(value)
-        answer = self.ask(method, path, body, headers={"X-Consul-Token": MANAGER} if self.more else {})
-        if answer.status == 404:
-            return None
-        self.assertEqual(answer.status, 200, answer.body)
-        return json.loads(answer.body) if answer.body else None
-
-    def register(self, name: str, status: str = "passing", output: str = "", node: str = "n1") -> None:
-        """An instance of a service, with one check."""
-        check = {"CheckID": f"c-{name}", "Name": f"check of {name}", "ServiceID": name, "Status": status}
-        self.api(
-            "PUT",
-            "/v1/catalog/register",
-            {"Node": node, "Address": "10.0.0.1", "Service": {"Service": name}, "Check": {**check, "Output": output}},
-        )
-
-    # ---- the page ----
-
     def open(self, path: str) -> None:
         """Show a page of the UI."""
         self.browser.get(f"{self.site}/ui/{path}")
@@ -144,6 +124,11 @@ class BrowserTestCase(ProcessTestCase):
         """Show the page in this many pixels. A window of Chromium has at least 500."""
         size = {"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": False}
         self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+
+    def picture(self, path: str, colours: str = "light") -> None:
+        """Save a picture of the page as PNG, in light or dark colours."""
+        self.browser.execute_script("document.documentElement.dataset.theme = arguments[0]", colours)
+        self.browser.save_screenshot(path)
 
     def run_first(self, script: str) -> None:
         """Run JavaScript on each page that is opened from now on, before the UI's own."""
@@ -177,7 +162,7 @@ class BrowserTestCase(ProcessTestCase):
 
         def attempt(_: object) -> bool:
             element = self.named(name)
-            if element.is_enabled():
+            if element.is_enabled() and element.get_dom_attribute("aria-disabled") != "true":
                 action(element)
                 return True
             return False
@@ -223,3 +208,64 @@ class BrowserTestCase(ProcessTestCase):
         self.fill("Secret ID", secret)
         self.click_at("dialog button.main")
         self.sees("Log out")
+
+
+class BrowserTestCase(WindowTestCase):
+    """
+    A server, a client agent, and a window that shows the client agent's page. L{ask} and L{api} go to the server.
+
+    @ivar more: configuration of the server. Its C{acl} counts for the client agent too.
+    @ivar more_of_client: configuration of the client agent; C{ui}: of its web UI.
+    @ivar server: the process of the node C{one}; C{process}: of the client agent, the node C{two}.
+    """
+
+    more: dict[str, Any] = {}
+    more_of_client: dict[str, Any] = {}
+    ui: dict[str, Any] = {}
+
+    def setUp(self) -> None:
+        """Start both agents, and wait until the client agent is in the catalog."""
+        super().setUp()
+        server, client = dict(self.more), dict(self.more_of_client)
+        if "acl" in server:
+            acl = server["acl"]
+            server["acl"] = {**acl, "tokens": {"agent": MANAGER, **acl["tokens"]}}
+            client = {"acl": {**acl, "tokens": {"agent": MANAGER}}, **client}
+        self.server = self.started(**server)
+        host, port = self.own_address()
+        self.site = f"http://{host}:{port}"
+        configuration = {
+            "node_name": "two",
+            "data_dir": str(self.directory / "client"),
+            "bind_addr": host,
+            "client_addr": host,
+            "retry_join": [self.bind_host],
+            "ui_config": {"enabled": True, **self.ui},
+            **client,
+            "ports": {"http": port, "dns": -1, **client.get("ports", {})},
+        }
+        path = self.directory / "client.json"
+        path.write_text(json.dumps(configuration))
+        self.process = self.run_agent("-config-file", str(path))
+        self.process.wait_for(LISTENING)
+        self.comes(lambda: len(self.api("GET", "/v1/health/node/two")), 1)
+
+    # ---- the API ----
+
+    def api(self, method: str, path: str, value: object = None) -> Any:
+        """The decoded answer to a request with every right; C{None} where there is nothing."""
+        body = value if value is None or isinstance(value, bytes) else json.dumps(value)
+        answer = self.ask(method, path, body, headers={"X-Consul-Token": MANAGER} if "acl" in self.more else {})
+        if answer.status == 404:
+            return None
+        self.assertEqual(answer.status, 200, answer.body)
+        return json.loads(answer.body) if answer.body else None
+
+    def register(self, name: str, status: str = "passing", output: str = "", node: str = "n1") -> None:
+        """An instance of a service, with one check."""
+        check = {"CheckID": f"c-{name}", "Name": f"check of {name}", "ServiceID": name, "Status": status}
+        self.api(
+            "PUT",
+            "/v1/catalog/register",
+            {"Node": node, "Address": "10.0.0.1", "Service": {"Service": name}, "Check": {**check, "Output": output}},
+        )
