@@ -37,6 +37,7 @@ nav:
   - Operate:
       - docs/configuration.md
       - docs/operating.md
+      - docs/ui.md
       - docs/systems.md
       - docs/tls.md
       - docs/transports.md
