@@ -77,6 +77,7 @@ from txconsul.door.agent_context import AgentContext
 from txconsul.driver import TimeSlicer
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
+from txconsul.metrics.jobs import Job, JobRegistry
 from txconsul.process import PidFile
 from txconsul.rpc.dialer import Dialer
 from txconsul.storage.file_writer import FileWriter
@@ -108,9 +109,11 @@ class AgentParts(MultiService, ABC):
     @ivar leaves: the leaf certificates of its services.
     @ivar tokens: the tokens of its own requests.
     @ivar listeners: its HTTP, DNS and gRPC ports.
+    @ivar job_registry: the status of its background jobs.
     """
 
     _log = Logger("txconsul.agent")
+    jobs: tuple[Job, ...] = ()
 
     def __init__(
         self,
@@ -149,6 +152,7 @@ class AgentParts(MultiService, ABC):
         #: Fires when all services and checks are loaded, from the configuration and the data directory.
         self._loaded: Deferred[None] = Deferred()
         self._pid_file = PidFile(configuration.pid_file)
+        self.job_registry = JobRegistry(lambda: self.jobs, self._clock.seconds, environment.now_utc)
         self._telemetry = self._make_telemetry()
         self._telemetry.setServiceParent(self)
         self._rng = environment.fork_random()
