@@ -5,7 +5,7 @@ from __future__ import annotations
 from txconsul.api import peering, txn, ui_data
 from txconsul.api.acl import disabled, login, objects, queries, tokens
 from txconsul.api.agent import control, events, pools, services
-from txconsul.api.catalog import coordinates, nodes_and_services, prepared_queries
+from txconsul.api.catalog import coordinates, failing, nodes_and_services, prepared_queries
 from txconsul.api.kv import events as kv_events
 from txconsul.api.kv import extensions, keys, sessions
 from txconsul.api.mesh import ca, config_entries, discovery_chain, federation, intentions
@@ -23,6 +23,7 @@ _ALWAYS = [
     *coordinates.ROUTES,
     *events.ROUTES,
     *extensions.ROUTES,
+    *failing.ROUTES,
     *federation.ROUTES,
     *intentions.ROUTES,
     *control.ROUTES,

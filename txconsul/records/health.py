@@ -23,6 +23,8 @@ ANY = "any"
 
 #: The check that shows whether a node is alive in gossip.
 SERF_HEALTH = "serfHealth"
+#: How the IDs of the checks start that put a node or an instance into maintenance mode.
+MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 
 
 class CheckResult(Record, frozen=True):

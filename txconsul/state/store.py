@@ -15,6 +15,7 @@ from txconsul.state.acl.auth_methods import ACLLogins
 from txconsul.state.acl.policies import ACLPolicies
 from txconsul.state.acl.tokens import ACLTokens
 from txconsul.state.catalog.coordinates import Coordinates
+from txconsul.state.catalog.failure_times import FailureTimes
 from txconsul.state.catalog.list_cache import Listings
 from txconsul.state.catalog.reads import Catalog
 from txconsul.state.catalog.registrations import Registrations
@@ -61,6 +62,7 @@ class Store:
     @ivar registrations: writes them.
     @ivar virtual_ips: virtual addresses of services in the mesh.
     @ivar listings: cached lists of all nodes and of all services.
+    @ivar failure_times: since when checks are not passing. The server fills it; it is not replicated.
     @ivar config_entries: config entries.
     @ivar intentions: intentions.
     @ivar connect_ca: the mesh's certificate authority.
@@ -116,6 +118,7 @@ class Store:
         self.registrations = Registrations(tables, self.sessions, self.virtual_ips)
         self.catalog = Catalog(tables)
         self.listings = Listings(tables, self.catalog)
+        self.failure_times = FailureTimes(tables)
         self.coordinates = Coordinates(tables)
         self.config_entries = ConfigEntries(tables, self.virtual_ips, self.registrations)
         self.intentions = Intentions(tables, self.config_entries)

@@ -69,6 +69,7 @@ _OURS = frozenset(
         "Catalog.NameWithSuffix",
         "Catalog.ReverseLookup",
         "ConfigEntry.ResolvedExportedServices",
+        "Health.Failing",
         "KVS.ApplyExpiring",
         "KVS.Events",
         "KVS.Page",

@@ -327,6 +327,10 @@ class RightsTests(SynchronousTestCase):
             Command.REGISTER,
             RegisterRequest(datacenter="dc1", node="hush-node", address="10.0.0.1", check=CHECK),
         )
+        failing = HealthCheck(check_id="hush-disk", node="hush-node", status="warning")
+        served.write(
+            Command.REGISTER, RegisterRequest(datacenter="dc1", node="hush-node", address="10.0.0.1", check=failing)
+        )
         served.write(Command.KVS, KVSRequest(op="set", dir_ent=DirEntry(key=b"hush/key", value=b"v")))
         served.write(Command.SESSION, SessionRequest(op="create", session=Session(id=SESSION, node="hush-node")))
         peering = Peering(id=an_id(9), name="hush-peer")

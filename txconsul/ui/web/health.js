@@ -1,16 +1,86 @@
 // The health of services, instances and nodes.
 import { html } from "./vendor/preact-htm.js";
+import { url } from "./api.js";
+import { useLive } from "./live.js";
 import { Status } from "./parts.js";
+import { loadStyles } from "./styles.js";
+import { Elapsed, dateOf } from "./time.js";
 
-const STATUSES = ["critical", "warning", "passing"];
+await loadStyles("catalog");
 
-// The worst status of some checks. Without checks, a service counts as passing.
-export const worst = (checks) =>
-  STATUSES.find((status) => (checks || []).some((check) => check.Status === status)) || "passing";
-// The same for a service of a list, which has the numbers of its failing checks.
+export { Status };
+
+// In lists, the worst is first. A node has "failed" if its agent does not respond to gossip.
+const STATUSES = ["failed", "critical", "warning", "maintenance", "passing"];
+const CELLS_MAX = 12; // up to so many instances, each has a cell of its own in the bar
+
+export const rank = (status) => STATUSES.indexOf(status);
+export const isFailing = (status) => rank(status) < rank("maintenance");
+
+const MAINTENANCE = /^_(node_maintenance$|service_maintenance:)/;
+export const statusOfCheck = (check) =>
+  check.Status !== "passing" && MAINTENANCE.test(check.CheckID) ? "maintenance" : check.Status;
+
+// The status of something with these checks. Maintenance explains all other failures. No checks count as passing.
+export function worst(checks) {
+  const statuses = (checks || []).map(statusOfCheck);
+  return ["maintenance", "critical", "warning"].find((status) => statuses.includes(status)) || "passing";
+}
+
+// The same for a service of a list, which has only the numbers of its failing checks.
 export const statusOf = (service) =>
   service.ChecksCritical ? "critical" : service.ChecksWarning ? "warning" : "passing";
-export const rank = (status) => STATUSES.indexOf(status);
+
+// The services and nodes that are not passing: see "Failing services and nodes" in docs/http.md. data is null if the
+// servers cannot tell. With a service or a node, it has the times of their checks.
+export function useFailing(dc, { limit = 100, service = "", node = "", polls = true } = {}) {
+  const only = service ? url`&service=${service}` : node ? url`&node=${node}` : "";
+  return useLive(dc && url`/v1/txconsul/health/failing?dc=${dc}&limit=${limit}` + only, { polls });
+}
+
+// "for 5 min" or "for at least 5 min". of: a row of useFailing. Nothing where the time is not known.
+export const Since = ({ of: row }) =>
+  dateOf(row?.Since)
+    ? html`<span class="since">for ${row.AtLeast ? "at least " : ""}<${Elapsed} time=${row.Since} /></span>`
+    : null;
+
+// Why a service or a node of useFailing is not passing, in a few words.
+export function cause(row) {
+  if (row.Status === "maintenance") return row.Reason;
+  if (row.Status === "failed") return "Its agent does not respond";
+  if (row.Check === "Serf Health Status") return `Node ${row.Node} has failed`;
+  return row.Sidecars === row.Critical + row.Warning ? `Sidecar: ${row.Check}` : row.Check;
+}
+
+const countsOf = ({ Instances, Critical, Warning, Maintenance }) => ({
+  critical: Critical,
+  warning: Warning,
+  maintenance: Maintenance,
+  passing: Instances - Critical - Warning - Maintenance,
+});
+
+// The share of each status among the instances of a service.
+function Bar({ service }) {
+  const counts = Object.entries(countsOf(service)).filter(([, count]) => count > 0);
+  const text = counts.map(([status, count]) => `${count} ${status}`).join(", ");
+  const cells =
+    service.Instances > CELLS_MAX ? counts : counts.flatMap(([status, count]) => Array(count).fill([status, 1]));
+  return html`<span class="shares" role="img" aria-label=${text} title=${text}>
+    ${cells.map(([status, count]) => html`<i class=${status} style=${{ flexGrow: count }}></i>`)}</span>`;
+}
+
+// The status of a service with its proportion: "1 of 3 critical". It is filled if no instance is left to serve.
+// service: a row of useFailing. Without numbers, only its status is shown.
+export function ServiceHealth({ service }) {
+  const { Status: status, Instances: all } = service;
+  if (!all || status === "passing") return html`<${Status} status=${status} />`;
+  const count = countsOf(service)[status];
+  const share = count < all ? `${count.toLocaleString("en")} of ` : "all ";
+  const isDown = status === "critical" && count + service.Maintenance === all;
+  return html`<span class="health"><span class=${`state ${status}${isDown ? " down" : ""}`}>${
+    all > 1 ? `${share}${all.toLocaleString("en")} ${status}` : status
+  }</span>${all > 1 && html`<${Bar} service=${service} />`}</span>`;
+}
 
 // "http 8080, metrics 9102"; empty for a service with one port.
 export const ports = ({ Ports }) => (Ports || []).map((port) => `${port.Name} ${port.Port}`).join(", ");

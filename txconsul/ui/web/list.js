@@ -4,21 +4,78 @@ import { place, setQuery, useRoute } from "./router.js";
 
 const STEP = 100; // rows that are added whenever the end of the list comes into view
 
-// choices: [{name, label, options: [[value, text], ...]}]; the first option is the default.
-export function Filters({ placeholder, choices = [] }) {
+// The values of a query parameter. Consul's addresses separate several by commas: ?status=critical,warning.
+export const valuesOf = (parameter) => (parameter || "").split(",").filter(Boolean);
+
+// An address may have values that are no option. They are shown as one more, so that the choice can be undone.
+function withChosen(options, chosen) {
+  if (!chosen || options.some(([value]) => value === chosen)) return options;
+  const texts = valuesOf(chosen).map((value) => options.find((option) => option[0] === value)?.[1] || value);
+  return [...options, [chosen, texts.join(" or ")]];
+}
+
+function Choice({ name, label, options, chosen }) {
+  const [[usual]] = options;
+  return html`<label><span>${label}</span>
+    <select value=${chosen || usual} class=${chosen ? "chosen" : ""}
+      onChange=${({ target }) => setQuery({ [name]: target.value === usual ? "" : target.value })}>
+      ${withChosen(options, chosen).map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`)}
+    </select></label>`;
+}
+
+// The properties to which ?searchproperty limits the search; none if it is not limited.
+function searchedProperties(query, search) {
+  const names = valuesOf(query.searchproperty).filter((name) => Object.hasOwn(search, name));
+  return names.length < Object.keys(search).length ? names : [];
+}
+
+// choices: [{name, label, options: [[value, text], ...]}]; the first option is the default. search: see select.
+export function Filters({ placeholder, choices = [], search = {} }) {
   const { query } = useRoute();
+  const only = searchedProperties(query, search);
   return html`<div class="find" role="search">
     <div class="search"><input type="search" aria-label=${placeholder} placeholder=${placeholder}
       value=${query.filter || ""}
       aria-keyshortcuts="/" onInput=${(event) => setQuery({ filter: event.target.value })} />
         <kbd aria-hidden="true">/</kbd></div>
-    ${choices.map(
-      ({ name, label, options }) => html`<label key=${name}><span>${label}</span>
-      <select value=${query[name] || options[0][0]} class=${query[name] ? "chosen" : ""}
-        onChange=${(event) => setQuery({ [name]: event.target.value === options[0][0] ? "" : event.target.value })}>
-        ${options.map(([value, text]) => html`<option value=${value}>${text}</option>`)}</select></label>`,
-    )}</div>`;
+    ${
+      only.length > 0 &&
+      html`<button title="Search everywhere" onClick=${() => setQuery({ searchproperty: "" })}>
+        Only in ${only.join(", ")} ×</button>`
+    }
+    ${choices.map((choice) => html`<${Choice} key=${choice.name} ...${choice} chosen=${query[choice.name]} />`)}</div>`;
 }
+
+// The comparison for ?sort=NAME:asc or NAME:desc. The other orders decide between equal items.
+function comparison(sort, orders) {
+  const [name, direction] = (sort || "").split(":");
+  const [usual, ...others] = Object.values(orders);
+  const chosen = Object.hasOwn(orders, name) ? orders[name] : null;
+  const first = chosen && direction === "desc" ? (a, b) => chosen(b, a) : chosen || usual;
+  return (a, b) => others.reduce((result, compare) => result || compare(a, b), first(a, b));
+}
+
+// The items that the address asks for, in its order. Pass the same description to Filters.
+// choices: those with test(item, value) filter; an item passes if it has one of the values.
+// search: {property: item => texts}, by the names of Consul's ?searchproperty.
+// orders: {name: compare}, each ascending; the first is the default.
+export function select(items, query, { choices = [], search = {}, orders }) {
+  let selected = [...items];
+  for (const { name, test } of choices) {
+    const values = valuesOf(query[name]);
+    if (test && values.length) selected = selected.filter((item) => values.some((value) => test(item, value)));
+  }
+  if (query.filter) {
+    const only = searchedProperties(query, search);
+    const properties = only.length ? only.map((name) => search[name]) : Object.values(search);
+    selected = selected.filter((item) => matches(query.filter, ...properties.map((textsOf) => textsOf(item))));
+  }
+  return orders ? selected.sort(comparison(query.sort, orders)) : selected;
+}
+
+const collator = new Intl.Collator("en", { numeric: true });
+// A comparison of items by a text. Numbers in it count as numbers: web-2 is before web-10.
+export const byText = (textOf) => (a, b) => collator.compare(textOf(a), textOf(b));
 
 // Does one of the texts contain each word of the search?
 export function matches(search, ...texts) {

@@ -1,0 +1,96 @@
+"""The services, nodes and checks that are not passing, and since when. Consul has no such records."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from txconsul.records.base import TIME, Record
+from txconsul.records.query import ReadRequest
+
+#: The status of a node whose agent does not respond to gossip.
+FAILED = "failed"
+#: The rows of each list, if the request does not say, and the most that it may ask for.
+ROWS_DEFAULT = 100
+ROWS_MAX = 1000
+
+_OptionalTime = Annotated[bytes | None, TIME]
+
+
+class FailingRequest(ReadRequest, frozen=True):
+    """
+    @ivar limit: the most rows of each list.
+    @ivar service: only this service, with the times of its checks; C{node}: only what is on this node, likewise.
+    """
+
+    limit: int = ROWS_DEFAULT
+    node: str = ""
+    service: str = ""
+
+
+class FailingCheck(Record, frozen=True):
+    """
+    @ivar since: when it stopped passing; None if that is not known.
+    @ivar at_least: it may have stopped earlier.
+    """
+
+    node: str = ""
+    check_id: str = ""
+    since: _OptionalTime = None
+    at_least: bool = False
+
+
+class FailingNode(Record, frozen=True):
+    """
+    A node with a check of its own that is not passing.
+
+    @ivar status: C{failed}, C{critical}, C{warning} or C{maintenance}.
+    @ivar check: the name of the oldest check with that status; C{output}: the start of its output.
+    @ivar reason: that of the maintenance.
+    @ivar since: see L{FailingCheck}.
+    """
+
+    name: str = ""
+    status: str = ""
+    instances: int = 0
+    check: str = ""
+    output: str = ""
+    reason: str = ""
+    since: _OptionalTime = None
+    at_least: bool = False
+
+
+class FailingService(FailingNode, frozen=True):
+    """
+    A service with an instance that is not passing. An instance has the checks of its node and of its sidecar, too.
+
+    @ivar status: that of its worst instance; C{maintenance} only if none is failing.
+    @ivar critical: the number of such instances; C{warning} and C{maintenance} likewise. Each counts once.
+    @ivar sidecars: the number of instances that fail only by their sidecars.
+    @ivar node: that of C{check}.
+    """
+
+    kind: str = ""
+    critical: int = 0
+    warning: int = 0
+    maintenance: int = 0
+    sidecars: int = 0
+    node: str = ""
+
+
+class Failing(Record, frozen=True):
+    """
+    What is not passing in a datacenter, the worst first. The numbers do not depend on the limit.
+
+    @ivar checks: only if the request names a service or a node.
+    @ivar total_services: without proxies; None if the token may not read all. C{total_nodes} likewise.
+    """
+
+    services: tuple[FailingService, ...] = ()
+    nodes: tuple[FailingNode, ...] = ()
+    checks: tuple[FailingCheck, ...] = ()
+    failing_services: int = 0
+    failing_nodes: int = 0
+    services_in_maintenance: int = 0
+    nodes_in_maintenance: int = 0
+    total_services: int | None = None
+    total_nodes: int | None = None
