@@ -84,14 +84,15 @@ class Intents:
         self.clock.witness(l_time)
         return self._members.receive_join(name, l_time, now) is not IntentOutcome.OLD
 
-    def receive_leave(self, intent: LeaveIntent, now: float) -> bool:
+    def receive_leave(self, intent: LeaveIntent, now: float, *, guessed: bool = False) -> bool:
         """
         Handle a leave intent.
 
+        @param guessed: see L{MemberStates.receive_leave}.
         @return: whether to send it on.
         """
         self.clock.witness(intent.l_time)
-        outcome = self._members.receive_leave(intent.node, intent.l_time, now, staying=self._staying())
+        outcome = self._members.receive_leave(intent.node, intent.l_time, now, staying=self._staying(), guessed=guessed)
         if outcome is IntentOutcome.REFUTE:
             self.broadcast_join(now)
         if outcome is IntentOutcome.FORCED:
@@ -112,7 +113,7 @@ class Intents:
         gone = set(left)
         for name in left:
             # The time of the leave intent is not included; it is later than that of the join.
-            self.receive_leave(LeaveIntent(l_time=min(times.get(name, 0) + 1, LTIME_MAX), node=name), now)
+            self.receive_leave(LeaveIntent(l_time=min(times.get(name, 0) + 1, LTIME_MAX), node=name), now, guessed=True)
         for name, l_time in times.items():
             if name not in gone and self.receive_join(name, l_time, now) and name == self._name and self._staying():
                 # A newer intent about this node is unknown here. Others may conclude from it that this node leaves.

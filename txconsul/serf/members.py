@@ -68,10 +68,15 @@ class IntentOutcome(Enum):
 
 
 class _Known(msgspec.Struct, eq=False):
-    """One member, its last intent, and when it was gone."""
+    """
+    One member, its last intent, and when it was gone.
+
+    @ivar guessed: whether the member is leaving only by a leave intent whose time was guessed.
+    """
 
     member: Member
     l_time: int = 0
+    guessed: bool = False
     gone_at: float = 0.0
 
 
@@ -160,29 +165,35 @@ class MemberStates:
             return None
         left = known.member.status is Status.LEAVING
         known.member = replace(known.member, status=Status.LEFT if left else Status.FAILED)
-        known.gone_at = now
+        known.gone_at, known.guessed = now, False
         (self.left if left else self.failed)[name] = None
         return known.member
 
     # ---- intents ----
 
     def receive_join(self, name: str, l_time: int, now: float) -> IntentOutcome:
-        """Handle a join intent."""
+        """
+        Handle a join intent. It wins over a guessed leave intent of the same time: the member knows nothing newer than
+        its own join, so it would never refute that one.
+        """
         known = self._known.get(name)
         if known is None:
             return self._remember(Intent.JOIN, name, l_time, now)
-        if l_time <= known.l_time:
+        if l_time < known.l_time or (l_time == known.l_time and not known.guessed):
             return IntentOutcome.OLD
-        known.l_time = l_time
+        known.l_time, known.guessed = l_time, False
         if known.member.status is Status.LEAVING:
             known.member = replace(known.member, status=Status.ALIVE)
         return IntentOutcome.NEW
 
-    def receive_leave(self, name: str, l_time: int, now: float, *, staying: bool) -> IntentOutcome:
+    def receive_leave(
+        self, name: str, l_time: int, now: float, *, staying: bool, guessed: bool = False
+    ) -> IntentOutcome:
         """
         Handle a leave intent.
 
         @param staying: whether this node is not leaving.
+        @param guessed: whether the time is not that of a real intent.
         """
         known = self._known.get(name)
         if known is None:
@@ -193,6 +204,7 @@ class MemberStates:
             return IntentOutcome.REFUTE
         # Store the time even if the status does not change. Otherwise two such intents would be sent on forever.
         known.l_time = l_time
+        known.guessed = guessed and (known.guessed or known.member.status is Status.ALIVE)
         if known.member.status is Status.ALIVE:
             known.member = replace(known.member, status=Status.LEAVING)
         elif known.member.status is Status.FAILED:
