@@ -125,7 +125,7 @@ class InstallTests(SynchronousTestCase):
         """What is added is added once, and removed without a trace."""
         self.assertEqual(self.run_("-autocomplete-install").count("completion installed"), 3)
         first = self.read(".bashrc")
-        self.assertIn(b"complete -o nospace -C ", first)
+        self.assertIn(b"complete -o default -o nospace -C ", first)
         self.assertEqual(self.run_("--autocomplete-install").count("installed already"), 3)
         self.assertEqual(self.read(".bashrc"), first)
         self.assertEqual(os.stat(os.path.join(self.home, ".bashrc")).st_mode & 0o777, 0o600)
@@ -134,6 +134,15 @@ class InstallTests(SynchronousTestCase):
         self.assertEqual({name: self.read(name) for name in self.files}, self.files)
         self.assertFalse(os.path.exists(self.fish))
         self.assertEqual(self.run_("-autocomplete-uninstall").count("not installed"), 3)
+
+    def test_update(self) -> None:
+        """The line of an earlier release, with which bash completed no file names, is replaced."""
+        self.run_("-autocomplete-install")
+        current = self.read(".bashrc")
+        with open(os.path.join(self.home, ".bashrc"), "wb") as file:
+            file.write(current.replace(b"-o default ", b""))
+        self.assertIn(".bashrc: completion updated", self.run_("-autocomplete-install"))
+        self.assertEqual(self.read(".bashrc"), current)
 
     def test_othersFile(self) -> None:
         """A completion for fish that the user wrote stays; so does a link to a file."""
@@ -160,7 +169,7 @@ class InstallTests(SynchronousTestCase):
             raise SkipTest("bash is not installed")
         self.patch(sys, "argv", [os.path.join(os.path.dirname(completion.__file__), "__main__.py")])
         self.run_("-autocomplete-install")
-        script = '. "$HOME/.bashrc"; complete -p txconsul; eval "command=$(complete -p txconsul | cut -d" " -f5-)"'
+        script = '. "$HOME/.bashrc"; complete -p txconsul; eval "command=$(complete -p txconsul | cut -d" " -f7-)"'
         script += '; COMP_LINE="txconsul catalog d" bash -c "${command% txconsul} txconsul d catalog"'
         environment = {**os.environ, "HOME": self.home, "PYTHONPATH": os.pathsep.join(sys.path)}
         ended = subprocess.run(

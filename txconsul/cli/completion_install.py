@@ -21,16 +21,17 @@ INSTALL, UNINSTALL = "autocomplete-install", "autocomplete-uninstall"
 _MARK = b"# added by txconsul -autocomplete-install"
 #: The first of these that exists is bash's.
 _BASH_FILES = (".bashrc", ".bash_profile", ".bash_login", ".profile")
-_BASH = "complete -o nospace -C {command} txconsul"
+#: With C{-o default}, the shell completes names of files where the program offers nothing.
+_BASH = "complete -o default -o nospace -C {command} txconsul"
 _ZSH = (
     "(( $+functions[compdef] )) || {{ autoload -Uz compinit && compinit; }}; "
-    "autoload -Uz bashcompinit && bashcompinit && complete -o nospace -C {command} txconsul"
+    "autoload -Uz bashcompinit && bashcompinit && complete -o default -o nospace -C {command} txconsul"
 )
 _FISH = """function __complete_txconsul
     set -lx COMP_LINE (commandline -cp)
     {command}
 end
-complete -f -c txconsul -a '(__complete_txconsul)'"""
+complete -c txconsul -a '(__complete_txconsul)'"""
 
 
 def configure(action: str, environment: Mapping[str, str], stdout: BinaryIO, stderr: BinaryIO) -> int:
@@ -77,26 +78,31 @@ def _scripts_by_file(home: str) -> dict[str, str]:
 
 def _install(path: str, text: str) -> str:
     old = _read_file(path)
-    if _MARK in old:
+    lines = b"".join(line + b"  " + _MARK + b"\n" for line in os.fsencode(text).split(b"\n"))
+    if lines in old:
         return "completion is installed already"
-    if old and path.endswith(".fish"):
+    if old and _MARK not in old and path.endswith(".fish"):
         return "not changed, since it was not made by txconsul"
     os.makedirs(os.path.dirname(path), exist_ok=True)
-    lines = b"".join(line + b"  " + _MARK + b"\n" for line in os.fsencode(text).split(b"\n"))
-    _write(path, old + (b"\n" if old and not old.endswith(b"\n") else b"") + lines)
-    return "completion installed; it works in new shells"
+    kept = _without_completion(old)
+    _write(path, kept + (b"\n" if kept and not kept.endswith(b"\n") else b"") + lines)
+    return f"completion {'updated' if _MARK in old else 'installed'}; it works in new shells"
 
 
 def _uninstall(path: str) -> str:
     old = _read_file(path)
     if _MARK not in old:
         return "completion is not installed"
-    new = b"".join(line for line in old.splitlines(keepends=True) if not line.rstrip().endswith(_MARK))
+    new = _without_completion(old)
     if path.endswith(".fish") and not new:
         os.remove(path)
     else:
         _write(path, new)
     return "completion removed"
+
+
+def _without_completion(data: bytes) -> bytes:
+    return b"".join(line for line in data.splitlines(keepends=True) if not line.rstrip().endswith(_MARK))
 
 
 def _read_file(path: str) -> bytes:
