@@ -146,9 +146,9 @@ class Status:
         seconds = self._seconds() - contact
         return seconds if seconds < float("inf") else None
 
-    def follower_contacts(self) -> list[float]:
-        """Seconds since the last contact with each follower that has a vote; empty if this server does not lead."""
-        return [] if self._driver is None else self.core.follower_contacts(self._seconds())
+    def follower_delays(self) -> list[float]:
+        """Seconds that the leader waits for each voting follower; empty if this server does not lead."""
+        return [] if self._driver is None else self.core.follower_delays(self._seconds())
 
     def oldest_time(self) -> Time:
         """When the oldest log entry was appended, by the wall clock of its leader. C{NO_TIME}: unknown, or no entry."""

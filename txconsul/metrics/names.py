@@ -200,7 +200,7 @@ _TABLE = """
     raft.last_index | gauge | | Index of the last log entry
     raft.leader.dispatchLog | sample | | Writing and syncing the log
     raft.leader.dispatchNumLogs | gauge | | Log entries in the last batch that was written
-    raft.leader.lastContact | sample | | Time since the last contact with each voting follower, sampled every second
+    raft.leader.lastContact | sample | | Wait for each voting follower, without the pause between heartbeats
     raft.leader.oldestLogAge | gauge | | Milliseconds since the oldest log entry was written, on the leader
     raft.peers | gauge | | Servers in the Raft configuration
     raft.replication.appendEntries.logs | counter | peer_id | Log entries that another server has stored for this leader

@@ -186,14 +186,10 @@ class RaftCore(Elections, Follower):
         leadership = self._leadership
         return leadership is not None and self.log.commit >= leadership.term_start and leadership.lease_valid(now)
 
-    def follower_contacts(self, now: float) -> list[float]:
-        """Seconds since each voting follower last responded to this leader, for those that have."""
+    def follower_delays(self, now: float) -> list[float]:
+        """Seconds that this leader waits for each voting follower; the pause between heartbeats does not count."""
         progress = [] if self._leadership is None else self._leadership.progress.values()
-        return [
-            now - follower.contact
-            for follower in progress
-            if follower.contact > float("-inf") and self.members.is_voter(follower.id)
-        ]
+        return [follower.delay(now) for follower in progress if self.members.is_voter(follower.id)]
 
     @property
     def no_space(self) -> bool:
@@ -456,7 +452,7 @@ class RaftCore(Elections, Follower):
         if message.term > self.term:
             self._become_follower(message.term, now)
         elif message.term == self.term and (message.success or message.no_retry_backoff):
-            leadership.note_contact(progress, message.round)
+            leadership.note_contact(progress, message.round, now)
             leadership.answered(progress, message, now)
             self._advance_commit(now)
 
@@ -469,7 +465,7 @@ class RaftCore(Elections, Follower):
         if message.term > self.term:
             self._become_follower(message.term, now)
         elif message.term == self.term and message.success:
-            leadership.note_contact(progress, message.round)
+            leadership.note_contact(progress, message.round, now)
             leadership.snapshot_installed(progress, message.last_log_index)
             self._advance_commit(now)
         elif message.term == self.term:

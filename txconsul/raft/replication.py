@@ -48,6 +48,8 @@ class Progress(msgspec.Struct, eq=False):
     @ivar hint: in L{Mode.PROBE}, whether to include entries, because nothing suggests that they would be refused.
     @ivar in_flight: the unanswered appends: (round, index of the last entry, time of sending).
     @ivar contact: when the newest message that it has replied to was sent; minus infinity before the first.
+    @ivar response_time: how long that reply took.
+    @ivar awaited_round: a heartbeat whose reply is missing if C{round} is lower. It was sent at C{awaited_since}.
     @ivar round: the highest round it has replied to.
     @ivar heartbeat_at: when the next heartbeat is due.
     @ivar commit_at: when to send the commit index if no append does so earlier. It is repeated every
@@ -66,11 +68,18 @@ class Progress(msgspec.Struct, eq=False):
     hint: bool = True
     in_flight: list[tuple[int, int, float]] = []
     contact: float = float("-inf")
+    response_time: float = 0.0
+    awaited_round: int = 0
+    awaited_since: float = 0.0
     round: int = 0
     commit_at: float = float("inf")
     pause_until: float = float("-inf")
     refused_at: int = -1
     has_space: bool = True
+
+    def delay(self, now: float) -> float:
+        """How long the leader has waited for its last reply, or is waiting for the next one if that is longer."""
+        return max(self.response_time, now - self.awaited_since if self.awaited_round > self.round else 0.0)
 
 
 _MATCH, _CONTACT, _ROUND, _HAS_SPACE = map(attrgetter, ("match", "contact", "round", "has_space"))
@@ -227,14 +236,14 @@ class Leadership:
 
     # ---- the lease ----
 
-    def note_contact(self, progress: Progress, number: int) -> None:
+    def note_contact(self, progress: Progress, number: int, now: float) -> None:
         """A follower replied to this round, so it still accepts this server as its leader."""
         if number >= self._rounds.next:
             return
         progress.round = max(progress.round, number)
         sent_at = self._rounds.sent_at(number)
         if sent_at is not None and sent_at > progress.contact:
-            progress.contact = sent_at
+            progress.contact, progress.response_time = sent_at, now - sent_at
             self._renew_lease()
 
     def _renew_lease(self) -> None:
@@ -289,7 +298,10 @@ class Leadership:
 
     def _heartbeat(self, progress: Progress, now: float) -> None:
         """Send a heartbeat. The next one follows after a random time, a tenth to a fifth of the heartbeat timeout."""
-        self._send(progress, AppendEntries(self.term, self.address, round=self._start_round(now)))
+        number = self._start_round(now)
+        self._send(progress, AppendEntries(self.term, self.address, round=number))
+        if progress.awaited_round <= progress.round:
+            progress.awaited_round, progress.awaited_since = number, now
         interval = self._timing.heartbeat / 10
         progress.heartbeat_at = now + self._rng.uniform(interval, 2 * interval)
 

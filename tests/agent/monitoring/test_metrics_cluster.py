@@ -236,6 +236,23 @@ class ClusterTests(MetricsTestCase):
         self.assertEqual(self.value("raft.leader.lastContact", self.follower), 0)
         self.assertEqual(self.value("raft.peers", self.follower), 3)
 
+    def test_slowFollower(self) -> None:
+        """The pause between heartbeats does not count, but the wait for a follower does."""
+        consensus = self.cluster[self.leader].agent.server.consensus
+
+        def longest(seconds: int) -> float:
+            delays = []
+            for _ in range(20 * seconds):
+                self.cluster.advance(0.05)
+                delays += consensus.follower_delays()
+            return max(delays)
+
+        self.assertLess(longest(5), 0.05)
+        self.cluster[self.follower].pause(2.9)
+        self.assertGreater(longest(3), 1.5)
+        self.cluster.advance(2)
+        self.assertLess(longest(5), 0.05)
+
     @changes("raft.rpc.appendEntries raft.rpc.appendEntries.processLogs raft.rpc.appendEntries.storeLogs")
     def test_requests(self) -> None:
         """Followers measure the leader's requests."""

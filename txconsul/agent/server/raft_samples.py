@@ -1,5 +1,5 @@
 """
-What a server measures every second: how long its followers have been silent, and how busy it is.
+What a server measures every second: how long it waits for its followers, and how busy it is.
 
 Source: Consul's "Agent telemetry reference": C{raft.leader.lastContact}, C{raft.thread.*.saturation}.
 """
@@ -50,7 +50,7 @@ class RaftSamples(PeriodicService):
         super().startService()
 
     def _act(self) -> None:
-        for seconds in self._consensus.follower_contacts():
+        for seconds in self._consensus.follower_delays():
             self._contacts.add(seconds * 1000)
         started, busy, applying = self._before
         self._before = now = self._clock.seconds(), self._busy_seconds(), self._machine.applying_seconds
