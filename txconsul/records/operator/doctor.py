@@ -5,8 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Annotated
 
-from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Duration, Record
+from txconsul.records.base import OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
+from txconsul.records.raft.log import NO_TIME
 
+#: The severities of findings: something does not work now, or needs attention soon.
+CRITICAL, WARNING = "critical", "warning"
+#: The areas of findings. Jobs have further ones.
+SERVERS, NODES, AGENT, CERTIFICATES, MESH = "servers", "nodes", "agent", "certificates", "mesh"
 #: The purpose of the certificate that only the leader reports.
 MESH_ROOT = "root certificate of the service mesh"
 #: Each agent tries so many ports of each server: RPC and gossip.
@@ -21,6 +26,9 @@ WAN_REMEDIES = {
     WAN_CALLS: "For calls, set certificates, verify_incoming and verify_outgoing in tls.internal_rpc.",
     WAN_GOSSIP: 'For gossip, set transports.wan = "tls", or a key with encrypt and encrypt_verify_outgoing.',
 }
+
+#: A time that is omitted if it is not known.
+OptionalTime = Annotated[bytes | None, TIME, OMIT_JSON]
 
 
 class CertificateLife(Record, frozen=True):
@@ -129,20 +137,99 @@ class Finding(Record, frozen=True):
     One trouble.
 
     @ivar problem: its kind, for programs, such as C{slow-disk}.
+    @ivar title: a few words.
     @ivar cause: in words, with the figures that show it.
-    @ivar action: what to do.
+    @ivar action: what to do. C{commands} are those that it names, for copying.
+    @ivar severity: L{CRITICAL} or L{WARNING}.
+    @ivar area: what it concerns: L{SERVERS}, L{NODES}, L{AGENT}, L{CERTIFICATES}, L{MESH}, or the area of a job.
+    @ivar subject: the name of the node or peer; empty if it concerns several, or the datacenter.
+    @ivar since: when it began; None if that is not known.
     """
 
     problem: str = ""
     cause: str = ""
     action: str = ""
+    title: str = ""
+    commands: Annotated[tuple[str, ...], OMIT_JSON] = ()
+    severity: str = ""
+    area: str = ""
+    subject: Annotated[str, OMIT_JSON] = ""
+    since: OptionalTime = None
+
+
+class ServerSummary(Record, frozen=True):
+    """
+    One server, also one that has failed and was removed.
+
+    @ivar version: its release, such as C{txconsul 0.2.0} or C{Consul 1.21.4}; empty if it is not known.
+    @ivar role: C{leader}, C{voter}, C{non-voter}, C{read-replica}, C{removed}, or C{unknown} if no server reports.
+    @ivar status: C{alive} if it reports, C{failed} if gossip says so, or else C{silent}.
+    @ivar healthy: it reports, has a leader, and keeps up with it.
+    @ivar last_contact: nanoseconds since it heard from the leader; None if that is not known.
+    @ivar failed_at, removed_at: None if it has not happened, or the time is not known.
+    """
+
+    name: str = ""
+    id: str = ""
+    address: str = ""
+    version: str = ""
+    role: str = ""
+    status: str = ""
+    healthy: bool = False
+    last_contact: Duration | None = None
+    failed_at: OptionalTime = None
+    removed_at: OptionalTime = None
+
+
+class CertificateSummary(Record, frozen=True):
+    """
+    One certificate.
+
+    @ivar name: its purpose, in words.
+    @ivar nodes: the agents that report it.
+    @ivar expiring: it should be replaced now, or has expired.
+    """
+
+    name: str = ""
+    nodes: tuple[str, ...] = ()
+    begins: Time = NO_TIME
+    ends: Time = NO_TIME
+    expiring: bool = False
+
+
+class Summary(Record, frozen=True):
+    """
+    The state of a datacenter. It needs no leader.
+
+    @ivar leader: its name; empty if there is none, or no server reports.
+    @ivar failure_tolerance: how many more voters may fail; None if no server reports.
+    """
+
+    leader: str = ""
+    failure_tolerance: int | None = None
+    servers: tuple[ServerSummary, ...] = ()
+    certificates: tuple[CertificateSummary, ...] = ()
 
 
 class Diagnosis(Record, frozen=True):
-    """The findings, empty if nothing is wrong, and what they are based on."""
+    """
+    The findings, the critical ones first, and what they are based on.
+
+    @ivar agent: the name of the agent that examined.
+    @ivar time: when it did so, by its clock.
+    @ivar checked, not_checked: in words.
+    @ivar limited: no server could check the token, so there is only what needs no permission.
+    """
 
     findings: tuple[Finding, ...] = ()
     examination: Examination = Examination()
+    datacenter: str = ""
+    agent: str = ""
+    time: Time = NO_TIME
+    checked: tuple[str, ...] = ()
+    not_checked: tuple[str, ...] = ()
+    summary: Summary = Summary()
+    limited: bool = False
 
 
 class RequestCountsRequest(Record, frozen=True):
