@@ -19,6 +19,7 @@ from twisted.python.failure import Failure
 
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.metrics.jobs import NoJob
 from txconsul.raft.autopilot import Health, Known, NodeStatus, ServerHealth, Settings, assess
 from txconsul.raft.stats import NEVER, Stats
 from txconsul.records.operator.autopilot import AutopilotConfig
@@ -73,6 +74,7 @@ class Autopilot(Service):
     """
 
     name = "autopilot"
+    jobs = NoJob("its result is the health of the servers, which the doctor reports")
     _log = Logger("txconsul.leader")
 
     def __init__(
