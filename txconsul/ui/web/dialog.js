@@ -14,9 +14,7 @@ export const askForText = (title, value, action) =>
 
 export const notify = (text, kind = "passing") => showNote({ text, kind });
 
-// fetch fails with a TypeError.
-export const messageOf = (error) =>
-  error instanceof TypeError ? `The agent cannot be reached: ${error.message}.` : error.message;
+export const messageOf = (error) => error.message;
 
 // Do something, and say what went wrong.
 export async function attempt(action) {

@@ -1,14 +1,16 @@
 // Logging in and out with a token.
 import { html, useEffect, useState } from "./vendor/preact-htm.js";
-import { APIError, read, write } from "./api.js";
+import { write } from "./api.js";
 import { Modal, attempt } from "./dialog.js";
 import { forgetDrafts } from "./draft.js";
-import { clearCache } from "./live.js";
+import { clearCache, readEvenIfStale, useLive } from "./live.js";
 import { options } from "./options.js";
 import { TOKEN, forgetToken, storeToken, storedToken } from "./token.js";
 
 const SELF = "/v1/acl/token/self";
 const ANONYMOUS = "00000000-0000-0000-0000-000000000002";
+const NO_SUCH_TOKEN = "There is no token with this secret.";
+const SELF_SECONDS = 60; // between two checks that the token still exists
 const listeners = new Set();
 let showLogin = () => {};
 
@@ -53,11 +55,10 @@ async function logOut(token) {
 }
 
 export function Account() {
-  const [token, setToken] = useState(null);
   const known = options.accessControl && storedToken();
-  useEffect(() => {
-    if (known) read(SELF).then(setToken, (error) => setToken(error.status === 403 ? {} : known));
-  }, []);
+  const { data, error } = useLive(known && SELF, { polls: true, every: SELF_SECONDS, inSidebar: true });
+  // Only a refusal says that the token is gone. In an outage, the user stays logged in.
+  const token = error?.status === 403 ? {} : data || (error && known);
   if (!options.accessControl) return html`<div class="me">Access control is off</div>`;
   if (!known) return html`<div class="me"><button class="main" onClick=${openLogin}>Log in</button></div>`;
   if (!token) return html`<div class="me"></div>`;
@@ -70,10 +71,18 @@ export function Account() {
     <button onClick=${() => logOut(token)}>Log out</button></div>`;
 }
 
+function whyNoLogin(error, method) {
+  if (!error.isOutage) return error.status === 403 && !method ? NO_SUCH_TOKEN : error.message;
+  return method
+    ? `No token can be created now. A login with a secret ID needs no leader. ${error.message}`
+    : `The token cannot be checked now. ${error.message}`;
+}
+
 export function Login() {
   const [open, setOpen] = useState(false);
   const [error, setError] = useState("");
   const [byMethod, setByMethod] = useState(false);
+  const [waiting, setWaiting] = useState(false);
   showLogin = (next) => {
     setError("");
     setOpen(next);
@@ -83,16 +92,20 @@ export function Login() {
     event.preventDefault();
     const secret = event.target.elements.secret.value.trim();
     const method = event.target.elements.method?.value.trim();
+    if (waiting) return;
+    if (!method && /[^ -~]/.test(secret)) return setError(NO_SUCH_TOKEN); // it does not fit into a header
+    setError("");
+    setWaiting(true);
     try {
       const token = method
-        ? await write("POST", "/v1/acl/login", { AuthMethod: method, BearerToken: secret })
-        : { ...(await read(SELF, { secret })), SecretID: secret };
+        ? await write("POST", "/v1/acl/login", { AuthMethod: method, BearerToken: secret }, { changes: false })
+        : { ...(await readEvenIfStale(SELF, { secret })), SecretID: secret };
       setOpen(false);
       logInWith(token);
     } catch (problem) {
-      if (!(problem instanceof APIError)) setError("The agent cannot be reached.");
-      else setError(problem.status === 403 && !method ? "There is no token with this secret." : problem.message);
+      setError(whyNoLogin(problem, method));
     }
+    setWaiting(false);
   };
   return html`<${Modal} label="Log in" onClose=${() => setOpen(false)}><form method="post" onSubmit=${logIn}>
     <h2>Log in</h2><p class="soft">${
@@ -109,5 +122,5 @@ export function Login() {
       byMethod ? "Use a secret ID" : "Use an auth method"
     }</button>
     <div class="actions"><button type="button" onClick=${() => setOpen(false)}>Cancel</button>
-      <button class="main">Log in</button></div></form><//>`;
+      <button class="main" aria-disabled=${waiting}>Log in</button></div></form><//>`;
 }

@@ -1,6 +1,7 @@
 // What the user's token may do.
 import { html, useEffect, useState } from "./vendor/preact-htm.js";
 import { url, write } from "./api.js";
+import { OUT_OF_REACH, useOutage } from "./connection.js";
 import { options } from "./options.js";
 
 const WAIT_MS = 150; // while a name is typed
@@ -17,7 +18,7 @@ function startBatch(dc) {
   const questions = [];
   const decisions = new Promise((done) => setTimeout(done)).then(() => {
     if (batches.get(dc)?.questions === questions) batches.delete(dc);
-    return write("POST", url`/v1/internal/acl/authorize?dc=${dc}`, questions);
+    return write("POST", url`/v1/internal/acl/authorize?dc=${dc}`, questions, { changes: false });
   });
   batches.set(dc, { questions, decisions });
 }
@@ -37,8 +38,10 @@ const describe = ({ Resource, Access, Segment }) =>
 export function usePermissions(dc, permissions) {
   const requestKey = JSON.stringify(permissions);
   const [result, setResult] = useState(ALL);
+  const outage = useOutage();
+  const outOfReach = OUT_OF_REACH.includes(outage?.cause);
   useEffect(() => {
-    if (!options.accessControl) return undefined;
+    if (!options.accessControl || outOfReach) return undefined;
     let current = true;
     const timer = setTimeout(async () => {
       try {
@@ -46,13 +49,13 @@ export function usePermissions(dc, permissions) {
         const denial = decisions.find((decision) => !decision.Allow);
         if (current) setResult(denial ? { all: false, missing: describe(denial) } : ALL);
       } catch {
-        if (current) setResult(ALL); // a write that is not allowed will say so
+        if (current) setResult(ALL); // a write that is not allowed, or not possible, will say so
       }
     }, WAIT_MS);
     return () => {
       current = false;
       clearTimeout(timer);
     };
-  }, [dc, requestKey]);
+  }, [dc, requestKey, outOfReach]);
   return result;
 }

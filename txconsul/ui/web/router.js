@@ -1,10 +1,10 @@
 // Addresses within the UI. They are those of Consul's UI, so that bookmarks work with both.
 import { useEffect, useState } from "./vendor/preact-htm.js";
 import { keyPath } from "./api.js";
+import { homeDatacenter as home } from "./options.js";
 
 const SAVE_MS = 100;
 const base = document.querySelector("base").getAttribute("href");
-const home = document.querySelector("meta[name=datacenter]").content;
 const listeners = new Set();
 
 function decoded(part) {

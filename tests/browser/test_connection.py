@@ -1,0 +1,109 @@
+"""The web UI while its agent or the server does not respond, and with several windows."""
+
+from __future__ import annotations
+
+import signal
+
+from tests.browser.browser import MANAGER, BrowserTestCase, task
+from tests.real.process import Process
+
+CAUSE = "return document.querySelector('.banner')?.dataset.cause ?? ''"
+#: Calls a function of a module of the UI, and returns its result or the message of its error.
+CALL = """
+const [module, name, values, done] = arguments;
+import(new URL(module, document.baseURI)).then((loaded) => loaded[name](...values))
+  .then(done, (error) => done(error.message));
+"""
+#: Keeps the addresses of the requests that are under way in window.waiting.
+WATCH_REQUESTS = """
+window.waiting = [];
+const original = fetch;
+window.fetch = (address, options) => {
+  waiting.push(String(address));
+  return original(address, options).finally(() => waiting.splice(waiting.indexOf(String(address)), 1));
+};
+"""
+BLOCKING = "return waiting.filter((address) => address.includes('index=')).length"
+
+
+class ConnectionTests(BrowserTestCase):
+    """With access control, at a client agent."""
+
+    more = {"acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}}
+
+    def setUp(self) -> None:
+        """A user who is logged in and sees a service."""
+        super().setUp()
+        self.register("billing")
+        self.run_first(WATCH_REQUESTS)
+        self.open("dc1/services")
+        self.log_in()
+        self.sees("billing")
+
+    def pause(self, process: Process) -> None:
+        """Stop a process until it gets SIGCONT, at the latest after the test."""
+        self.addCleanup(process.signal, signal.SIGCONT)
+        process.signal(signal.SIGSTOP)
+
+    def banner(self, cause: str) -> None:
+        """Wait for the banner with a cause; for none, if it is empty."""
+        self.until(lambda page: page.execute_script(CAUSE) == cause, f"the banner {cause!r}")
+
+    def test_pausedAgent(self) -> None:
+        """
+        The banner names the agent, and the data stay. A write that times out is uncertain. A page that was not loaded
+        before appears when the agent is back.
+        """
+        self.pause(self.process)
+        self.banner("agent")
+        self.sees("The agent does not respond", "since", "The data on this page are from", "billing", "Logged in as")
+        message = self.browser.execute_async_script(CALL, "api.js", "write", ["PUT", "/v1/kv/a", "1", {"seconds": 0.2}])
+        self.assertIn("No response within 0.2 s. The change may or may not have happened.", message)
+        self.click_at("aside a[href$='/acls/policies']")
+        self.sees("Waiting for the agent")
+        self.process.signal(signal.SIGCONT)
+        self.sees("global-management")
+        self.banner("")
+
+    def test_noServer(self) -> None:
+        """Another datacenter is named. Without servers, the user stays logged in, and a login says why it fails."""
+        self.open("dc9/services")
+        self.banner("datacenter")
+        self.sees("The datacenter dc9 cannot be reached", "No path to datacenter", "Logged in as")
+        self.assertNotIn("rpc error making call", self.text())
+        self.choose("Datacenter", "dc1")
+        self.sees("billing")
+        self.banner("")
+        self.server.kill()
+        self.banner("servers")
+        self.sees("The agent reaches no server of dc1", "billing")
+        self.browser.refresh()
+        self.banner("servers")
+        self.sees("at least since", "cannot be shown", "Logged in as")
+        self.click("Log out")
+        self.click("Log in")
+        self.fill("Secret ID", MANAGER)
+        self.click_at("dialog button.main")
+        self.sees("The token cannot be checked now")
+
+    @task("follow changes without reloading")
+    def test_windows(self) -> None:
+        """Only the window that was used last makes blocking queries. Both follow changes."""
+        first = self.browser.current_window_handle
+        self.until(lambda page: page.execute_script(BLOCKING))
+        self.browser.switch_to.new_window("window")
+        second = self.browser.current_window_handle
+        try:
+            self.open("dc1/services")
+            self.sees("billing")
+            self.register("search")
+            self.sees("search")
+            self.browser.switch_to.window(first)
+            self.until(lambda page: not page.execute_script(BLOCKING))
+            self.register("shipping")
+            self.sees("shipping")
+        finally:
+            self.browser.switch_to.window(second)
+            self.browser.close()
+            self.browser.switch_to.window(first)
+        self.until(lambda page: page.execute_script(BLOCKING))

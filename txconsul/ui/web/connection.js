@@ -1,0 +1,124 @@
+// Whether the agent, the servers and their leader respond. A blocking query cannot tell: silence is its normal state.
+// So a small read that needs the leader is repeated while the page is visible. If it fails, others find the cause.
+import { send, url } from "./api.js";
+import { homeDatacenter } from "./options.js";
+import { Signal, useSignal } from "./signal.js";
+
+// An outage is noticed within one interval and two time limits.
+const INTERVAL_MS = 2000;
+const PROBE_SECONDS = 3;
+const CONFIRM_MS = 1000; // an outage ends after two good probes, this far apart
+const RECENT_MS = 15000; // a good probe that is older does not tell when an outage began
+
+// The causes with which not even a stale read is possible.
+export const OUT_OF_REACH = ["agent", "servers", "datacenter"];
+
+// null, or {cause, dc, title, detail, since, sinceIsKnown}. The causes are "agent", "servers" (those of the agent's
+// datacenter), "datacenter" (another one), and "leader". since: milliseconds; if not known, when it was noticed.
+export const outage = new Signal(null);
+export const useOutage = () => useSignal(outage);
+
+let datacenter = homeDatacenter;
+let lastGood = 0;
+let goodInARow = 0;
+let wake = () => {};
+
+// When everything last responded, in milliseconds; 0 for never.
+export const lastGoodProbe = () => lastGood;
+
+export const probeNow = () => wake();
+
+// The time up to which a stale response has all changes; null if its server has not had a leader since its start.
+export function timeOfData(headers) {
+  const age = Number(headers.get("X-Consul-LastContact"));
+  return age || headers.get("X-Consul-KnownLeader") === "true" ? Date.now() - age : null;
+}
+
+// {response}, or {error}. A refusal is neither: somebody has responded.
+async function probe(path) {
+  try {
+    return { response: await send(path, { secret: "", seconds: PROBE_SECONDS, isProbe: true }) };
+  } catch (error) {
+    return error.isOutage ? { error } : {};
+  }
+}
+
+// The sessions of a node that does not exist: it needs no permission, and no work.
+const smallRead = (dc) => url`/v1/session/node/txconsul-ui-probe?dc=${dc}`;
+const leaderResponds = async (dc) => !(await probe(smallRead(dc))).error;
+
+async function withoutLeader(dc, detail) {
+  const { response } = await probe(`${smallRead(dc)}&stale`);
+  const began = response && timeOfData(response.headers);
+  return { cause: "leader", title: `${dc} has no leader`, detail, began };
+}
+
+// What is wrong, from the nearest part to the farthest; null if nothing is.
+async function findCause(dc) {
+  let { error, response } = await probe(new URL("robots.txt", document.baseURI).pathname);
+  if (error) return { cause: "agent", title: "The agent does not respond", detail: error.message };
+  ({ error, response } = await probe("/v1/status/leader"));
+  if (error) {
+    return { cause: "servers", title: `The agent reaches no server of ${homeDatacenter}`, detail: error.message };
+  }
+  if (dc !== homeDatacenter) {
+    ({ error, response } = await probe(url`/v1/status/leader?dc=${dc}`));
+    if (error) return { cause: "datacenter", title: `The datacenter ${dc} cannot be reached`, detail: error.message };
+  }
+  const leader = (await response?.text())?.replaceAll('"', "").trim();
+  if (leader === "") return withoutLeader(dc, "Most of its servers must be running and reach each other to elect one.");
+  if (await leaderResponds(dc)) return null;
+  return { cause: "leader", title: `The leader of ${dc} does not respond`, detail: "" };
+}
+
+// The beginning stays the same while the cause changes.
+function beginningOf(found, started) {
+  if (outage.value?.sinceIsKnown) return outage.value;
+  if (!outage.value && started - lastGood < RECENT_MS) return { since: lastGood, sinceIsKnown: true };
+  const noticed = outage.value?.since ?? started;
+  return found.began ? { since: Math.min(found.began, noticed), sinceIsKnown: true } : { since: noticed };
+}
+
+function report(found, dc, started) {
+  if (!found) {
+    if (++goodInARow < 2 && outage.value) return;
+    lastGood = Date.now();
+    outage.set(null);
+    return;
+  }
+  goodInARow = 0;
+  const { since, sinceIsKnown = false } = beginningOf(found, started);
+  const next = { cause: found.cause, dc, title: found.title, detail: found.detail, since, sinceIsKnown };
+  if (JSON.stringify(next) !== JSON.stringify(outage.value)) outage.set(next);
+}
+
+async function probeOnce() {
+  const [dc, started] = [datacenter, Date.now()];
+  const wasWell = !outage.value && started - lastGood < RECENT_MS;
+  const found = wasWell && (await leaderResponds(dc)) ? null : await findCause(dc);
+  if (dc === datacenter) report(found, dc, started);
+  return dc === datacenter;
+}
+
+// The datacenter that the page shows.
+export function watchDatacenter(dc) {
+  if (dc === datacenter) return;
+  datacenter = dc;
+  lastGood = 0;
+  if (!["agent", "servers"].includes(outage.value?.cause)) outage.set(null);
+  probeNow();
+}
+
+export async function startProbes() {
+  document.addEventListener("visibilitychange", probeNow);
+  for (;;) {
+    if (!document.hidden && !(await probeOnce())) continue;
+    await new Promise((done) => {
+      const timer = setTimeout(done, outage.value && goodInARow ? CONFIRM_MS : INTERVAL_MS);
+      wake = () => {
+        clearTimeout(timer);
+        done();
+      };
+    });
+  }
+}

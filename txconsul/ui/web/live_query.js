@@ -1,0 +1,191 @@
+// One path of the API that is followed: by blocking queries, by polling, or in an outage by stale reads.
+import { APIError, LIMIT_SECONDS, parseBody, send, withQuery } from "./api.js";
+import { OUT_OF_REACH, lastGoodProbe, outage, probeNow, timeOfData } from "./connection.js";
+import { homeDatacenter } from "./options.js";
+import { countAsBlocking, mayBlock } from "./request_slots.js";
+import { followsChanges } from "./settings.js";
+import { Signal } from "./signal.js";
+import { storedToken } from "./token.js";
+
+const WAIT_SECONDS = 45; // of a blocking query; many proxies end a request after 60
+const POLL_SECONDS = 10;
+const INSTEAD_OF_BLOCKING_SECONDS = 3; // where there is no connection for a blocking query
+const THROTTLE_SECONDS = 0.25; // between two changes, so that quick ones do not keep the page busy
+const RETRY_SECONDS = 2; // after an error; it doubles with each
+const RETRY_SECONDS_MAX = 30;
+const TOO_MANY_REQUESTS = 429;
+// The agent may be able to respond to these without servers.
+const OF_THE_AGENT = /^\/v1\/(agent|txconsul)\//;
+
+const queryOf = (path) => new URLSearchParams(path.split("?")[1]);
+
+// The outage, if it concerns a path.
+export function outageFor(path) {
+  const { cause, dc } = outage.value || {};
+  const concerns = cause === "agent" || cause === "servers" || dc === (queryOf(path).get("dc") || homeDatacenter);
+  return concerns ? outage.value : null;
+}
+
+export function allowingStale(path) {
+  const query = queryOf(path);
+  return query.has("stale") || query.has("consistent") ? path : withQuery(path, "stale");
+}
+
+function isFiltered(headers) {
+  // Consul does not tell anonymous requests that something was left out.
+  const anonymous = !storedToken() && headers.get("X-Consul-Default-Acl-Policy") === "deny";
+  return anonymous || headers.get("X-Consul-Results-Filtered-By-ACLs") === "true";
+}
+
+export class LiveQuery {
+  users = new Set(); // the options of each component that shows it
+  #index = 0;
+  #errors = 0;
+  #stopped = false;
+  #blocks = false;
+  #request = null; // the AbortController of the request that is under way
+  #endPause = () => {};
+  #refreshes = false;
+
+  // earlier: {result, time}, from when the path was last shown.
+  constructor(path, earlier) {
+    this.path = path;
+    this.result = new Signal(earlier?.result || {});
+    this.time = earlier?.time ?? null; // up to when the result is known to have all changes
+  }
+
+  async run() {
+    this.markIfOld();
+    while (!this.#stopped) {
+      this.#refreshes = false;
+      const seconds = document.hidden ? Infinity : await this.#readOnce();
+      if (seconds && !this.#refreshes && !this.#stopped) await this.#pause(seconds);
+    }
+  }
+
+  stop() {
+    this.#stopped = true;
+    this.restart();
+  }
+
+  // Give up the request that is under way, and read again.
+  restart() {
+    if (this.#blocks) this.time = Math.max(this.time, lastGoodProbe());
+    this.#request?.abort();
+    this.refresh();
+  }
+
+  // Read again without a pause. A blocking query goes on: it returns by itself if something has changed.
+  refresh() {
+    this.#refreshes = true;
+    this.#endPause();
+  }
+
+  frontWindowChanged() {
+    if (this.#blocks) this.restart();
+    else if (this.#index) this.refresh();
+  }
+
+  // A request that the agent can finish by itself is not given up.
+  outageChanged() {
+    this.#index = 0;
+    if (OF_THE_AGENT.test(this.path) && !this.#blocks && outage.value?.cause !== "agent") this.refresh();
+    else this.restart();
+    this.markIfOld();
+  }
+
+  get #seconds() {
+    return Math.max(...[...this.users].map((options) => options.seconds ?? LIMIT_SECONDS));
+  }
+
+  get #every() {
+    const chosen = Math.min(...[...this.users].map((options) => options.every ?? POLL_SECONDS));
+    return Math.max(chosen, THROTTLE_SECONDS);
+  }
+
+  #pause(seconds) {
+    return new Promise((done) => {
+      const timer = seconds < Infinity ? setTimeout(done, seconds * 1000) : 0;
+      this.#endPause = () => {
+        clearTimeout(timer);
+        done();
+      };
+    });
+  }
+
+  // Returns the seconds until the next read.
+  async #readOnce() {
+    const during = outageFor(this.path);
+    if (during?.cause === "agent" || (OUT_OF_REACH.includes(during?.cause) && !OF_THE_AGENT.test(this.path))) {
+      this.#showFailure(new APIError(0, `${during.title}.`), during);
+      return Infinity;
+    }
+    this.#request = new AbortController();
+    const { signal } = this.#request;
+    this.#blocks = Boolean(this.#index) && !during && mayBlock();
+    try {
+      const response = await this.#send(signal, during);
+      const text = await response.text();
+      return signal.aborted ? 0 : this.#onResponse(response.headers, () => parseBody(text), during);
+    } catch (error) {
+      return signal.aborted ? 0 : this.#onError(error, during);
+    } finally {
+      this.#blocks = false;
+    }
+  }
+
+  #send(signal, during) {
+    if (!this.#blocks) return send(during ? allowingStale(this.path) : this.path, { signal, seconds: this.#seconds });
+    const path = withQuery(this.path, `index=${this.#index}&wait=${WAIT_SECONDS}s`);
+    return countAsBlocking(() => send(path, { signal, seconds: WAIT_SECONDS + this.#seconds }));
+  }
+
+  #onResponse(headers, decode, during) {
+    const isStale = Boolean(during) && headers.has("X-Consul-KnownLeader");
+    const polls = during || [...this.users].some((options) => options.polls);
+    const index = polls ? 0 : Number(headers.get("X-Consul-Index")) || 0;
+    this.time = isStale ? timeOfData(headers) : Date.now();
+    if (!index || index !== this.#index) {
+      this.result.set({ data: decode(), filtered: isFiltered(headers), stale: isStale ? { time: this.time } : null });
+    }
+    this.#index = index;
+    this.#errors = 0;
+    if (!followsChanges()) return Infinity;
+    if (!index) return this.#every;
+    return this.#blocks || mayBlock() ? THROTTLE_SECONDS : INSTEAD_OF_BLOCKING_SECONDS;
+  }
+
+  #onError(error, during) {
+    this.#index = 0;
+    if (error.status === 404) {
+      const seconds = this.#onResponse(error.headers, () => null, during);
+      this.#index = 0;
+      return Math.max(seconds, this.#every);
+    }
+    const isRefusal = error.status >= 400 && error.status < 500 && error.status !== TOO_MANY_REQUESTS;
+    if (isRefusal) this.result.set({ error });
+    else if (this.#blocks) {
+      // A proxy may have ended it. The next read tells.
+      this.time = Math.max(this.time, lastGoodProbe());
+      return THROTTLE_SECONDS;
+    } else {
+      this.#showFailure(during && !error.status ? new APIError(0, `${during.title}.`) : error, during);
+      if (!during) probeNow();
+    }
+    return Math.min((isRefusal ? POLL_SECONDS : RETRY_SECONDS) * 2 ** this.#errors++, RETRY_SECONDS_MAX);
+  }
+
+  // Data that have been read stay on the page, and are marked as old. An error is shown with them if it is repeated.
+  #showFailure(error, during) {
+    const { data, filtered } = this.result.value;
+    const stale = { time: this.time, error: during || !this.#errors ? null : error };
+    this.result.set(data === undefined ? { error } : { data, filtered, stale });
+  }
+
+  // In an outage, until the next read has told more.
+  markIfOld() {
+    const result = this.result.value;
+    if (!outageFor(this.path) || result.data === undefined || result.stale) return;
+    this.result.set({ ...result, stale: { time: this.time } });
+  }
+}
