@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import time
 from collections.abc import Callable
@@ -41,6 +42,13 @@ def eventually(
         if time.monotonic() > end:
             raise AssertionError(f"after {DEADLINE_SECONDS:g} s: {complaint()}")
         yield deferLater(reactor, pause)
+
+
+async def eventually_in_asyncio(condition: Callable[[], object]) -> None:
+    """Wait until a condition is true, while the event loop of asyncio runs."""
+    async with asyncio.timeout(DEADLINE_SECONDS):
+        while not condition():
+            await asyncio.sleep(0.01)
 
 
 def working_seconds() -> float:

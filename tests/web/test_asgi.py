@@ -13,7 +13,7 @@ from functools import wraps
 from typing import Any
 
 from tests.real.process import ProcessTestCase
-from tests.waiting import DEADLINE_SECONDS
+from tests.waiting import DEADLINE_SECONDS, eventually_in_asyncio
 from txconsul.client import Client
 from txconsul.client.web import asgi
 from txconsul.client.web.asgi import Message, Receive, RegisteredApp, Send
@@ -35,13 +35,6 @@ async def without_lifespan(scope: Message, receive: Receive, send: Send) -> None
     if scope["type"] != "http":
         raise ValueError("only HTTP")
     await send({"type": "http.response.start", "status": 200, "headers": [(b"Connection", b"keep-alive")]})
-
-
-async def eventually(condition: Callable[[], object]) -> None:
-    """Wait until a condition is true."""
-    async with asyncio.timeout(DEADLINE_SECONDS):
-        while not condition():
-            await asyncio.sleep(0.01)
 
 
 def in_asyncio(test: Callable[[Any], Awaitable[None]]) -> Callable[[Any], None]:
@@ -111,11 +104,11 @@ class WrapperTests(ProcessTestCase):
         """After a signal, the instance is gone, and requests are served. Only a second interrupt ends the wait."""
         self.started()
         server = self.serve(drain=3600)
-        await eventually(lambda: self.healthy() == ["web-8000"])
+        await eventually_in_asyncio(lambda: self.healthy() == ["web-8000"])
         self.assertEqual(await server.get(), [(b"Connection", b"keep-alive")])
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGTERM):
             signal.raise_signal(number)
-        await eventually(lambda: not self.healthy())
+        await eventually_in_asyncio(lambda: not self.healthy())
         self.assertEqual(await server.get(), [(b"connection", b"close")])
         self.assertEqual(server.signals, [])
         signal.raise_signal(signal.SIGINT)
@@ -140,7 +133,7 @@ class WrapperTests(ProcessTestCase):
         for _ in range(3):
             self.assertEqual(await self.client().services.healthy("web"), [])
         server.started = True
-        await eventually(self.healthy)
+        await eventually_in_asyncio(self.healthy)
         self.assertEqual(await server.shut_down(), ["lifespan.shutdown.complete"])
         self.assertEqual(seen, [[], []])
         self.assertEqual(signal.getsignal(signal.SIGTERM), server.handle_exit)
@@ -168,10 +161,10 @@ class WrapperTests(ProcessTestCase):
         """The application starts without an agent. It is registered when one starts, and when one has lost it."""
         with self.assertLogs(LOG, "WARNING") as logs:
             server = self.serve(ttl=1)
-            await eventually(lambda: logs.output)
+            await eventually_in_asyncio(lambda: logs.output)
             for data in ("first", "second"):
                 agent = self.started(data_dir=str(self.directory / data))
-                await eventually(self.healthy)
+                await eventually_in_asyncio(self.healthy)
                 agent.kill()
             await server.shut_down()
         self.assertIn("service web-8000 is not registered yet", logs.output[0])
@@ -195,7 +188,7 @@ class WrapperTests(ProcessTestCase):
         self.patch(tempfile, "tempdir", str(self.directory / "missing"))
         with self.assertLogs(LOG, "WARNING") as logs:
             async with self.client().services.registered("web", 8000, drain=0):
-                await eventually(self.healthy)
+                await eventually_in_asyncio(self.healthy)
         self.assertIn("is deregistered when any of its workers ends", logs.output[0])
         self.assertEqual(self.ask("GET", "/v1/agent/services").json(), {})
 
@@ -204,9 +197,9 @@ class WrapperTests(ProcessTestCase):
         """The client's thread does not report an application as healthy while it cannot serve."""
         self.started()
         server = self.serve(ttl=1)
-        await eventually(self.healthy)
+        await eventually_in_asyncio(self.healthy)
         self.comes(self.healthy, [])  # this blocks the loop
-        await eventually(self.healthy)
+        await eventually_in_asyncio(self.healthy)
         await server.shut_down()
 
     @in_asyncio
@@ -226,9 +219,9 @@ class WrapperTests(ProcessTestCase):
         """Applications with one agent and one port, but addresses of their own, do not replace each other."""
         self.started()
         servers = [self.serve(address=address) for address in ("10.0.0.1", "10.0.0.2")]
-        await eventually(lambda: self.healthy() == ["web-10.0.0.1-8000", "web-10.0.0.2-8000"])
+        await eventually_in_asyncio(lambda: self.healthy() == ["web-10.0.0.1-8000", "web-10.0.0.2-8000"])
         await servers[0].shut_down()
-        await eventually(lambda: self.healthy() == ["web-10.0.0.2-8000"])
+        await eventually_in_asyncio(lambda: self.healthy() == ["web-10.0.0.2-8000"])
         await servers[1].shut_down()
 
     def test_killed(self) -> None:
@@ -254,10 +247,10 @@ class WrapperTests(ProcessTestCase):
             server = self.serve(drain=0)
             with (await asyncio.get_running_loop().sock_accept(agent))[0]:
                 signal.raise_signal(signal.SIGTERM)
-                await eventually(lambda: server.signals == [signal.SIGTERM])
+                await eventually_in_asyncio(lambda: server.signals == [signal.SIGTERM])
                 await server.shut_down()
                 agent.close()
-            await eventually(lambda: any("is not deregistered: PUT" in line for line in logs.output))
+            await eventually_in_asyncio(lambda: any("is not deregistered: PUT" in line for line in logs.output))
         self.assertIn("is not deregistered: the agent does not respond", "".join(logs.output))
 
     @in_asyncio
@@ -267,10 +260,10 @@ class WrapperTests(ProcessTestCase):
         self.started(acl={"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "root"}})
         with self.assertLogs(LOG, "ERROR") as logs:
             server = self.serve()
-            await eventually(lambda: any("Permission denied" in line for line in logs.output))
+            await eventually_in_asyncio(lambda: any("Permission denied" in line for line in logs.output))
         token = json.dumps({"Token": "root"})
         self.comes(lambda: self.ask("PUT", "/v1/agent/token/default?token=root", token).status, 200)
-        await eventually(self.healthy)
+        await eventually_in_asyncio(self.healthy)
         await server.shut_down()
 
     @in_asyncio
