@@ -10,13 +10,12 @@ _KV_EXTENSIONS = b"/v1/txconsul/kv"
 
 def is_blocked(prefixes: tuple[bytes, ...], method: str, target: Target) -> bool:
     """Whether the path of a request, or the path of the same keys below C{/v1/kv/}, starts with a blocked prefix."""
-    return target.path.startswith(prefixes) or _standard_path(method, target).startswith(prefixes)
+    return any(path.startswith(prefixes) for path in (target.path, *_standard_paths(method, target)))
 
 
-def _standard_path(method: str, target: Target) -> bytes:
-    """The path in Consul's API with the same data. Writes of the extensions name a key, and reads name a prefix."""
+def _standard_paths(method: str, target: Target) -> list[bytes]:
+    """The paths in Consul's API with the same data. The extensions name keys in their path or in a parameter."""
     if not target.path.startswith(_KV_EXTENSIONS):
-        return target.path
-    if method == "GET":
-        return _KV + target.get("prefix").encode("utf-8", "surrogateescape")
-    return _KV + target.path[len(_KV_EXTENSIONS) + 1 :]
+        return []
+    named = [_KV + target.get(name).encode("utf-8", "surrogateescape") for name in ("prefix", "key", "ttl_of")]
+    return named if method == "GET" else [*named, _KV + target.path[len(_KV_EXTENSIONS) + 1 :]]

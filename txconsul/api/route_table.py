@@ -6,14 +6,15 @@ from txconsul.api import peering, txn, ui_data
 from txconsul.api.acl import disabled, login, objects, queries, tokens
 from txconsul.api.agent import control, events, pools, services
 from txconsul.api.catalog import coordinates, failing, nodes_and_services, prepared_queries
+from txconsul.api.kv import browsing, extensions, keys, sessions
 from txconsul.api.kv import events as kv_events
-from txconsul.api.kv import extensions, keys, sessions
 from txconsul.api.mesh import ca, config_entries, discovery_chain, federation, intentions
 from txconsul.api.operator import cluster, diagnosis, keyring, snapshot
 
 _ALWAYS = [
     *keys.ROUTES,
     *kv_events.ROUTES,
+    *browsing.ROUTES,
     *sessions.ROUTES,
     *txn.ROUTES,
     *nodes_and_services.ROUTES,

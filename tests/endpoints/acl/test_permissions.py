@@ -64,9 +64,11 @@ from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, Co
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.event import EventFireRequest, UserEvent
 from txconsul.records.health import HealthCheck
+from txconsul.records.kv.browsing import KeyFolderRequest, KeyHistoryRequest, KeySearchRequest
 from txconsul.records.kv.keys import (
     DirEntry,
     ExpiringWriteRequest,
+    KeepExpiryRequest,
     KeyListRequest,
     KeyPageRequest,
     KeyRequest,
@@ -195,11 +197,17 @@ REQUESTS: dict[str, Any] = {
     "KVS.ApplyExpiring": ExpiringWriteRequest(
         datacenter="dc1", ttl=1, write=KVSRequest(op="set", dir_ent=DirEntry(key=b"other"))
     ),
+    "KVS.ApplyKeepingExpiry": KeepExpiryRequest(
+        datacenter="dc1", source=b"other", write=KVSRequest(op="cas", dir_ent=DirEntry(key=b"other"))
+    ),
     "KVS.Events": KeyRequest(datacenter="dc1", options=QueryOptions(min_query_index=5)),
+    "KVS.Folder": KeyFolderRequest(datacenter="dc1", limit=100),
     "KVS.Get": KeyRequest(datacenter="dc1", key=b"hush/key"),
+    "KVS.History": KeyHistoryRequest(datacenter="dc1", key=b"hush/key"),
     "KVS.List": KeyRequest(datacenter="dc1", key=b"hush/"),
     "KVS.ListKeys": KeyListRequest(datacenter="dc1", prefix=b""),
     "KVS.Page": KeyPageRequest(datacenter="dc1", limit=100),
+    "KVS.Search": KeySearchRequest(datacenter="dc1"),
     "Peering.Delete": PeeringQuery(name="hush-peer"),
     "Peering.Establish": PeeringEstablishRequest(peer_name="other", peering_token=_TOKEN),
     "Peering.GenerateToken": PeeringGenerateTokenRequest(peer_name="other"),

@@ -39,7 +39,8 @@ _LINE = re.compile(rb'^(\{"Index":([0-9]+).*)$', re.MULTILINE)
 _CACHED_RESPONSES = 8
 
 
-def _parse_index(string: str, name: str) -> int:
+def parse_index(string: str, name: str) -> int:
+    """An index in a parameter or header of this name; 0 if it is empty."""
     try:
         return parse_decimal_uint(string) if string else 0
     except ValueError:
@@ -49,7 +50,7 @@ def _parse_index(string: str, name: str) -> int:
 def _events_request(api: API, target: Target, rest: bytes) -> KeyRequest:
     wait, _ = read_wait(target)
     options = QueryOptions(
-        allow_stale=True, min_query_index=_parse_index(target.get("from"), "from"), max_query_time=max(wait, 0)
+        allow_stale=True, min_query_index=parse_index(target.get("from"), "from"), max_query_time=max(wait, 0)
     )
     prefix = target.get("prefix").encode("utf-8", "surrogateescape")
     return KeyRequest(datacenter=datacenter(api, target), key=prefix, options=options)
@@ -61,7 +62,7 @@ def _serve_events(api: API, call: Call, request: Request) -> Response | Deferred
     key_request: KeyRequest = call.prepared
     last_id = request.header(b"last-event-id")
     if last_id:  # a browser that connects again
-        key_request = _with_index(key_request, _parse_index(last_id.decode("latin-1"), "Last-Event-ID"))
+        key_request = _with_index(key_request, parse_index(last_id.decode("latin-1"), "Last-Event-ID"))
     key_request = replace(
         key_request,
         options=replace(key_request.options, max_query_time=min(key_request.options.max_query_time, SILENCE_MAX)),

@@ -30,11 +30,19 @@ from txconsul.endpoints.kv import keys as kv
 from txconsul.endpoints.kv import pages, replication_status
 from txconsul.endpoints.kv.keys import EXPIRY_CONDITION
 from txconsul.endpoints.kv.pages import PAGE_KEYS_MAX
-from txconsul.errors import BadRequest, NotYetUpgraded, TxconsulError
+from txconsul.errors import BadRequest, NotFound, NotYetUpgraded, TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.language.duration import BadDuration, parse_duration
-from txconsul.records.kv.keys import DirEntry, ExpiringWriteRequest, KeyPage, KeyPageRequest, ShownEntry, ShownKey
+from txconsul.records.kv.keys import (
+    DirEntry,
+    ExpiringWriteRequest,
+    KeepExpiryRequest,
+    KeyPage,
+    KeyPageRequest,
+    ShownEntry,
+    ShownKey,
+)
 from txconsul.records.query import Context
 
 _PATH = b"/v1/txconsul/kv/"
@@ -66,31 +74,60 @@ def _serve_expiring_put(api: API, call: Call, request: Request) -> Response | De
     )
 
 
-def call_extension(api: API, method: Method[R, V], record: R, context: Context, unsupported: str) -> V | Deferred[V]:
+def _prepare_put_keeping_expiry(api: API, target: Target, rest: bytes) -> tuple[KeyWrite, bytes]:
+    """The write of a key, and the key whose time of expiry it gets."""
+    if target.has("ttl") or not target.has("cas"):
+        raise BadRequest("ttl_of needs cas, and no ttl")
+    write = prepare_put(api, target, target.path.removeprefix(_PATH))
+    return write, target.get("ttl_of").encode("utf-8", "surrogateescape")
+
+
+def _serve_put_keeping_expiry(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    check_cache_control(call)
+    write, source = call.prepared
+    record = KeepExpiryRequest(datacenter=write.datacenter, source=source, write=write.with_value(request.body))
+    unsupported = "The leader runs Consul or an earlier txconsul, which has no ttl_of"
+    result = call_extension(api, kv.apply_keeping_expiry, record, call.context, unsupported, NotFound)
+    return render_result(api, result, call, render_write_result)
+
+
+def call_extension(
+    api: API,
+    method: Method[R, V],
+    record: R,
+    context: Context,
+    unsupported: str,
+    error: type[TxconsulError] = NotYetUpgraded,
+) -> V | Deferred[V]:
     """
     Call a method that Consul's servers do not have.
 
-    @param unsupported: the error if it reaches such a server.
+    @param unsupported: the text of the C{error} if it reaches such a server.
     """
 
     def explain(failure: Failure) -> Failure:
         if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method.name}"):
-            raise NotYetUpgraded(unsupported)
+            raise error(unsupported)
         return failure
 
     result: V | Deferred[V] = api.door.call(method.name, record, context)
     return result.addErrback(explain) if type(result) is Deferred else result
 
 
-def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
+def page_limit(target: Target) -> int:
+    """How many keys a page shall have."""
     limit = target.get("limit") or str(_PAGE_KEYS)
     if not (limit.isascii() and limit.isdigit() and len(limit) < 5 and int(limit) <= PAGE_KEYS_MAX):
         raise BadRequest(f"limit: expected a whole number from 0 to {PAGE_KEYS_MAX}, got {limit[:20]!r}")
+    return int(limit)
+
+
+def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
     return KeyPageRequest(
         datacenter=datacenter(api, target),
         prefix=target.get("prefix").encode("utf-8", "surrogateescape"),
         after=target.get("after").encode("utf-8", "surrogateescape"),
-        limit=int(limit),
+        limit=page_limit(target),
         reverse=target.has("reverse"),
         values=target.has("values"),
         options=options_of(api, target),
@@ -144,7 +181,11 @@ def _serve_replication_status(api: API, call: Call, request: Request) -> Respons
 
 
 #: The PUT of an expiring key. Every route below this path needs it, since a key may have the route's name.
-WRITE = Action(_serve_expiring_put, _prepare_expiring_put)
+WRITE = Action(
+    _serve_expiring_put,
+    _prepare_expiring_put,
+    variants=(("ttl_of", Action(_serve_put_keeping_expiry, _prepare_put_keeping_expiry)),),
+)
 
 ROUTES = [
     Route(b"/v1/txconsul/kv", {"GET": Action(_serve_page, _prepare_page)}),

@@ -21,6 +21,7 @@ from txconsul.records.command import Command
 from txconsul.records.kv.keys import (
     DirEntry,
     ExpiringWriteRequest,
+    KeepExpiryRequest,
     KeyListRequest,
     KeyRequest,
     KVSRequest,
@@ -178,11 +179,44 @@ def apply_expiring(
     prepared = apply(store, request.write, authorizer, leader)
     if isinstance(prepared, NoCommit):
         return prepared
+    _require_expiry(leader)
+    expires_at = -(-(leader.wall() + request.ttl) // _MILLISECOND)  # rounded up: never early
+    return replace(prepared, dir_ent=replace(prepared.dir_ent, expires_at=expires_at))
+
+
+def _require_expiry(leader: LeaderContext) -> None:
     others = leader.expiry.other_servers()
     if others:
         raise NotYetUpgraded(f"{EXPIRY_CONDITION}. These run Consul, or an early release: {', '.join(others)}")
-    expires_at = -(-(leader.wall() + request.ttl) // _MILLISECOND)  # rounded up: never early
-    return replace(prepared, dir_ent=replace(prepared.dir_ent, expires_at=expires_at))
+
+
+@write(
+    "KVS.ApplyKeepingExpiry",
+    KeepExpiryRequest,
+    Command.KVS,
+    after=lambda request, result, leader: result is not False,
+    refusal="raft apply failed",
+    timer="kvs.apply",
+    reply=bool,
+)
+def apply_keeping_expiry(
+    store: Store, request: KeepExpiryRequest, authorizer: Authorizer, leader: LeaderContext
+) -> KVSRequest | NoCommit:
+    """
+    Check and set a key, with the time of expiry that a source has now: a renewal does not change the index, so a client
+    cannot know that time. The key keeps its lock index. Returns false also if the source does not exist.
+    """
+    if request.write.op != "cas":
+        raise BadRequest("ttl_of needs cas")
+    prepared = apply(store, request.write, authorizer, leader)
+    authorizer.require("read", "key", request.source)
+    source, existing = store.kv.get(request.source)[1], store.kv.get(request.write.dir_ent.key)[1]
+    if source is None or isinstance(prepared, NoCommit):
+        return NoCommit(False)
+    if source.expires_at:
+        _require_expiry(leader)
+    entry = replace(prepared.dir_ent, expires_at=source.expires_at, lock_index=existing.lock_index if existing else 0)
+    return replace(prepared, dir_ent=entry)
 
 
 @write("Tombstone.Reap", TombstoneRequest, Command.TOMBSTONE, timer="leader.reapTombstones")

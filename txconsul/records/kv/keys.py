@@ -61,6 +61,18 @@ class ExpiringWriteRequest(WriteRequest, frozen=True):
     write: KVSRequest = KVSRequest()
 
 
+class KeepExpiryRequest(WriteRequest, frozen=True):
+    """
+    Write a key that expires when another one does, or when it did before. Only txconsul has this request.
+
+    @ivar source: the key whose time counts.
+    @ivar write: with the operation C{cas}.
+    """
+
+    source: Text = b""
+    write: KVSRequest = KVSRequest()
+
+
 class TombstoneRequest(WriteRequest, frozen=True):
     """
     Reap the tombstones of deleted keys up to and including C{reap_index}.

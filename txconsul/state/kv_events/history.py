@@ -10,6 +10,7 @@ are unknown, and a new history starts.
 
 from __future__ import annotations
 
+import sys
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 
@@ -31,7 +32,8 @@ READ_BYTES_MAX = 1 << 17
 _ENTRY_BYTES = 32
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
+#: The events in the data of an entry: keys and JSON.
+decode_events = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
 
 
 class HistoryLimits(msgspec.Struct, frozen=True):
@@ -145,16 +147,37 @@ class History:
                         if line := _line(entry, prefix, may_read):
                             lines.append(line)
         except Corrupt as error:
-            self.start_after(self.last)
-            raise EventsGone(f"{error}: {EventsGone.text}") from None
+            raise self._damaged(error) from None
         return after, b"".join(lines)
+
+    def entries_before(self, index: int) -> list[Entry]:
+        """
+        The last few entries before an index, in order; none if nothing older is kept.
+
+        @raise EventsGone: as L{read}.
+        """
+        log, end = self._log, min(index, self.last + 1)
+        indexes = range(max(self.start + 1, end - READ_ENTRIES_MAX // 8), end)
+        if not indexes:
+            return []
+        first = indexes[bisect_left(indexes, log.term(end - 1) - READ_BYTES_MAX // SIZE_UNIT, key=log.term)]
+        try:
+            entries: list[Entry] = log.entries(first, end, sys.maxsize)
+        except Corrupt as error:
+            raise self._damaged(error) from None
+        return entries
+
+    def _damaged(self, error: Corrupt) -> EventsGone:
+        """Start a new history, and return the error for the reader."""
+        self.start_after(self.last)
+        return EventsGone(f"{error}: {EventsGone.text}")
 
 
 def _line(entry: Entry, prefix: bytes, may_read: Callable[[bytes], bool] | None) -> bytes:
     """The line of one index; empty if nothing of it is visible."""
     events = [
         event
-        for key, event in _decode(entry.data or b"")
+        for key, event in decode_events(entry.data or b"")
         if key.startswith(prefix) and (may_read is None or may_read(key))
     ]
     return b'{"Index":%d,"Events":[%b]}\n' % (entry.index, b",".join(events)) if events else b""

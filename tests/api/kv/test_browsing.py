@@ -1,0 +1,117 @@
+"""What the web UI asks about keys: with access control, at a client agent and at each of three servers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.endpoints.kv import history
+from txconsul.testing import MemoryCluster
+
+ROUTE = "/v1/txconsul/kv"
+MANAGER = "8a4ad1b2-0000-4000-8000-000000000001"
+CONFIGURATION = {
+    "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER, "agent": MANAGER}},
+    "http_config": {"block_endpoints": ["/v1/kv/blocked/"]},
+    "kv_events": {"enabled": True},
+}
+
+
+class BrowsingTests(SynchronousTestCase):
+    """The user's token may write below C{a/}, but not read C{a/secret}."""
+
+    def setUp(self) -> None:
+        self.cluster = MemoryCluster(3, 1, configuration=CONFIGURATION).start()
+        self.addCleanup(self.cluster.stop)
+        self.agent = self.cluster["client1"]
+        rules = 'key_prefix "a/" { policy = "write" } key "a/secret" { policy = "deny" }'
+        self.json("PUT", "/v1/acl/policy", {"Name": "a", "Rules": rules})
+        self.user = self.json("PUT", "/v1/acl/token", {"Policies": [{"Name": "a"}]})["SecretID"]
+
+    def ask(self, method: str, path: str, body: Any = b"", token: str = MANAGER) -> Any:
+        """The response of the chosen agent."""
+        return self.agent.ask(method, path, body, {"X-Consul-Token": token})
+
+    def json(self, method: str, path: str, body: Any = b"", token: str = MANAGER) -> Any:
+        """The decoded body of a successful response."""
+        response = self.ask(method, path, body, token)
+        self.assertEqual(response.status, 200, response.text)
+        return response.json()
+
+    def row(self, key: str) -> Any:
+        """A key as its folder lists it."""
+        return self.json("GET", f"{ROUTE}/folder?prefix={key}&limit=1")["Keys"][0]
+
+    def test_anyAgent(self) -> None:
+        """Each agent has folders, searches and histories, without what the token may not read."""
+        for key in ("a/b", "a/c/d", "a/c/e", "a/secret", "a/gone", "b"):
+            self.json("PUT", f"/v1/kv/{key}", b"one")
+        self.json("PUT", "/v1/kv/a/b?flags=3", b"two")
+        self.json("DELETE", "/v1/kv/a/gone")
+        self.json("DELETE", "/v1/kv/b")
+        self.cluster.advance(1)
+        for agent in self.cluster.agents.values():
+            self.agent = agent
+            response = self.ask("GET", f"{ROUTE}/folder?prefix=a/&dc=dc1", token=self.user)
+            self.assertEqual(response.headers["x-consul-results-filtered-by-acls"], "true")
+            rows = [(row["Key"], row["Size"], row.get("Count")) for row in response.json()["Keys"]]
+            self.assertEqual(rows, [("a/b", 3, None), ("a/c/", 0, 2)])
+            found = self.json("GET", f"{ROUTE}/search?value=NE", token=self.user)["Keys"]
+            self.assertEqual([(row["Key"], row["Match"]["Text"]) for row in found], [("a/c/d", "ne"), ("a/c/e", "ne")])
+            self.assertEqual(self.json("GET", f"{ROUTE}/search?name=none"), {"After": "", "Keys": [], "Limit": ""})
+            part = self.json("GET", f"{ROUTE}/history?key=a/b", token=self.user)
+            changes = [(change["OldValue"], change["Value"], change["Flags"]) for change in part["Changes"]]
+            self.assertEqual((changes, part["Before"]), ([("b25l", "dHdv", 3), (None, "b25l", 0)], 0))
+            self.assertLessEqual(part["Since"][:19], part["Changes"][1]["Time"][:19])
+            deleted = self.json("GET", f"{ROUTE}/deletions", token=self.user)["Changes"]
+            self.assertEqual([(change["Key"], change["OldValue"]) for change in deleted], [("a/gone", None)])
+            self.assertEqual(self.ask("GET", f"{ROUTE}/history?key=a/secret", token=self.user).status, 403)
+        for query in ("history?key=blocked/a&prefix=a", "search?prefix=blocked/", "deletions?prefix=blocked/"):
+            self.assertEqual(self.ask("GET", f"{ROUTE}/{query}").status, 403)
+        for query in ("history", "history?key=a&before=x", "folder?limit=0", f"search?value={'x' * 257}"):
+            self.assertEqual(self.ask("GET", f"{ROUTE}/{query}").status, 400)
+
+    def test_partsOfHistory(self) -> None:
+        """Whichever limit ends the parts, together they have each change once, and none of a longer name."""
+        for number in range(1, 8):
+            self.json("PUT", f"/v1/kv/a/b?flags={number}", b"x" * 30_000)
+            self.json("PUT", f"/v1/kv/a/bb?flags={number}")
+        for limit, value in (
+            ("CHANGES_MAX", 2),
+            ("VALUE_BYTES_MAX", 100_000),
+            ("SEARCHED_ENTRIES_MAX", 3),
+            ("SEARCHED_BYTES_MAX", 100_000),
+        ):
+            patch = self.patch(history, limit, value)
+            parts = [self.json("GET", f"{ROUTE}/history?key=a/b")]
+            while parts[-1]["Before"]:
+                parts.append(self.json("GET", f"{ROUTE}/history?key=a/b&before={parts[-1]['Before']}"))
+            self.assertGreater(len(parts), 3, limit)
+            self.assertEqual([change["Flags"] for part in parts for change in part["Changes"]], [7, 6, 5, 4, 3, 2, 1])
+            patch.restore()
+
+    def test_keepExpiry(self) -> None:
+        """A key and its copy get the newest time of expiry. The key keeps its lock."""
+        session = self.json("PUT", "/v1/session/create", {"Node": "server1", "NodeChecks": []})["ID"]
+        self.json("PUT", f"{ROUTE}/a/b?ttl=10s&acquire={session}", b"one")
+        index = self.row("a/b")["ModifyIndex"]
+        self.json("PUT", f"{ROUTE}/a/b?ttl=60s&acquire={session}", b"one")
+        renewed = self.row("a/b")["ExpiresAt"]
+        self.cluster.advance(20)
+        self.assertTrue(self.json("PUT", f"{ROUTE}/a/b?cas={index}&ttl_of=a/b", b"two", self.user))
+        self.assertFalse(self.json("PUT", f"{ROUTE}/a/b?cas={index}&ttl_of=a/b", b"three"))
+        (entry,) = self.json("GET", "/v1/kv/a/b")
+        self.assertEqual((entry["Value"], entry["Session"], entry["LockIndex"]), ("dHdv", session, 1))
+        self.assertTrue(self.json("PUT", f"{ROUTE}/history?cas=0&ttl_of=a/b", b"two"))
+        self.assertEqual((self.row("a/b")["ExpiresAt"], self.row("history")["ExpiresAt"]), (renewed, renewed))
+        for query, status in (
+            ("a/c?ttl_of=a/b", 400),
+            ("a/c?cas=0&ttl=1s&ttl_of=a/b", 400),
+            ("a/c?cas=0&ttl_of=a/secret", 403),
+            ("c?cas=0&ttl_of=a/b", 403),
+        ):
+            self.assertEqual(self.ask("PUT", f"{ROUTE}/{query}", token=self.user).status, status, query)
+        self.cluster.advance(45)
+        self.assertFalse(self.json("PUT", f"{ROUTE}/a/c?cas=0&ttl_of=a/b"))
+        self.assertEqual(self.json("GET", "/v1/kv/?keys"), [])

@@ -1,0 +1,97 @@
+"""C{/v1/txconsul/kv/}: C{folder}, C{search}, C{history} and C{deletions}. Consul has no such paths."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred
+
+from txconsul.api.kv.events import parse_index
+from txconsul.api.kv.extensions import WRITE, call_extension, page_limit
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import json_value, meta_head
+from txconsul.api.route_definition import (
+    Action,
+    Call,
+    Prepare,
+    R,
+    Render,
+    Route,
+    V,
+    check_cache_control,
+    datacenter,
+    options_of,
+    render_result,
+)
+from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.endpoints.kv import browsing, history
+from txconsul.errors import NotFound
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.kv.browsing import KeyFolderRequest, KeyHistory, KeyHistoryRequest, KeyListing, KeySearchRequest
+
+
+def _bytes_of(target: Target, name: str) -> bytes:
+    return target.get(name).encode("utf-8", "surrogateescape")
+
+
+def _of_folder(api: API, target: Target, rest: bytes) -> KeyFolderRequest:
+    return KeyFolderRequest(
+        datacenter=datacenter(api, target),
+        options=options_of(api, target),
+        prefix=_bytes_of(target, "prefix"),
+        after=_bytes_of(target, "after"),
+        limit=page_limit(target),
+    )
+
+
+def _of_search(api: API, target: Target, rest: bytes) -> KeySearchRequest:
+    return KeySearchRequest(
+        datacenter=datacenter(api, target),
+        options=options_of(api, target),
+        prefix=_bytes_of(target, "prefix"),
+        after=_bytes_of(target, "after"),
+        name=_bytes_of(target, "name"),
+        value=_bytes_of(target, "value"),
+    )
+
+
+def _of_history(api: API, target: Target, rest: bytes) -> KeyHistoryRequest:
+    deletions = target.path.endswith(b"/deletions")
+    return KeyHistoryRequest(
+        datacenter=datacenter(api, target),
+        options=options_of(api, target),
+        key=_bytes_of(target, "prefix" if deletions else "key"),
+        before=parse_index(target.get("before"), "before"),
+        deletions=deletions,
+    )
+
+
+def _render_listing(api: API, call: Call, result: ReadResponse[KeyListing]) -> Response:
+    listing = result.value
+    body = {"After": listing.after.decode("utf-8", "replace"), "Keys": listing.keys or (), "Limit": listing.limit}
+    return json_value(api.settings, body, call.pretty, meta_head(result))
+
+
+def _render_history(api: API, call: Call, part: KeyHistory) -> Response:
+    return json_value(api.settings, part, call.pretty)
+
+
+def _route(name: str, method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> Route:
+    """A route that has status 404 where the servers do not have its method, as at an agent without the route."""
+
+    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+        check_cache_control(call)
+        call.prepared.validate()  # a server's refusal would have status 500
+        unsupported = f"The servers run Consul or an earlier txconsul, which has no /v1/txconsul/kv/{name}"
+        result = call_extension(api, method, call.prepared, call.context, unsupported, NotFound)
+        return render_result(api, result, call, render)
+
+    return Route(f"/v1/txconsul/kv/{name}".encode(), {"GET": Action(serve, prepare), "PUT": WRITE})
+
+
+ROUTES = [
+    _route("deletions", history.history, _of_history, _render_history),
+    _route("folder", browsing.folder, _of_folder, _render_listing),
+    _route("history", history.history, _of_history, _render_history),
+    _route("search", browsing.search, _of_search, _render_listing),
+]
