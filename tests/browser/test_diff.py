@@ -17,6 +17,14 @@ return import("./compare.js").then(({linesOf, runsOf}) => JSON.parse(arguments[0
   return [whole, same.flatMap((run) => run.after).length];
 }));
 """
+#: For each pair of a stored and a typed text: what is saved, and whether both texts come through unchanged.
+LINE_ENDS = """
+return import("./compare.js").then(({asTyped, withLineEnds}) => JSON.stringify(JSON.parse(arguments[0]).map(
+  ([stored, text]) => {
+    const saved = withLineEnds(stored, asTyped(text));
+    return [saved, asTyped(saved) === asTyped(text) && withLineEnds(stored, asTyped(stored)) === stored];
+  })));
+"""
 #: The first attempt to save fails.
 REVIEW = """
 const [before, after] = arguments;
@@ -45,6 +53,11 @@ class DiffTests(BrowserTestCase):
         results = self.browser.execute_script(COMPARE, json.dumps(pairs))
         self.assertEqual([whole for whole, _ in results], [True] * len(pairs))
         self.assertEqual(results[-1][1], 5)
+
+        pairs.append(["\ufeffa\r\nb\nc\rd\r\ne", "d\na\nb\nC\nnew\ne\n"])
+        results = json.loads(self.browser.execute_script(LINE_ENDS, json.dumps(pairs)))
+        self.assertEqual([same for _, same in results], [True] * len(pairs))
+        self.assertEqual(results[-1][0], "\ufeffd\r\na\r\nb\nC\rnew\r\ne\r\n")
 
         lines = "".join(f"line {number}\n" for number in range(30))
         self.browser.execute_script(REVIEW, f"port = 80\r\n{lines}end\r\n", f"port = <b>\r\n{lines}\ufeffend\n")

@@ -112,3 +112,30 @@ export function changedWords(before, after) {
   const joined = (side) => rest.map((part) => part[side]).join("");
   return [...parts, { same: false, before: joined("before"), after: joined("after") }];
 }
+
+// A text as a text field has it: with LF only, and without a byte order mark, which nobody could see there.
+export const asTyped = (stored) => stored.replace(/^\ufeff/, "").replace(/\r\n?/g, "\n");
+
+// Give a typed text the byte order mark and the line ends of the stored one. A changed line gets the end of the line
+// that it replaces, and a new one that of the line before it.
+export function withLineEnds(stored, typed) {
+  const mark = stored.startsWith("\ufeff") ? "\ufeff" : "";
+  const [before, after] = [linesOf(stored.slice(mark.length)), linesOf(typed)];
+  const runs = runsOf(before.map(withoutEnd), after.map(withoutEnd));
+  const endsOfMoved = new Map();
+  for (const run of runs.filter((run) => !run.same)) {
+    for (const [i, text] of run.before.entries()) endsOfMoved.set(text, endOf(before[run.beforeStart + i]));
+  }
+  const lines = [];
+  let end = endOf(before[0] || "") || "\n";
+  for (const run of runs) {
+    for (const [i, text] of run.after.entries()) {
+      const ofPlace = i < run.before.length && endOf(before[run.beforeStart + i]);
+      const next = (!run.same && endsOfMoved.get(text)) || ofPlace || end;
+      // An empty line with LF behind a CR would become the rest of a CRLF.
+      if (text || end !== "\r" || next !== "\n" || !lines.length) end = next;
+      lines.push(endOf(after[lines.length]) ? text + end : text);
+    }
+  }
+  return mark + lines.join("");
+}

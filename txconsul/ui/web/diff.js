@@ -3,6 +3,7 @@ import { html, render, useMemo, useState } from "./vendor/preact-htm.js";
 import { changedWords, endOf, linesOf, runsOf, withoutEnd } from "./compare.js";
 import { Modal, messageOf } from "./dialog.js";
 import { plural } from "./parts.js";
+import { loadStyles } from "./styles.js";
 
 const CONTEXT = 3; // unchanged lines beside a change
 const ROWS_STEP = 300; // that are shown at first, and added on request
@@ -13,10 +14,7 @@ const SIGNS = { removed: "−", added: "+" };
 // Control characters, a byte order mark, and others that have no width or look like a space.
 const INVISIBLE = /[\0-\x08\x0b-\x1f\x7f-\xa0\xad\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
 
-await new Promise((done) => {
-  const link = { rel: "stylesheet", href: "styles/diff.css", onload: done, onerror: done };
-  document.head.append(Object.assign(document.createElement("link"), link));
-});
+await loadStyles("diff");
 
 const codeOf = (character) => `<U+${character.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}>`;
 const visible = (text) => text.replace(INVISIBLE, codeOf);
