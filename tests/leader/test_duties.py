@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
@@ -11,6 +12,7 @@ from txconsul.leader.cluster_initialization import FEATURES, FirstWrites, config
 from txconsul.leader.kv.session_ttl import RETRY_SECONDS as SESSION_RETRY_SECONDS
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import STEP_SECONDS, TTL_SECONDS, Tombstones
+from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
@@ -144,7 +146,9 @@ class FeatureTests(SynchronousTestCase):
         """They are written once, by the first leader."""
         served = Served()
         for _ in range(2):
-            duty = FirstWrites(served.door, lambda: features(served.store, "dc1"))
+            duty = FirstWrites(
+                served.door, lambda: features(served.store, "dc1"), Job("initialization", Clock().seconds)
+            )
             duty.startService()
             duty.stopService()
         self.assertEqual([record.entry.key for _, record in served.consensus.proposed], list(FEATURES))
@@ -163,7 +167,9 @@ class FirstEntriesTests(SynchronousTestCase):
     def lead(self) -> list[str]:
         """Become the leader for a moment. @return: the kinds that exist then."""
         store = self.served.store
-        duty = FirstWrites(self.served.door, lambda: config_entries(store, "dc1", self.entries))
+        duty = FirstWrites(
+            self.served.door, lambda: config_entries(store, "dc1", self.entries), Job("initialization", Clock().seconds)
+        )
         duty.startService()
         self.addCleanup(duty.stopService)
         return [entry.KIND for entry in self.served.store.config_entries.list()]

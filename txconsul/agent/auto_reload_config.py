@@ -18,6 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.own_files import DATA_FILES
 from txconsul.agent.timers import PeriodicService
+from txconsul.metrics.jobs import NoJob
 from txconsul.storage.disk_thread import Inline, Worker
 
 #: Seconds between two polls.
@@ -51,6 +52,8 @@ def _stamp(path: str) -> tuple[int, ...] | None:
 
 class ChangedFiles(PeriodicService):
     """Polls files, and reports changes."""
+
+    jobs = NoJob("it only starts reloads, which are a job")
 
     def __init__(
         self,

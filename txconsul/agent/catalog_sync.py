@@ -9,7 +9,6 @@ from __future__ import annotations
 from random import Random
 
 import msgspec
-from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 
 from txconsul import CONSUL_VERSION
@@ -21,6 +20,7 @@ from txconsul.agent.local_state import LocalState
 from txconsul.agent.pools.coordinate_sender import CoordinateSender
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.default_token import with_token
+from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
 from txconsul.interfaces import INetwork
 from txconsul.leader.catalog.member_registration import own_registration
@@ -50,7 +50,7 @@ def _node_of(registration: RegisterRequest) -> RegisterRequest:
     return msgspec.structs.replace(registration, service=None, check=None)
 
 
-class CatalogSync(MultiService):
+class CatalogSync(ReportingMultiService):
     """
     Synchronizes the agent's services and checks with the catalog (anti-entropy), and sends its coordinate.
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 
 from txconsul.agent import reloading
@@ -18,6 +17,7 @@ from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timers import ReportingMultiService
 from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
@@ -34,7 +34,7 @@ from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
 
 
-class ClientDelegate(MultiService):
+class ClientDelegate(ReportingMultiService):
     """
     The L{Delegate<txconsul.agent.delegate.Delegate>} of a client agent.
 

@@ -16,6 +16,7 @@ from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.driver import Alarm
+from txconsul.metrics.jobs import NoJob
 
 #: The thresholds of C{gc.set_threshold}. With Python's default of 700, a server with 256 clients spends a quarter of
 #: the CPU time of a write on collections.
@@ -83,6 +84,8 @@ class PeriodicFreezer(Service):
     Python's thresholds count new objects minus freed ones. A full cache frees an object for each new one, and one long
     reply is freed while the next is decoded. All new objects would wait for a single collection of 130 ms.
     """
+
+    jobs = NoJob("it works in memory, and cannot fail")
 
     def __init__(self, clock: IReactorTime, cpu_seconds: Callable[[], float] = time.thread_time) -> None:
         self._alarm = Alarm(clock, self._count_objects)

@@ -16,13 +16,11 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from cryptography.x509 import Certificate
-from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent import reloading
-from txconsul.agent.auto_reload_config import ChangedFiles, files_of
 from txconsul.agent.catalog_sync import CatalogSync, registration_of
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
@@ -51,7 +49,7 @@ from txconsul.agent.local_state import LocalState
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.monitoring.debug_config import debug_config
-from txconsul.agent.monitoring.gauges import runtime_gauges
+from txconsul.agent.monitoring.gauges import disk_gauges, runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
 from txconsul.agent.pools.metrics import PoolMetrics
@@ -66,6 +64,7 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.streaming.health_streams import HealthStreams
+from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens, token_file
 from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.last_reported_state import Cursors
@@ -92,7 +91,7 @@ if TYPE_CHECKING:
     from txconsul.agent.server.server import Server
 
 
-class AgentParts(MultiService, ABC):
+class AgentParts(ReportingMultiService, ABC):
     """
     The parts of one agent. L{txconsul.agent.agent.Agent} starts, reloads and stops them.
 
@@ -113,7 +112,6 @@ class AgentParts(MultiService, ABC):
     """
 
     _log = Logger("txconsul.agent")
-    jobs: tuple[Job, ...] = ()
 
     def __init__(
         self,
@@ -143,8 +141,9 @@ class AgentParts(MultiService, ABC):
         self._environment = environment
         self._failed = failed
         self._received = received
+        self._reload_job = Job("reload", self._clock.seconds)
         self.reloading = reloading.Reloading(
-            configuration, reread, self._reloadable, stores.configuration, TimeSlicer(self._clock).run
+            configuration, reread, self._reloadable, stores.configuration, TimeSlicer(self._clock).run, self._reload_job
         )
         self._file_writer = FileWriter(stores.files)
         self._disk_usage = DiskUsage(configuration.data_dir, stores.files, self._clock)
@@ -238,10 +237,15 @@ class AgentParts(MultiService, ABC):
         self._watchers = Watchers(self._cursors, self._make_watcher)
         self._watchers.change(configured_watches(configuration.watches))
         if configuration.auto_reload_config:
+            from txconsul.agent.auto_reload_config import ChangedFiles, files_of
+
             files = ChangedFiles(
                 lambda: files_of(self.reloading.current), self.reloading.hang_up, self._clock, stores.configuration
             )
             files.setServiceParent(self)
+
+    def _other_jobs(self) -> list[Job]:
+        return [self._reload_job, *self._auditing.jobs, *self.listeners.jobs]
 
     def _watch_expiry(self) -> None:
         """Log and measure when the certificate of this agent expires."""
@@ -386,6 +390,9 @@ class AgentParts(MultiService, ABC):
         )
         metrics.gauges(lambda: runtime_gauges(telemetry))
         metrics.gauges(lambda: self.delegate.gauges())
+        metrics.gauges(self.job_registry.gauges)
+        if configuration.server:
+            metrics.gauges(lambda: disk_gauges(self.server, self._disk_usage))
         if configuration.telemetry.enable_host_metrics:
             times = CPUTimes()
             self._disk_usage.refresh()

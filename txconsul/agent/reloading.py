@@ -23,6 +23,7 @@ from txconsul.agent.configuration.sections.transports import LINKS
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.driver import finish
 from txconsul.errors import TxconsulError, Unavailable
+from txconsul.metrics.jobs import Job
 from txconsul.storage.disk_thread import Inline, Worker
 
 if TYPE_CHECKING:
@@ -66,14 +67,17 @@ class Reloading:
         parts: Callable[[], Iterable[Part]],
         worker: Worker | None = None,
         run_steps: Callable[[Generator[None, None, None]], Deferred[None]] = lambda steps: maybeDeferred(finish, steps),
+        job: Job | None = None,
     ) -> None:
         """
         @param reread: reads the configuration; None if there are no files to read.
         @param parts: returns the parts to reload.
         @param worker: reads the files; None to do that in the caller's thread.
         @param run_steps: runs the steps of a long change.
+        @param job: gets the result of each reload.
         """
         self._run_steps = run_steps
+        self._job = job or Job("reload", lambda: 0.0)
         self.current = configuration
         self._transports = configuration.transports
         self._reread = reread
@@ -140,6 +144,10 @@ class Reloading:
             raise Unavailable("The agent is stopping")
 
     def _report(self, outcome: Failure | None, waiting: Iterable[Deferred[None]]) -> None:
+        if outcome is None:
+            self._job.succeeded()
+        else:  # the error may quote the files, which have secrets
+            self._job.failed("the agent keeps its old configuration; its log has the cause", lasting=True)
         if outcome is not None and outcome.check(TxconsulError):
             self._log.error(
                 "The configuration cannot be used, and the agent keeps the old one: error={error}", error=outcome.value

@@ -31,6 +31,7 @@ from txconsul.endpoints.kv import keys
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.metrics.jobs import NoJob
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context, QueryOptions
@@ -57,6 +58,7 @@ class _SessionEnded(Exception):
 class RemoteExec(Service):
     """Runs commands. When the agent stops they continue, but their output is no longer stored."""
 
+    jobs = NoJob("it works for the command exec, which gets its errors")
     _log = Logger("txconsul.agent")
 
     def __init__(self, door: ICaller, datacenter: str, node: str, start: Start, clock: IReactorTime) -> None:

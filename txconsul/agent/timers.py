@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterable, Iterator
 from functools import partial
 from typing import TypeVar
 
-from twisted.application.service import Service
+from twisted.application.service import IService, MultiService, Service
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
+
+from txconsul.metrics.jobs import Job
 
 T = TypeVar("T")
 
@@ -37,6 +39,31 @@ def in_background(
             log.failure(failure, reason, **details)  # type: ignore[arg-type]
 
     return Deferred.fromCoroutine(work).addErrback(log_failure)
+
+
+class ReportingMultiService(MultiService):
+    """
+    Starts services, and lists their background jobs. It refuses a service without the attribute C{jobs}: its
+    L{Job}s, or a L{NoJob<txconsul.metrics.jobs.NoJob>} with the reason why it has none.
+    """
+
+    def addService(self, service: IService) -> None:
+        """@raise TypeError: the service does not declare its jobs."""
+        if not hasattr(service, "jobs"):
+            raise TypeError(f"{type(service).__name__} needs the attribute jobs: its background jobs, or a NoJob")
+        super().addService(service)
+
+    @property
+    def jobs(self) -> Iterator[Job]:
+        """The jobs of the running services, and L{_other_jobs}."""
+        for service in self:
+            if service.running:
+                yield from service.jobs
+        yield from self._other_jobs()
+
+    def _other_jobs(self) -> Iterable[Job]:
+        """The jobs of this service itself, and of parts that are not its child services."""
+        return ()
 
 
 class PeriodicService(Service, ABC):

@@ -53,6 +53,7 @@ from txconsul.interfaces import (
     IStableStore,
     IStateMachine,
 )
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft import messages as raft
 from txconsul.raft.core import RaftCore
@@ -119,6 +120,7 @@ class Consensus(Status):
         )
         self._snapshots = Snapshots(snapshot_store, machine, clock, slices or TimeSlicer(clock), self._measures)
         self._policy = policy or SnapshotPolicy()
+        self.snapshot_job = Job("raft_snapshot", clock.seconds)
         self._applier = Applier(
             log_store,
             machine,
@@ -210,6 +212,7 @@ class Consensus(Status):
         self._snapshot_transfer = traffic = SnapshotTransfer(
             core,
             snapshots=self._snapshots,
+            job=self.snapshot_job,
             applier=self._applier,
             log_store=self._log_store,
             transport=self._transport,

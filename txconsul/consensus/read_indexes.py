@@ -22,6 +22,7 @@ from txconsul.consensus.consensus import Consensus
 from txconsul.consensus.observers import Observer
 from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
+from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.raft.status import ReadIndex
 
@@ -52,6 +53,8 @@ class Leaders(Protocol):
 
 class ReadIndexes(Service, Observer):
     """Lets reads wait until this server's state is as new as the leader's was when they arrived."""
+
+    jobs = NoJob("it works for requests, which get its errors")
 
     def __init__(
         self, consensus: Consensus, leaders: Leaders, clock: IReactorTime, timeout: float, metrics: Metrics

@@ -20,6 +20,7 @@ from txconsul.consensus.applier import Applier
 from txconsul.consensus.snapshots import DiscardedSnapshot, IncomingSnapshot, SnapshotPolicy, Snapshots
 from txconsul.errors import Corrupt, DiskFailed, DiskFull, LeadershipLost, Unavailable
 from txconsul.interfaces import ILogStore, IRaftTransport, ISnapshotReceiver, ISnapshotSink
+from txconsul.metrics.jobs import Job
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import InstallSnapshot, ReceiveSnapshot, Role, SendSnapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
@@ -35,6 +36,7 @@ class SnapshotTransfer:
         core: RaftCore,
         *,
         snapshots: Snapshots,
+        job: Job,
         applier: Applier,
         log_store: ILogStore,
         transport: IRaftTransport,
@@ -46,12 +48,14 @@ class SnapshotTransfer:
         meta: SnapshotMeta,
     ) -> None:
         """
+        @param job: gets the results of automatic snapshots.
         @param schedule_drain: called after a call of the core, so that it is drained soon.
         @param failed: called with the failed operation and the failure, when this server cannot continue.
         """
         self.meta = meta
         self._core = core
         self._snapshots = snapshots
+        self._job = job
         self._applier = applier
         self._log_store = log_store
         self._transport = transport
@@ -93,7 +97,10 @@ class SnapshotTransfer:
     def _take_if_due(self) -> None:
         self._schedule_check()
         if self._applier.applied - self.meta.index >= self.policy.threshold and self._replacing is None:
-            self.take().addErrback(lambda failure: self.log.warn("Cannot write a snapshot: {why}", why=failure.value))
+            taking = self._job.track(self.take())
+            taking.addErrback(lambda failure: self.log.warn("Cannot write a snapshot: {why}", why=failure.value))
+        else:
+            self._job.idle()
 
     def take(self) -> Deferred[SnapshotMeta]:
         index = self._applier.applied

@@ -25,6 +25,7 @@ from txconsul.gossip.files import KeyringFile, SnapshotFile
 from txconsul.gossip.keys import KeyQueries
 from txconsul.gossip.protocol import GossipProtocol, StreamFactory, addr_of, host_of, printable
 from txconsul.interfaces import INetwork
+from txconsul.metrics.jobs import NoJob
 from txconsul.serf import outputs as serf
 from txconsul.serf.coalesce import Coalescer, MemberCoalescer, UserEventCoalescer
 from txconsul.serf.keyring_queries import KeyResults
@@ -59,6 +60,8 @@ class GossipPool(Service):
     @ivar accept_stream: takes the peer's address of such a stream, and returns its protocol; None if it is refused.
     @ivar state_bytes: the size of the last state that was sent (C{local}) and received (C{remote}).
     """
+
+    jobs = NoJob("its result is the status of the members, which the doctor reports")
 
     def __init__(
         self,

@@ -18,6 +18,7 @@ from txconsul.door.method_registry import Method, call_method
 from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
 from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
 from txconsul.interfaces import ICaller
+from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -58,19 +59,36 @@ class FirstWrites(Service, Generic[Request]):
 
     _log = Logger("txconsul.leader")
 
-    def __init__(self, door: ICaller, missing: Callable[[], Iterable[FirstWrite[Request]]]) -> None:
+    def __init__(self, door: ICaller, missing: Callable[[], Iterable[FirstWrite[Request]]], job: Job) -> None:
         """@param missing: one of the functions below. It may look at the state again after each write."""
         self._door = door
         self._missing = missing
+        self._job = job
+        self._has_failed = False
+
+    @property
+    def jobs(self) -> list[Job]:
+        """Its job. A failure ends when an operator, or replication, has written what was missing."""
+        if self._has_failed and not any(self._missing()):
+            self._has_failed = False
+            self._job.idle()
+        return [self._job]
 
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
+        self._has_failed = False
         for write in self._missing():
             done = call_method(self._door.call, write.method, write.request, ITSELF)
-            done.addErrback(self._log_failure, write)
+            done.addCallbacks(self._on_written, self._on_failure, errbackArgs=(write,))
 
-    def _log_failure(self, reason: Failure, write: FirstWrite[Request]) -> None:
+    def _on_written(self, _: object) -> None:
+        if not self._has_failed:
+            self._job.succeeded()
+
+    def _on_failure(self, reason: Failure, write: FirstWrite[Request]) -> None:
+        self._has_failed = True
+        self._job.failed(f"{write.problem}: {reason.getErrorMessage()}", lasting=True)
         self._log.emit(write.level, "{problem}: {error}", problem=write.problem, error=reason.getErrorMessage())
 
 

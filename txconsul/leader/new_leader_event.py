@@ -13,6 +13,7 @@ from twisted.application.service import Service
 from twisted.logger import Logger
 
 from txconsul.errors import RequestRefused
+from txconsul.metrics.jobs import NoJob
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -24,6 +25,7 @@ NEW_LEADER = "consul:new-leader"
 class NewLeaderEvent(Service):
     """While leading: send the event once, as soon as the gossip pool is open."""
 
+    jobs = NoJob("the event only makes agents do sooner what they do anyway")
     name = "new-leader-event"
     _log = Logger("txconsul.leader")
 

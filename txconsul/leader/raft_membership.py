@@ -18,6 +18,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from txconsul.leader.autopilot import Autopilot, Group
+from txconsul.metrics.jobs import Job
 from txconsul.raft.autopilot import Change, ChangeKind, demotions, promotions, removals
 
 if TYPE_CHECKING:
@@ -41,6 +42,8 @@ class RaftMembership(Service):
         self._loop = LoopingCall(self._promote_or_remove)
         self._loop.clock = clock
         self._changing = DeferredLock()
+        self._job = Job("autopilot", clock.seconds)
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """Leadership was gained."""
@@ -54,11 +57,12 @@ class RaftMembership(Service):
 
     def _promote_or_remove(self) -> None:
         """Promote non-voters, or else demote a read replica, or else remove dead servers."""
+        self._job.started()
         health, settings = self._autopilot.health, self._autopilot.settings
         if health is None or self._changing.locked:
             return
         changes = promotions(health, settings, self._clock.seconds()) or demotions(health, settings)
-        done = self.carry_out(lambda: changes or self.dead_server_removals())
+        done = self._job.track(self.carry_out(lambda: changes or self.dead_server_removals()))
         done.addErrback(lambda reason: self._log.warn("autopilot: {error}", error=reason.getErrorMessage()))
 
     def dead_server_removals(self) -> list[Change]:

@@ -25,6 +25,7 @@ from twisted.python.failure import Failure
 from txconsul.door.long_reads import Steps, in_steps
 from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
@@ -140,7 +141,7 @@ class Replication(Service, ABC):
     omission = ""
     retry_max = RETRY_SECONDS_MAX
 
-    def __init__(self, server: ServerContext, copied: str, source: str) -> None:
+    def __init__(self, server: ServerContext, copied: str, source: str, job: Job) -> None:
         """@param copied: what is copied, for messages; no other replication has this name."""
         self.name = f"replication of {copied}"
         self.index = 0
@@ -148,6 +149,8 @@ class Replication(Service, ABC):
         self._name = copied
         self._source = source
         self._copying: Deferred[None] | None = None
+        self._job = job
+        self.jobs = [job]
         self._problem = ""
 
     def startService(self) -> None:
@@ -185,23 +188,32 @@ class Replication(Service, ABC):
 
     def _log_end(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
+            self._job.failed(f"it has ended: {reason.value!r}", lasting=True)
             self._log.failure("Replication of {name} ended", reason, name=self._name)
 
     async def _copy(self) -> None:
         retry = PAUSE_SECONDS
         while self.running:
             pause = self.pause()
-            if self.is_ready():
+            if not self.is_ready():
+                self._job.failed("acl.tokens.replication is not set")
+            else:
+                self._job.started()
                 try:
                     self.index = await self.copy(self.index)
                 except TxconsulError as error:
                     self.index = 0
                     pause, retry = retry, min(2 * retry, self.retry_max)
                     self._warn(str(error))
+                    self._job.failed(error)
                     self.report(error)
                 else:
                     retry, pause = PAUSE_SECONDS, self.pause()
                     self._warn(self.omission)
+                    if self.omission:
+                        self._job.failed(self.omission, lasting=True)
+                    else:
+                        self._job.succeeded()
                     self.report(None)
             await deferLater(self._server.clock, pause)
 
@@ -224,7 +236,8 @@ class Replicator(Replication, Generic[Item]):
         self, server: ServerContext, replicated_type: ReplicatedType[Item], report: Report = lambda index, error: None
     ) -> None:
         """@param report: called after every round with its index, or with an error."""
-        super().__init__(server, replicated_type.name, server.primary)
+        job = Job("replication", server.clock.seconds, replicated_type.name)
+        super().__init__(server, replicated_type.name, server.primary, job)
         self._type = replicated_type
         self._report = report
         server.metrics.gauges(self._gauges)

@@ -9,21 +9,36 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator
-from math import inf
-from typing import NamedTuple
+from math import inf, nan
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from txconsul.metrics.metrics import Gauge
 from txconsul.records.operator.jobs import (
+    AGENT,
     BACKUPS,
+    CATALOG,
+    CERTIFICATES,
+    CLUSTER,
+    EXPIRY,
     FAILING,
     OK,
     PEERS,
+    REPLICATION,
     RETRYING,
     WAITING,
     JobStatus,
 )
 
-#: Errors count only when they have lasted for so many seconds. An election is shorter.
-GRACE_SECONDS = 10.0
+if TYPE_CHECKING:
+    from twisted.internet.defer import Deferred
+    from twisted.python.failure import Failure
+
+T = TypeVar("T")
+
+#: Repeated errors count when there was no success for so many seconds after the first. An election is shorter.
+GRACE_SECONDS = 12.0
+#: The same for a single error.
+SINGLE_ERROR_SECONDS = 300.0
 #: The most characters of an error.
 ERROR_LENGTH_MAX = 400
 
@@ -33,30 +48,105 @@ class JobKind(NamedTuple):
     What all jobs of one kind have in common; see L{JobStatus}.
 
     @ivar time_limit: seconds after which an attempt is overdue.
-    @ivar failures_min: so many failures in a row count. It is 1 where an error is a lasting condition, not an attempt.
+    @ivar overdue: the error of an overdue job.
     """
 
     area: str
     title: str
     action: str
-    time_limit: float = 60.0
-    failures_min: int = 2
+    time_limit: float = 120.0
+    overdue: str = "an attempt hangs, or did not start in time"
 
 
-#: All kinds of jobs, by name.
+_WRITES = "Check that the cluster accepts writes: it needs a majority of its servers, with space on their disks."
+_DISK = "Check the space and the permissions of the agent's data directory."
+_PRIMARY = "Check that the primary datacenter can be reached, and the permissions of acl.tokens.replication."
+_AGENT_TOKEN = "Check that the agent reaches a leader, and that acl.tokens.agent has node:write for its node."
+_AUTHORITY = "Check the certificate authority of the mesh: txconsul connect ca get-config, and the leader's log."
+
+#: All kinds of jobs, by name. A blocking query takes up to 10 minutes, so those with one have a longer time limit.
 KINDS = {
     "backup": JobKind(
         BACKUPS,
         "Scheduled snapshot",
         "Check that the destination in snapshot_agent exists, has space, and that the leader may write to it.",
-        time_limit=900,
+        time_limit=1800,
+    ),
+    "replication": JobKind(REPLICATION, "Replication from the primary datacenter", _PRIMARY, time_limit=900),
+    "kv_replication": JobKind(
+        REPLICATION,
+        "Replication of keys",
+        "Check that the source datacenter can be reached, and that the token of kv_replication may read the keys.",
+        time_limit=300,
+    ),
+    "federation_state": JobKind(REPLICATION, "Publishing the addresses of mesh gateways", _PRIMARY),
+    "primary_gateways": JobKind(
+        REPLICATION, "Discovery of the primary's mesh gateways", "Correct this entry of primary_gateways."
     ),
     "peering": JobKind(
         PEERS,
         "Stream with a cluster peer",
         "Check that the peer has a leader, and that the dialing side reaches the other's gRPC port or mesh gateway.",
-        failures_min=1,
+        time_limit=10,
+        overdue="the peer sends nothing, not even heartbeats",
     ),
+    "peering_port": JobKind(
+        PEERS, "Port for cluster peers", "Check that ports.grpc_tls is free, and that the mesh's authority can sign."
+    ),
+    "peering_deletion": JobKind(PEERS, "Deleting the data of former peers", _WRITES, time_limit=900),
+    "ca_maintenance": JobKind(CERTIFICATES, "Renewal of the mesh's authority", _AUTHORITY, time_limit=600),
+    "ca_provider": JobKind(
+        CERTIFICATES, "Login of the CA provider", "Check that the provider, such as Vault, runs and accepts the token."
+    ),
+    "secondary_ca": JobKind(CERTIFICATES, "Intermediate certificate from the primary", _PRIMARY, time_limit=900),
+    "leaf_certificates": JobKind(
+        CERTIFICATES,
+        "Renewal of the certificates of services",
+        "Check that the mesh's authority can sign, and that the tokens of the proxies still have service:write.",
+    ),
+    "agent_certificate": JobKind(CERTIFICATES, "Renewal of the agent's certificate", _AGENT_TOKEN),
+    "server_certificate": JobKind(CERTIFICATES, "Renewal of the server's HTTPS certificate", _AUTHORITY),
+    "mesh_roots": JobKind(CERTIFICATES, "Trusting the root certificates of the mesh", _AUTHORITY),
+    "anti_entropy": JobKind(
+        CATALOG,
+        "Writing the agent's services and checks to the catalog",
+        "Check that the agent reaches a leader, and that its tokens have node:write and service:write.",
+    ),
+    "reconcile": JobKind(
+        CATALOG,
+        "Writing gossip members to the catalog",
+        "Check that node names and IDs are unique, and that the cluster accepts writes.",
+        time_limit=600,
+    ),
+    "coordinates_send": JobKind(CATALOG, "Sending the agent's network coordinate", _AGENT_TOKEN),
+    "coordinates_write": JobKind(CATALOG, "Writing network coordinates", _WRITES),
+    "service_defaults": JobKind(
+        CATALOG,
+        "Reading the config entries of the agent's proxies",
+        "Check that the agent reaches a leader, and that the tokens of its services have service:read.",
+    ),
+    "api_gateways": JobKind(CATALOG, "Binding routes to API gateways", _WRITES),
+    "autopilot": JobKind(CLUSTER, "Promoting and removing servers", "Check txconsul operator autopilot state."),
+    "initialization": JobKind(
+        CLUSTER, "Initial writes of the leader", "Correct the servers' configuration, or write what is missing."
+    ),
+    "retry_join": JobKind(
+        CLUSTER,
+        "Joining the gossip pool",
+        "Check the addresses in retry_join or retry_join_wan, the gossip ports, and the encryption key.",
+        time_limit=900,
+    ),
+    "raft_snapshot": JobKind(CLUSTER, "Snapshot that shortens the Raft log", _DISK, time_limit=1800),
+    "key_expiry": JobKind(EXPIRY, "Deleting expired keys", _WRITES),
+    "token_expiry": JobKind(EXPIRY, "Deleting expired tokens", _WRITES),
+    "session_expiry": JobKind(EXPIRY, "Destroying expired sessions", _WRITES),
+    "tombstones": JobKind(EXPIRY, "Reaping the tombstones of deleted keys", _WRITES),
+    "kv_history": JobKind(AGENT, "Writing the history of keys", _DISK),
+    "server_metadata": JobKind(AGENT, "Writing server_metadata.json", _DISK),
+    "audit_log": JobKind(AGENT, "Writing the audit log", "Check the space and the permissions of the audit sink."),
+    "metric_sink": JobKind(AGENT, "Sending metrics", "Check the sink's address in telemetry, and that it runs."),
+    "reload": JobKind(AGENT, "Reload of the configuration", "Correct the files (txconsul validate), and reload."),
+    "watch": JobKind(AGENT, "Watch", "Check the token and the handler of this entry of watches."),
 }
 
 #: What may be a secret: a UUID, a token of Vault, the password and the query of a URL, and the value of such a setting.
@@ -98,6 +188,7 @@ class Job:
         self._failing_since: float | None = None
         self._error = ""
         self._failures = 0
+        self._is_lasting = False
         self._deadline = inf
 
     def started(self) -> None:
@@ -108,22 +199,44 @@ class Job:
         """The next attempt begins in so many seconds. The job is overdue if it has no result in time."""
         self._deadline = self._seconds() + seconds + self._kind.time_limit
 
-    def succeeded(self, ago: float = 0.0) -> None:
-        """An attempt has succeeded, now or so many seconds ago."""
-        self._succeeded_at = self._seconds() - ago
+    def succeeded(self) -> None:
+        """An attempt has succeeded."""
+        self._succeeded_at = self._seconds()
         self.idle()
+
+    def succeeded_earlier(self, seconds_ago: float) -> None:
+        """Set the time of the last success, which may have been another server's. Failures since then still count."""
+        self._succeeded_at = self._seconds() - seconds_ago
 
     def idle(self) -> None:
         """There is nothing to do, so earlier failures no longer matter. This is not a success."""
-        self._failing_since, self._failures, self._deadline = None, 0, inf
+        self._failing_since, self._failures, self._is_lasting, self._deadline = None, 0, False, inf
 
-    def failed(self, error: BaseException | str) -> None:
-        """An attempt has failed."""
+    def failed(self, error: BaseException | str, *, lasting: bool = False) -> None:
+        """
+        An attempt has failed.
+
+        @param lasting: the error is a condition that holds until the next success, so it counts without a second one.
+        """
         now = self._failed_at = self._seconds()
         if self._failing_since is None:
             self._failing_since = min(now, self._deadline)
         self._failures += 1
+        self._is_lasting = self._is_lasting or lasting or now > self._deadline
         self._error, self._deadline = public_text(error), inf
+
+    def track(self, attempt: Deferred[T]) -> Deferred[T]:
+        """Report the start and the result of an attempt. Its result, or its failure, is passed on."""
+        self.started()
+        return attempt.addCallbacks(self._on_success, self._on_failure)
+
+    def _on_success(self, result: T) -> T:
+        self.succeeded()
+        return result
+
+    def _on_failure(self, reason: Failure) -> Failure:
+        self.failed(reason.value or "unknown error")
+        return reason
 
     def status(self, offset: float) -> JobStatus:
         """@param offset: the time of day minus the time of the reactor's clock."""
@@ -132,10 +245,11 @@ class Job:
         overdue = now > self._deadline
         if overdue:
             state, failed_at = FAILING, self._deadline
-            error = f"no result within {kind.time_limit:g} s" + (f"; before that: {error}" if self._failures else "")
+            error = f"{kind.overdue}; before that: {error}" if self._failures else kind.overdue
             since = self._deadline if since is None else since
         elif since is not None:
-            state = FAILING if self._failures >= kind.failures_min and now - since >= GRACE_SECONDS else RETRYING
+            grace = GRACE_SECONDS if self._failures > 1 or self._is_lasting else SINGLE_ERROR_SECONDS
+            state = FAILING if now - since >= grace else RETRYING
         else:
             state = WAITING if self._succeeded_at is None else OK
 
@@ -188,3 +302,11 @@ class JobRegistry:
             self._offset = offset
         jobs = sorted(self._jobs(), key=lambda job: (job.name, job.subject))
         return tuple([job.status(self._offset) for job in jobs])
+
+    def gauges(self) -> Iterator[Gauge]:
+        """For each job, whether it is failing, and the time of its last success."""
+        for status in self.statuses():
+            named = (("area", status.area), ("name", status.name), ("subject", status.subject))
+            labels = tuple([label for label in named if label[1]])
+            yield Gauge("job.failing", int(status.is_failing), labels)
+            yield Gauge("job.last_success", status.last_success or nan, labels)

@@ -86,6 +86,8 @@ _TABLE = """
     client.rpc.exceeded | counter | | RPC requests refused by C{limits.rpc_rate}
     client.rpc.failed | counter | | Requests to other servers that failed
     config_entry.apply | sample | | Writes of configuration entries, until they are committed
+    data_dir.free_percent | gauge | | On servers: free space in the file system of the data directory, in percent
+    data_dir.full | gauge | | On servers: 1 if the last write of the Raft log found no space, else 0
     dns.domain_query | sample | node | DNS queries for names
     dns.ptr_query | sample | node | DNS queries for addresses
     dns.query | sample | node type | All DNS queries
@@ -144,6 +146,8 @@ _TABLE = """
     host.memory.used_percent | gauge | | Memory in use, in percent
     host.uptime | gauge | | Seconds since the machine started
     intention.apply | sample | | Writes of intentions, until they are committed
+    job.failing | gauge | area name subject | 1 if a background job keeps failing or is overdue, else 0
+    job.last_success | gauge | area name subject | Time of a background job's last success, in seconds since 1970
     kv.replication.lag | gauge | prefix | Seconds that replicated keys may be behind their source; 0 if equal
     kv.replication.status | gauge | prefix | 1 on the leader while copying these keys from another datacenter works
     kvs.apply | sample | | Writes of keys, until they are committed

@@ -103,6 +103,8 @@ class CAContext:
     @ivar entropy: returns so many unpredictable bytes.
     @ivar environment: the environment variables of the server.
     @ivar cache: the plugin's own dict in this server's memory, for what its operations share, such as a login.
+    @ivar report: call it after each round of C{maintain}, with the error or with None. The doctor shows repeated
+        errors, so they must not have secrets.
     """
 
     datacenter: str
@@ -119,3 +121,4 @@ class CAContext:
     storage: CAStorage
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     cache: dict[str, object] = field(default_factory=dict, repr=False)
+    report: Callable[[Exception | None], object] = field(default=lambda error: None, repr=False)

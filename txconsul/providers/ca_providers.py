@@ -78,10 +78,12 @@ class CAProviders:
         worker: Worker,
         entropy: Callable[[int], bytes],
         now: Callable[[], float],
+        report: Callable[[Exception | None], object] = lambda error: None,
     ) -> None:
         """
         @param rows: returns the replicated state of all authorities; C{change} proposes a change of it.
         @param worker: the thread for the built-in authority.
+        @param report: see L{CAContext}.
         """
         self._network = plugins.network
         self._environment = plugins.environment
@@ -93,6 +95,7 @@ class CAProviders:
         self._change = change
         self._entropy = entropy
         self._now = now
+        self._report = report
         #: What each plugin keeps in memory, by its name.
         self._caches: dict[str, dict[str, object]] = {}
         #: The classes of providers that are known to provide the whole interface.
@@ -146,4 +149,5 @@ class CAProviders:
             storage=CAStorage(configuration.provider, self._rows, self._change),
             environment=self._environment,
             cache=self._caches.setdefault(configuration.provider, {}),
+            report=self._report,
         )

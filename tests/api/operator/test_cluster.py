@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.test_request_dispatch import Asking
 from txconsul.leader.cluster_initialization import FirstWrites, autopilot_settings
+from txconsul.metrics.jobs import Job
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT, AutopilotConfig
 
 PATH = "/v1/operator/autopilot/configuration"
@@ -25,7 +27,9 @@ class AutopilotTests(SynchronousTestCase):
     def begin(self, config: AutopilotConfig) -> None:
         """Elect a leader with this configuration."""
         served = self.asking.served
-        FirstWrites(served.door, lambda: autopilot_settings(served.store, "dc1", config)).startService()
+        FirstWrites(
+            served.door, lambda: autopilot_settings(served.store, "dc1", config), Job("initialization", Clock().seconds)
+        ).startService()
 
     def put(self, body: Any, query: str = "") -> tuple[int, bytes]:
         """Status and text of a change."""

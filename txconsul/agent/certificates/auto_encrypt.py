@@ -20,6 +20,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.tokens import AgentTokens
 from txconsul.endpoints.mesh.ca import sign_agent_certificate
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import TLSUnusable, certificates
 from txconsul.records.mesh.certificate_requests import CASignRequest, SignedResponse
 from txconsul.rpc.dialer import Dialer, Peer
@@ -79,6 +80,8 @@ class MeshTrust(StateWatcher):
 
     def __init__(self, store: Store, clock: IReactorTime, tls: InternalTLS) -> None:
         super().__init__(store, clock)
+        self._job = Job("mesh_roots", clock.seconds)
+        self.jobs = [self._job]
         self._tls = tls
 
     def _check(self) -> None:
@@ -89,3 +92,6 @@ class MeshTrust(StateWatcher):
             self._tls.trust(certificate for root in roots for certificate in certificates(root.root_cert.encode()))
         except TLSUnusable as error:
             self._log.error("A root certificate of the mesh cannot be used: {error}", error=error)
+            self._job.failed(error, lasting=True)
+        else:
+            self._job.succeeded()

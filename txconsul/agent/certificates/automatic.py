@@ -15,7 +15,6 @@ from typing import Protocol
 
 from msgspec.structs import replace
 from OpenSSL.crypto import X509
-from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -23,7 +22,7 @@ from twisted.logger import Logger
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext, Subject
-from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.timers import ReportingMultiService, cancel, in_background
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN
@@ -31,6 +30,7 @@ from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
+from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert, SignedResponse
 
@@ -160,7 +160,7 @@ def read_identity(signed: SignedResponse) -> tuple[Identity, tuple[X509, ...]]:
     return identity._replace(trusted=(*servers, *mesh)), servers
 
 
-class AutomaticCertificate(MultiService):
+class AutomaticCertificate(ReportingMultiService):
     """
     Keeps a client agent's certificate valid while this service runs.
 
@@ -188,8 +188,9 @@ class AutomaticCertificate(MultiService):
         self._signing_context = signing_context
         self._changed = changed
         self._signed = request.stored()
+        self._job = Job("agent_certificate", signing_context.clock.seconds)
         self._leaves = LeafCertificates(
-            configuration.datacenter, cache, signing_context, wait=configuration.default_query_time
+            configuration.datacenter, cache, signing_context, wait=configuration.default_query_time, job=self._job
         )
         self._leaves.setServiceParent(self)
         self._work: Deferred[None] | None = None
@@ -221,6 +222,7 @@ class AutomaticCertificate(MultiService):
             if self._needs_request():
                 if self._signed is not None:
                     _log.warn("The agent's certificate has expired before it could be renewed")
+                    self._job.failed("the certificate has expired before it could be renewed", lasting=True)
                 # A renewal may still succeed, on a connection that is open.
                 await request_until_issued(
                     self._request, self._configuration, self._signing_context, self._adopt, self._needs_request
@@ -252,3 +254,4 @@ class AutomaticCertificate(MultiService):
             self._use(replace(self._signed, issued_cert=issued, connect_ca_roots=roots))
         except TLSUnusable as error:
             _log.error("The agent's new certificate cannot be used: {error}", error=error)
+            self._job.failed(error, lasting=True)

@@ -14,6 +14,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.timers import PeriodicService
 from txconsul.endpoints.operator.diagnosis_rules import expires_soon
+from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge
 
 _DAY = 86400.0
@@ -23,6 +24,8 @@ CHECK_SECONDS = 3600.0
 
 class CertificateExpiry(PeriodicService):
     """Logs repeated warnings before the certificate expires."""
+
+    jobs = NoJob("it only logs; the doctor reads the certificates itself")
 
     def __init__(
         self,

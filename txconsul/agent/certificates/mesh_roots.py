@@ -17,6 +17,7 @@ from txconsul.endpoints.mesh import ca
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller
+from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import certificates
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context, QueryOptions
@@ -43,7 +44,13 @@ class MeshRoots(Service):
         self._clock = clock
         self._allowing: set[str] = set()
         self._watching: Deferred[None] | None = None
+        self._job = Job("mesh_roots", clock.seconds)
         pools.listen(self._on_event)
+
+    @property
+    def jobs(self) -> list[Job]:
+        """Its job, while it watches."""
+        return [self._job] if self._allowing else []
 
     def stopService(self) -> None:
         """Stop watching."""
@@ -72,10 +79,11 @@ class MeshRoots(Service):
                 "Cannot gossip with agents that use auto_encrypt or auto_config: set tls.internal_rpc.verify_outgoing, "
                 "so that their CA can be fetched securely"
             )
+            self._job.failed("tls.internal_rpc.verify_outgoing is not set", lasting=True)
             return
-        index = 0
+        index = min_index = 0
         while True:
-            options = QueryOptions(allow_stale=True, min_query_index=index)
+            options = QueryOptions(allow_stale=True, min_query_index=min_index)
             request = DCSpecificRequest(datacenter=self._datacenter, options=options)
             try:
                 response = await call_method(self._door.call, ca.roots, request, Context())
@@ -85,6 +93,11 @@ class MeshRoots(Service):
                     index = response.index
             except TxconsulError as error:
                 self._log.debug("Cannot get the CA's roots: {error}", error=error)
+                self._job.failed(error)
+                min_index = 0
+            else:
+                self._job.succeeded()
+                min_index = index
             await deferLater(self._clock, PAUSE_SECONDS)
 
 

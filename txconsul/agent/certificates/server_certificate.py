@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred, DeferredLock
 from txconsul.connect.peering_token import server_name
 from txconsul.connect.spiffe import ServerID, trust_domain
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, pair
 from txconsul.state.db.watches import table
 from txconsul.state.mesh.ca import ROOTS
@@ -70,11 +71,13 @@ class ServerCertificateRenewal(StateWatcher):
         self._certificate = ServerCertificate(server, now_utc)
         self._renewed = renewed
         self._renewing = DeferredLock()
+        self._job = Job("server_certificate", server.clock.seconds)
+        self.jobs = [self._job]
 
     def _check(self) -> None:
         self._watch_keys(table(ROOTS))
         self._check_in(CHECK_SECONDS)
-        renewal = self._renewing.run(lambda: Deferred.fromCoroutine(self._renew()))
+        renewal = self._job.track(self._renewing.run(lambda: Deferred.fromCoroutine(self._renew())))
         renewal.addErrback(self._try_again, "Cannot get a certificate from the mesh's CA yet")
 
     async def _renew(self) -> None:

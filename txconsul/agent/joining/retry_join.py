@@ -24,6 +24,7 @@ from txconsul.agent.joining.provider_plugins import names
 from txconsul.agent.timers import cancel
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
+from txconsul.metrics.jobs import Job
 
 #: The pause after the first failed attempt. It doubles each time, up to C{retry_interval}. So agents that start
 #: together find each other soon.
@@ -91,6 +92,8 @@ class RetryJoin(Service):
         self._clock = clock
         self._exhausted = exhausted
         self._joining: Deferred[None] | None = None
+        self._job = Job("retry_join", clock.seconds, settings.pool)
+        self.jobs = [self._job] if settings.addresses else []
 
     def startService(self) -> None:
         """Start joining, if there are addresses."""
@@ -129,11 +132,13 @@ class RetryJoin(Service):
         )
         retries, backoff = 0, FIRST_PAUSE_SECONDS
         while True:
+            self._job.started()
             try:
                 count = await self._join_once()
             except Exception as error:
                 if not self.running:  # cancelled
                     return
+                self._job.failed(error)
                 if settings.retries_max and retries == settings.retries_max and not self.joined:
                     self._log.error(
                         "The {pool} cannot be joined: {error}", pool=settings.pool, error=" ".join(str(error).split())
@@ -151,6 +156,7 @@ class RetryJoin(Service):
             else:
                 self._log.info("Joined the {pool} by {count} agents", pool=settings.pool, count=count)
                 self.joined = True
+                self._job.succeeded()
                 return
 
     async def _join_once(self) -> int:

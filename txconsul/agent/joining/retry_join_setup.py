@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from twisted.application.service import MultiService
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -20,6 +19,7 @@ from txconsul.agent.joining.discovery import Discovery, is_discovered, redact_en
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.timers import ReportingMultiService
 from txconsul.errors import TxconsulError
 from txconsul.gossip.addresses import format_address, parse
 from txconsul.interfaces import INetwork
@@ -35,7 +35,7 @@ def configured_joins(
     *,
     has_leader: Callable[[], bool],
     exhausted: Callable[[Failure], object],
-) -> MultiService:
+) -> ReportingMultiService:
     """
     Return the services that join the configured pools.
 
@@ -44,7 +44,7 @@ def configured_joins(
     @param exhausted: called when a pool could not be joined after the maximum number of attempts; see L{RetryJoin}.
     """
     find = Discovery(network, start, configuration.plugins).find
-    clock, joins = network.clock, MultiService()
+    clock, joins = network.clock, ReportingMultiService()
     settings = JoinSettings(
         pool="LAN",
         addresses=configuration.retry_join,

@@ -17,6 +17,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.http.server import Application, HTTPFactory, refuse_unreadable
+from txconsul.metrics.jobs import Job
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
@@ -52,6 +53,11 @@ class Auditing:
         self._configured_sinks: tuple[AuditSink, ...] = ()
         self._sinks: AuditSinks | None = None
         self._log: AuditLog | None = None
+
+    @property
+    def jobs(self) -> list[Job]:
+        """The writing of events, while there are sinks."""
+        return [self._sinks.job] if self._sinks is not None and self._configured_sinks else []
 
     def start(self, configuration: Configuration) -> None:
         """Open the sinks, before the first L{serve}. One that cannot be written is tried again later."""

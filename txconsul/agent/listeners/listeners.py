@@ -38,6 +38,7 @@ from txconsul.errors import Unavailable
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.server import Application, HTTPFactory
 from txconsul.interfaces import INetwork
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.tls.contexts import RenewableOptions, wrap
 from txconsul.process import CannotStart
@@ -117,6 +118,11 @@ class Listeners:
         self._envoys_tls: RenewableOptions | None = None
         self.dns: DNSServer | None = None
         log.changed = self._choose_application
+
+    @property
+    def jobs(self) -> list[Job]:
+        """The renewal of a server's automatic HTTPS certificate."""
+        return [] if self._https_renewal is None else self._https_renewal.jobs
 
     async def open(self) -> None:
         """

@@ -40,6 +40,7 @@ from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
 from txconsul.errors import PermissionDenied, RequestRefused
 from txconsul.interfaces import ICaller
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.nodes import Node, RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
@@ -129,6 +130,8 @@ class AntiEntropy(Service):
         self.refused: dict[str, str] = {}
         self._local.set_sending(at_once=True)
         self._stop_watching: Callable[[], None] | None = None
+        self._job = Job("anti_entropy", clock.seconds)
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """Start with a full comparison."""
@@ -202,6 +205,7 @@ class AntiEntropy(Service):
         self._waiters, self._next_waiters = self._next_waiters, []
         self._local.wake(now)
         is_full = now >= self._full_sync_at or self._name_is_taken
+        self._job.started()
         self._round = sync_round = Deferred.fromCoroutine(self._sync(is_full))
         sync_round.addCallback(self._schedule_full_sync, is_full)
         # The next round must follow also after an error.
@@ -217,6 +221,10 @@ class AntiEntropy(Service):
         self._schedule()
 
     def _schedule_full_sync(self, _: object, is_full: bool) -> None:
+        if self.refused:  # the names of services are not for everybody who may see jobs
+            self._job.failed("the agent's tokens do not permit some changes; its log names them", lasting=True)
+        else:
+            self._job.succeeded()
         self._failures = 0
         self._unreachable = False
         self._local.set_sending(at_once=True)
@@ -235,6 +243,7 @@ class AntiEntropy(Service):
     def _schedule_retry(self, reason: Failure) -> None:
         if reason.check(CancelledError) and not self.running:
             return
+        self._job.failed(reason.getErrorMessage())
         wait = min(RETRY_SECONDS_MIN * 2**self._failures, RETRY_SECONDS_MAX) * (1 + self._rng.random())
         self._failures = min(self._failures + 1, DOUBLINGS_MAX)
         self._unreachable = not reason.check(RequestRefused)

@@ -27,6 +27,7 @@ from txconsul.endpoints.mesh.central_config import (
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.query import Context, QueryOptions
 
@@ -79,6 +80,10 @@ class ServiceEntries(Service):
         #: Registrations without a first response, and Deferreds that wait until there are none.
         self._pending: set[_Registration] = set()
         self._waiting: list[Deferred[None]] = []
+        #: Registrations whose last query failed.
+        self._failing: set[_Registration] = set()
+        self._job = Job("service_defaults", clock.seconds)
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """Start the queries for earlier registrations."""
@@ -127,6 +132,9 @@ class ServiceEntries(Service):
         query, registration.query = registration.query, None
         if query is not None:
             query.cancel()
+        self._failing.discard(registration)
+        if not self._failing:
+            self._job.idle()
         self._response_received(registration)
 
     def when_fetched(self) -> Deferred[None] | None:
@@ -172,6 +180,9 @@ class ServiceEntries(Service):
                     self._door.call, resolve_service_config, request, Context(token=registration.token)
                 )
             except TxconsulError as error:
+                self._failing.add(registration)
+                self._job.failed(error)
+                index = 0  # the next query must not wait for a change
                 if str(error) != reported:
                     reported = str(error)
                     self._log.warn(
@@ -182,6 +193,9 @@ class ServiceEntries(Service):
                 self._response_received(registration)
                 await deferLater(self._clock, PAUSE_SECONDS)
                 continue
+            self._failing.discard(registration)
+            if not self._failing:
+                self._job.succeeded()
             reported = ""
             resolved = replace(response.value, index=0, last_contact=0, known_leader=False)
             if resolved != registration.resolved:

@@ -37,6 +37,7 @@ from txconsul.endpoints.mesh.service_validation import dns_name_warning
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
+from txconsul.metrics.jobs import NoJob
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import (
     CheckType,
@@ -96,6 +97,8 @@ class Registrations(PeriodicService):
     @param deregister_sidecars_after: nanoseconds; see L{complete_sidecar}.
     @param wall: returns the wall clock time in Unix seconds, for stored states.
     """
+
+    jobs = NoJob("it changes the agent's own state; anti-entropy is a job")
 
     def __init__(
         self,

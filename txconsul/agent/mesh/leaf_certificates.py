@@ -42,6 +42,7 @@ from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
+from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
@@ -49,6 +50,8 @@ from txconsul.storage.disk_thread import Worker
 
 #: A service's certificate is renewed for this long after its last use.
 UNUSED_SECONDS_MAX = 72 * 3600.0
+#: A failed renewal is reported if the certificate was requested within so many seconds.
+IN_USE_SECONDS = 120.0
 #: Maximum number of certificates: more than an agent has services. Beyond it, the least recently used is dropped.
 CACHED_MAX = 4096
 #: Certificates that are requested at the same time. The default rate limit of the CA lets this many wait.
@@ -130,10 +133,13 @@ class LeafCertificates(Service):
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, datacenter: str, cache: ICaller, signing_context: SigningContext, *, wait: float) -> None:
+    def __init__(
+        self, datacenter: str, cache: ICaller, signing_context: SigningContext, *, wait: float, job: Job | None = None
+    ) -> None:
         """
         @param cache: handles the queries.
         @param wait: the default duration of blocking queries, in seconds.
+        @param job: gets the results of renewals, if these are not the certificates of services.
         """
         self._datacenter = datacenter
         self._cache = cache
@@ -147,6 +153,21 @@ class LeafCertificates(Service):
         self._offset = self._clock_offset()
         self._clock_check = LoopingCall(self._adjust_to_wall_clock)
         self._clock_check.clock = signing_context.clock
+        self._job = job or Job("leaf_certificates", signing_context.clock.seconds)
+        #: The certificates in use whose last renewal failed.
+        self._failing: set[_CachedLeaf] = set()
+
+    @property
+    def jobs(self) -> list[Job]:
+        """One job for all renewals. Its failure ends when nobody uses the certificates that could not be renewed."""
+        if self._failing:
+            self._failing = set(filter(self._is_in_use, self._failing))
+            if not self._failing:
+                self._job.idle()
+        return [self._job]
+
+    def _is_in_use(self, leaf: _CachedLeaf) -> bool:
+        return not leaf.idle or self._clock.seconds() - leaf.used_at < IN_USE_SECONDS
 
     def stopService(self) -> None:
         """Stop all requests, and respond to blocking queries with the current certificates."""
@@ -298,6 +319,9 @@ class LeafCertificates(Service):
         leaf.life.signed(authority_key_id(read_certificate(issued.cert_pem)), starts, ends, clock)
         leaf.driver.schedule_drain()
         leaf.issued, leaf.issued_at = issued, clock
+        self._failing.discard(leaf)
+        if not self._failing:
+            self._job.succeeded()
         for done, (min_index, _) in list(leaf.waiting.items()):
             if issued.modify_index > min_index:
                 self._respond(leaf, done)
@@ -311,6 +335,9 @@ class LeafCertificates(Service):
         leaf.driver.schedule_drain()
         valid = leaf.life.valid(now)
         self._log.debug("Cannot get a leaf certificate: {error}", error=error)
+        if leaf.issued is not None and self._is_in_use(leaf) and not isinstance(error, ca.SigningTooOften):
+            self._failing.add(leaf)
+            self._job.failed(reason.getErrorMessage())
         if leaf.issued is None and self._cached.get(subject) is leaf:
             self._drop(subject)  # the next query requests it again, also if it comes from a client that gets this error
         for done, (min_index, _) in list(leaf.waiting.items()):

@@ -21,6 +21,7 @@ from txconsul.agent.configuration.sections.audit import AuditSink
 from txconsul.agent.logs.file import CannotLog, LogFile
 from txconsul.agent.logs.syslog import Syslog, known_facility
 from txconsul.agent.timers import cancel
+from txconsul.metrics.jobs import Job
 from txconsul.storage.disk_thread import Inline, Worker
 
 #: Seconds for which events are collected, and their bytes that are written at once.
@@ -112,6 +113,8 @@ class _Sink:
         self._bytes = self._lost = 0
         self._failed = False
         self._retry_at = 0.0
+        #: Why it does not take its events; empty if it does.
+        self.error = ""
 
     def write(self, events: bytes, lost: int, now: float) -> float:
         """
@@ -140,7 +143,7 @@ class _Sink:
             return max(self._retry_at - now, BUSY_SECONDS)
         if self._failed:
             self._log.warn("Audit events are written again: sink={name} lost={lost}", name=self._name, lost=self._lost)
-            self._failed, self._lost = False, 0
+            self._failed, self._lost, self.error = False, 0, ""
         return 0.0
 
     def _write_batches(self) -> None:
@@ -156,6 +159,7 @@ class _Sink:
             self._batches.popleft()
 
     def _log_failure(self, reason: str) -> None:
+        self.error = f"sink {self._name}: {reason}"
         if not self._failed:
             self._failed = True
             self._log.error(
@@ -187,6 +191,7 @@ class AuditSinks:
         """@param worker: writes the events; None to do that in the caller's thread."""
         self._clock = clock
         self._worker = worker or Inline()
+        self.job = Job("audit_log", clock.seconds)
         self._sinks: list[_Sink] = []
         self._events: deque[bytes] = deque()
         self._bytes = self._lost = self._writes = 0
@@ -240,6 +245,7 @@ class AuditSinks:
         self._bytes, self._lost, self._reopen = 0, 0, False
         if not self._sinks:
             return
+        self.job.started()
         self._writes += 1
         written = self._worker.run(_write_to, self._sinks, events, lost, reopen, self._clock.seconds())
         written.addErrback(lambda reason: self._log.failure("Cannot write audit events", reason))
@@ -247,6 +253,10 @@ class AuditSinks:
 
     def _write_finished(self, wait: float | None) -> None:
         self._writes -= 1
+        if errors := [sink.error for sink in self._sinks if sink.error]:
+            self.job.failed("; ".join(errors))
+        else:
+            self.job.succeeded()
         while self._logged:
             self._log.observer(self._logged.popleft())
         if self._events or self._reopen:

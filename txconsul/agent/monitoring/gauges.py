@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from cryptography.x509 import load_pem_x509_certificate
 
 from txconsul import CONSUL_VERSION
+from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Gauge
@@ -26,6 +27,7 @@ from txconsul.records.raft.log import NO_TIME
 from txconsul.system.processes import own_memory
 
 if TYPE_CHECKING:
+    from txconsul.agent.introspection.host_info import DiskUsage
     from txconsul.agent.monitoring.telemetry import Telemetry
     from txconsul.agent.server.server import Server
 
@@ -73,6 +75,14 @@ def server_gauges(server: Server) -> Iterable[Gauge]:
         Gauge("autopilot.healthy", nan if health is None else int(health.healthy)),
         Gauge("autopilot.failure_tolerance", nan if health is None else health.failure_tolerance),
     )
+
+
+def disk_gauges(server: Server, disk_usage: DiskUsage) -> Iterator[Gauge]:
+    """Whether a server's disk is full, and how much of it is free. That was measured after the previous call."""
+    disk_usage.refresh()
+    usage = disk_usage.latest
+    yield Gauge("data_dir.full", int(server.consensus.obstacle == NO_SPACE))
+    yield Gauge("data_dir.free_percent", 100 - usage["usedPercent"] if usage else nan)
 
 
 def log_age_gauge(server: Server, now: float) -> Gauge:

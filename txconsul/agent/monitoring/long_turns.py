@@ -18,6 +18,7 @@ from typing import Any, Protocol
 from twisted.application.service import Service
 from twisted.logger import Logger
 
+from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 
 #: A longer turn is reported.
@@ -111,6 +112,8 @@ def _format_stack(frame: FrameType | None) -> str:
 
 class LongTurns(Service):
     """Reports the long turns of Twisted's C{epoll} and C{poll} reactors. Other reactors are not measured."""
+
+    jobs = NoJob("it only measures")
 
     def __init__(self, reactor: Any, metrics: Metrics) -> None:
         self._reactor = reactor

@@ -13,6 +13,7 @@ from txconsul.agent.configuration.sections.transports import hide_secrets, parse
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import IMetricExporter, IMetricExporterFactory, INetwork
 from txconsul.language.go.quote import quote
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Reported
 from txconsul.plugins import METRIC_EXPORTERS
 from txconsul.providers.plugin_calls import PluginCaller, start_call
@@ -35,6 +36,7 @@ class MetricSink:
         self._network = network
         self._description = description
         self._exporter: IMetricExporter | None = None
+        self.job = Job("metric_sink", network.clock.seconds, description)
         self._error = ""
         self._running: Deferred[object] | None = None
 
@@ -83,11 +85,13 @@ class MetricSink:
             if not self._error:
                 self._log_error("the interval before is still being sent")
             return
+        self.job.started()
         sending = self._running = start_call(lambda: self.load().send(reported))
         sending.addCallbacks(self._log_recovery, self._log_failure)
 
     def _log_recovery(self, _: object) -> None:
         self._running = None
+        self.job.succeeded()
         if self._error:
             self._error = ""
             _log.info("metrics are sent again: {sink}", sink=self._description)
@@ -95,6 +99,7 @@ class MetricSink:
     def _log_failure(self, failure: Failure) -> None:
         self._running = None
         if not failure.check(CancelledError):
+            self.job.failed(self._describe(failure))
             self._log_error(self._describe(failure))
 
     def _describe(self, failure: Failure) -> str:

@@ -70,6 +70,7 @@ class Telemetry(Service):
         @param sinks: get the metrics of each interval.
         """
         self._sinks = sinks
+        self.jobs = [sink.job for sink in sinks]
         self.metrics = metrics
         self._clock = clock
         self._now_utc = now_utc

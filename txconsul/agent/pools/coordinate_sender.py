@@ -19,6 +19,7 @@ from txconsul.agent.timers import cancel
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.catalog import coordinates
 from txconsul.interfaces import ICaller
+from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
 from txconsul.records.query import Context
 
@@ -66,6 +67,8 @@ class CoordinateSender(Service):
         self._rng = rng
         self._call: IDelayedCall | None = None
         self._sending: Deferred[None] | None = None
+        self._job = Job("coordinates_send", clock.seconds)
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """The first update follows after one interval."""
@@ -92,5 +95,6 @@ class CoordinateSender(Service):
             return
         request = CoordinateUpdateRequest(coord=position, datacenter=self._datacenter, node=self._node)
         self._sending = sending = call_method(self._door.call, coordinates.update, request, Context())
+        self._job.track(sending)
         sending.addErrback(lambda reason: self._log.error("Coordinate update error: error={error}", error=reason.value))
         sending.addBoth(self._schedule_next)

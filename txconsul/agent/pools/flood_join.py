@@ -13,6 +13,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.timers import PeriodicService
 from txconsul.gossip.pool import GossipPool, JoinFailed
+from txconsul.metrics.jobs import NoJob
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import ServerParts, server_of
@@ -23,6 +24,8 @@ FLOOD_SECONDS = 60.0
 
 class FloodJoin(PeriodicService):
     """Joins the servers of the LAN pool to the WAN pool."""
+
+    jobs = NoJob("a single datacenter works with closed WAN ports, so a failure is no fault")
 
     def __init__(self, lan: GossipPool, wan: GossipPool, datacenter: str, clock: IReactorTime) -> None:
         super().__init__(clock, FLOOD_SECONDS, "Joining servers to the WAN pool stopped")

@@ -18,6 +18,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import PeriodicService
 from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.instruments import Counter, Sample
+from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, UserEventReceived
@@ -50,6 +51,8 @@ _STATES = {State.ALIVE: "alive", State.SUSPECT: "suspect", State.DEAD: "dead", S
 
 class PoolMetrics(PeriodicService):
     """The metrics of one agent's pools."""
+
+    jobs = NoJob("it only measures")
 
     def __init__(self, pools: Pools, metrics: Metrics, datacenter: str, clock: IReactorTime) -> None:
         super().__init__(clock, QUEUE_SECONDS, "Measuring gossip stopped", now=False)

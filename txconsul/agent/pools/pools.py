@@ -15,7 +15,6 @@ from functools import partial
 from random import Random
 
 import msgspec
-from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred, DeferredList, fail, succeed
 from twisted.internet.error import CannotListenError
 from twisted.logger import Logger
@@ -37,6 +36,7 @@ from txconsul.agent.pools.tags import (
     waiting_replica_tags,
     wan_name_of,
 )
+from txconsul.agent.timers import ReportingMultiService
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
@@ -66,7 +66,7 @@ class PoolClosed(TxconsulError):
     text = "a gossip pool could not be opened"
 
 
-class Pools(MultiService):
+class Pools(ReportingMultiService):
     """
     The pools of one agent.
 

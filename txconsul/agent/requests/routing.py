@@ -24,6 +24,7 @@ from txconsul.errors import CallLost
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, parse_duration
+from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.stats import NEVER, Stats
 from txconsul.records.base import Record
@@ -62,6 +63,8 @@ class Routing(Service):
     @ivar calls: the connections.
     @ivar forwarder: forwards the door's requests.
     """
+
+    jobs = NoJob("it works for requests, which get its errors")
 
     def __init__(
         self,

@@ -21,6 +21,7 @@ from twisted.logger import Logger
 from txconsul.agent.timers import cancel, in_background
 from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
+from txconsul.metrics.jobs import NoJob
 from txconsul.records.raft.log import Configuration, Server
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts
@@ -63,6 +64,7 @@ def check_servers(expect: int, datacenter: str, servers: Iterable[ServerParts]) 
 class BootstrapExpect(Service):
     """Tries to form a group until this server belongs to one."""
 
+    jobs = NoJob("until it succeeds there is no leader, which the doctor reports")
     _log = Logger("txconsul.agent")
 
     def __init__(

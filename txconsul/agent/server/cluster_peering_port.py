@@ -35,6 +35,7 @@ from txconsul.language.host_port import split_address
 from txconsul.leader.peering.connections import STREAM, Peers
 from txconsul.leader.peering.tokens import EXCHANGE
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
 from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates
@@ -86,6 +87,8 @@ class PeerPort(StateWatcher):
         self._options: RenewableOptions | None = None
         self._certificate = ServerCertificate(server.context, now_utc)
         self._lock = DeferredLock()
+        self._job = Job("peering_port", port.clock.seconds)
+        self.jobs = [self._job]
 
     def stopService(self) -> Deferred[None]:
         """Close the port."""
@@ -96,10 +99,11 @@ class PeerPort(StateWatcher):
         """Open or close the port, as the peerings need it."""
         self._watch_keys(table("peering"), table(ROOTS))
         if any(peering.is_active and not peering.dials for peering in self._store.peerings.all()):
-            self._lock.run(lambda: Deferred.fromCoroutine(self._open())).addCallbacks(
-                self._on_open, self._on_open_failure
-            )
-        elif self._options is not None:
+            opening = self._job.track(self._lock.run(lambda: Deferred.fromCoroutine(self._open())))
+            opening.addCallbacks(self._on_open, self._on_open_failure)
+            return
+        self._job.idle()
+        if self._options is not None:
             self._lock.run(lambda: Deferred.fromCoroutine(self._close()))
 
     async def _open(self) -> None:

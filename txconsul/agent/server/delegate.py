@@ -7,7 +7,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from twisted.application.service import MultiService
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -35,6 +34,7 @@ from txconsul.agent.server.settings import reloadable_snapshots, server_settings
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import Archiving, Names, ScheduledSnapshots
+from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.agent_context import AgentContext, AgentIntrospection
@@ -54,7 +54,7 @@ from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.state.store import Store
 
 
-class ServerDelegate(MultiService):
+class ServerDelegate(ReportingMultiService):
     """
     See L{Delegate<txconsul.agent.delegate.Delegate>}.
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from random import Random
 
-from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -21,11 +20,12 @@ from txconsul.agent.joining.discovery import CannotDiscover, Discovery, is_disco
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
-from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.timers import ReportingMultiService, cancel, in_background
 from txconsul.errors import Unavailable
 from txconsul.gossip.addresses import BadAddress, format_address, parse
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
+from txconsul.metrics.jobs import Job
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.serf.messages import Status
@@ -46,7 +46,7 @@ _NO_ADDRESS = ("192.0.2.2", 8302)
 HostPort = tuple[str, int]
 
 
-class GatewayFederation(MultiService):
+class GatewayFederation(ReportingMultiService):
     """Runs on servers with C{connect.enable_mesh_gateway_wan_federation}."""
 
     _log = Logger("txconsul.agent.joining")
@@ -78,6 +78,13 @@ class GatewayFederation(MultiService):
         #: The addresses for each entry of C{primary_gateways}.
         self._configured: dict[str, list[HostPort]] = {}
         self._running: Deferred[None] | None = None
+        self._lookups = {
+            entry: Job("primary_gateways", network.clock.seconds, f"entry {number}")
+            for number, entry in enumerate(configuration.primary_gateways, 1)
+        }
+
+    def _other_jobs(self) -> Iterable[Job]:
+        return self._lookups.values()
 
     # ---- gateways ----
 
@@ -109,7 +116,9 @@ class GatewayFederation(MultiService):
             if self.running:
                 text = "Cannot find the gateways of an entry of primary_gateways entry={entry}: {error}"
                 self._warnings.warn(entry, text, entry=redact_entry(entry), error=error)
+                self._lookups[entry].failed(error, lasting=True)
             return
+        self._lookups[entry].succeeded()
         if addresses and addresses != self._configured.get(entry):
             self._configured[entry] = addresses
             found = " ".join(format_address(*address) for address in addresses)

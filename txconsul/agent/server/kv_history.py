@@ -14,6 +14,7 @@ from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus
 from txconsul.errors import DiskFailed, DiskFull
+from txconsul.metrics.jobs import Job
 from txconsul.state.kv_events.history import History, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
@@ -50,6 +51,8 @@ class EventRecorder(Service):
         self._written = history.last
         self._has_failed = False
         self._next: IDelayedCall | None = None
+        self._job = Job("kv_history", clock.seconds)
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """Start to write the history once a second."""
@@ -71,7 +74,7 @@ class EventRecorder(Service):
             self._write()
 
     def _write(self) -> Deferred[None]:
-        written: Deferred[int] = self._store.sync()
+        written: Deferred[int] = self._job.track(self._store.sync())
         return written.addCallbacks(self._on_written, self._on_write_failure)
 
     def _on_written(self, index: int) -> None:

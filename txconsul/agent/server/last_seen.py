@@ -21,6 +21,7 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.timers import PeriodicService
 from txconsul.errors import DiskFailed, TxconsulError
 from txconsul.language.duration import SECOND, format_duration
+from txconsul.metrics.jobs import Job
 from txconsul.storage.directory import replace_text
 from txconsul.storage.disk_thread import Worker
 
@@ -97,10 +98,12 @@ class LastSeen(PeriodicService):
         self._path = path
         self._now_utc = now_utc
         self._worker = worker
+        self._job = Job("server_metadata", clock.seconds)
+        self.jobs = [self._job]
 
     def _act(self) -> Deferred[None]:
         content = msgspec.json.encode(_Metadata(int(self._now_utc()))).decode()
-        return self._worker.run(replace_text, self._path, content).addErrback(
+        return self._job.track(self._worker.run(replace_text, self._path, content)).addErrback(
             lambda reason: self._log.error(
                 "Cannot update server_metadata.json: {error}", error=reason.getErrorMessage()
             )

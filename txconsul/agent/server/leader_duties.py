@@ -4,13 +4,14 @@ What a server does only while it is the leader.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
-from twisted.application.service import MultiService, Service
+from twisted.application.service import Service
 
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.mesh_and_peering import Mesh
 from txconsul.agent.server.settings import ServerSettings
+from txconsul.agent.timers import ReportingMultiService
 from txconsul.consensus import Consensus
 from txconsul.door.dispatcher import Door
 from txconsul.door.server_context import ServerContext
@@ -20,7 +21,14 @@ from txconsul.leader.acl.initialization import ACLInitialization
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.autopilot import Autopilot, Group
 from txconsul.leader.catalog.reconcile import Reconcile
-from txconsul.leader.cluster_initialization import FirstWrites, autopilot_settings, config_entries, features
+from txconsul.leader.cluster_initialization import (
+    FirstWrite,
+    FirstWrites,
+    Request,
+    autopilot_settings,
+    config_entries,
+    features,
+)
 from txconsul.leader.kv.replication import KeyReplicator
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import Tombstones
@@ -31,11 +39,12 @@ from txconsul.leader.mesh.federation_state_sync import Federation
 from txconsul.leader.new_leader_event import NewLeaderEvent
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.leader.replication import Replicator
+from txconsul.metrics.jobs import Job
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.kv.replication import KeyReplicationStatus
 
 
-class LeaderDuties(MultiService):
+class LeaderDuties(ReportingMultiService):
     """
     The duties of one server. They run from the moment when the leader may respond until it loses leadership.
 
@@ -81,10 +90,10 @@ class LeaderDuties(MultiService):
             self.timers,
             *writers,
             Tombstones(store, door, datacenter, clock),
-            FirstWrites(door, lambda: autopilot_settings(store, datacenter, settings.autopilot)),
+            self._first_writes("Autopilot", lambda: autopilot_settings(store, datacenter, settings.autopilot)),
             *self._mesh_duties(),
             # after the features: services that config entries name get virtual addresses
-            FirstWrites(door, lambda: config_entries(store, datacenter, settings.config_entries)),
+            self._first_writes("config entries", lambda: config_entries(store, datacenter, settings.config_entries)),
             *self._acl_duties(),
             *([mesh.peers] if mesh.peers is not None else ()),
             *self._replication_duties(),
@@ -93,6 +102,13 @@ class LeaderDuties(MultiService):
             self.reconcile,
         ):
             duty.setServiceParent(self)
+
+    def startService(self) -> None:
+        """Leadership was gained. The results of an earlier term are outdated: another leader has done the jobs."""
+        for duty in self:
+            for job in duty.jobs:
+                job.reset()
+        super().startService()
 
     def restart(self) -> None:
         """
@@ -119,10 +135,13 @@ class LeaderDuties(MultiService):
     def _wall(self) -> bytes:
         return pack_time(self._environment.wall_ns())
 
+    def _first_writes(self, subject: str, missing: Callable[[], Iterable[FirstWrite[Request]]]) -> Service:
+        return FirstWrites(self._door, missing, Job("initialization", self._server.clock.seconds, subject))
+
     def _mesh_duties(self) -> Iterator[Service]:
         server, datacenter = self._server, self._settings.datacenter
         if self._settings.connect:
-            yield FirstWrites(self._door, lambda: features(server.store, datacenter))
+            yield self._first_writes("features", lambda: features(server.store, datacenter))
             yield APIGateways(server.store, server.consensus.propose, self._wall, server.clock)
             yield Federation(server, datacenter)
 

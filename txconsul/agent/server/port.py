@@ -29,6 +29,7 @@ from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import GRPCServer
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
+from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.timing import Timing
 from txconsul.rpc.call import Body
@@ -63,6 +64,7 @@ class OwnPort(Service):
     @ivar auto_config: serves C{AutoConfig.InitialConfiguration}: C{(body, source) -> body}; None if that is disabled.
     """
 
+    jobs = NoJob("it serves requests; the agent ends if the port cannot be opened")
     _log = Logger("txconsul.agent")
 
     def __init__(

@@ -13,6 +13,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.server.state_machine_metrics import MeasuredMachine
 from txconsul.agent.timers import PeriodicService
 from txconsul.consensus import Consensus
+from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 
 #: Seconds between two samples.
@@ -26,6 +27,8 @@ class RaftSamples(PeriodicService):
     hashicorp/raft has a thread for the log and one for the state machine. Here, one thread does everything. C{main} is
     the share of time in which it is busy, C{fsm} the share in which it applies log entries.
     """
+
+    jobs = NoJob("it only measures")
 
     def __init__(
         self,

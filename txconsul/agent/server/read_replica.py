@@ -24,6 +24,7 @@ from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus
 from txconsul.endpoints.operator import status
 from txconsul.errors import LeaderNotTracked
+from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.raft.status import ReadIndex, ReadIndexRequest
 from txconsul.serf.members import Member
@@ -57,6 +58,7 @@ class RoutedLeaders:
 class ReadReplica(Service):
     """Announces a new read replica as a server when it may join, and logs what it waits for."""
 
+    jobs = NoJob("the doctor reports a waiting replica from its gossip tags")
     _log = Logger("txconsul.agent")
 
     def __init__(

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from twisted.application.service import MultiService
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
@@ -24,7 +23,7 @@ from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.snapshot_archives import SnapshotArchives
 from txconsul.agent.server.state_machine_metrics import MeasuredMachine
 from txconsul.agent.server.stores import Stores
-from txconsul.agent.timers import cancel
+from txconsul.agent.timers import ReportingMultiService, cancel
 from txconsul.consensus import Consensus, Observer
 from txconsul.consensus.read_indexes import Leaders, ReadIndexes
 from txconsul.door.acl_context import ACLContext
@@ -51,6 +50,7 @@ from txconsul.leader.catalog.coordinates import CoordinateUpdates
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.peering.connections import Dial
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.raft.messages import Role
@@ -84,7 +84,7 @@ class _Machine(MeasuredMachine):
         super().applied(index)
 
 
-class Server(MultiService, Observer):
+class Server(ReportingMultiService, Observer):
     """
     One server.
 
@@ -264,6 +264,11 @@ class Server(MultiService, Observer):
         )
         RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
         self.ready: Deferred[None] = Deferred()
+
+    def _other_jobs(self) -> Iterator[Job]:
+        yield self.consensus.snapshot_job
+        if self.duties.running:
+            yield from self.duties.jobs
 
     def _ask(self, method: str, request: object, context: Context) -> object:
         """Call the door, for the parts that are made before it."""

@@ -61,6 +61,7 @@ class Bucket:
             raise StorageFailed(f"local_scratch_path {scratch_path} is no directory")
         self._scratch = scratch_path or None
         self._prefix = f"{settings.s3_key_prefix.strip('/')}/".lstrip("/")
+        self.location = f"s3://{settings.s3_bucket}/{self._prefix}"
         self._encryption: dict[str, str] = {}
         if settings.s3_enable_kms:
             self._encryption["ServerSideEncryption"] = "aws:kms"

@@ -26,11 +26,12 @@ from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
 from txconsul.door.server_context import SnapshotArchives, SnapshotDownload
 from txconsul.errors import TxconsulError
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.storage.disk_thread import Worker
 
-#: Longest time until the next attempt after a failure, in seconds. It is at most half of the interval.
-RETRY_SECONDS = 300.0
+#: Seconds until the next attempt after a failure. Each further failure adds half, up to half of the interval.
+RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 5.0, 300.0
 #: The age at which an unverified file is deleted, in seconds. Until then, another server may be writing it.
 ABANDONED_SECONDS = 86400
 _VERIFIED, _UNVERIFIED = ".snap", ".unproven"
@@ -164,6 +165,9 @@ class ScheduledSnapshots(Service):
         self._one_at_a_time = DeferredLock()
         self._stopped = Event()
         self._newest: dict[Archiving, tuple[int, int]] = {}  # time and size
+        self._retry_seconds: dict[Archiving, float] = {}
+        self._jobs = {one: Job("backup", clock.seconds, one.storage.location) for one in destinations}
+        self.jobs = self._jobs.values()
         self._durations = metrics.sample("snapshot_agent.time")
         self._failures = metrics.counter("snapshot_agent.failures")
         metrics.gauges(self._gauges)
@@ -173,6 +177,7 @@ class ScheduledSnapshots(Service):
         super().startService()
         self._stopped = Event()
         for archiving in self._destinations:
+            self._jobs[archiving].due_in(0)
             self._check_schedule(archiving, self._stopped)
 
     def stopService(self) -> None:
@@ -180,6 +185,7 @@ class ScheduledSnapshots(Service):
         super().stopService()
         self._stopped.set()
         self._newest.clear()
+        self._retry_seconds.clear()
         for call in self._next.values():
             cancel(call)
 
@@ -192,19 +198,22 @@ class ScheduledSnapshots(Service):
 
     def _check_schedule(self, archiving: Archiving, stopped: Event) -> None:
         taking = self._one_at_a_time.run(lambda: Deferred.fromCoroutine(self._take_if_due(archiving, stopped)))
-        taking.addErrback(self._log_failure, stopped).addCallback(self._check_later, archiving, stopped)
+        taking.addErrback(self._on_failure, archiving, stopped).addCallback(self._check_later, archiving, stopped)
 
     def _check_later(self, seconds: float, archiving: Archiving, stopped: Event) -> None:
         if not stopped.is_set():
+            self._jobs[archiving].due_in(seconds)
             self._next[archiving] = self._clock.callLater(seconds, self._check_schedule, archiving, stopped)
 
-    def _log_failure(self, reason: Failure, stopped: Event) -> float:
-        """Log a failure. @return: seconds until the next attempt."""
-        seconds = min(RETRY_SECONDS, self._interval / 2)
+    def _on_failure(self, reason: Failure, archiving: Archiving, stopped: Event) -> float:
+        """Report a failure. @return: seconds until the next attempt."""
         if stopped.is_set():
-            return seconds
+            return 0.0
+        seconds = min(self._retry_seconds.get(archiving, RETRY_SECONDS_MIN), RETRY_SECONDS_MAX, self._interval / 2)
+        self._retry_seconds[archiving] = 1.5 * seconds
+        self._jobs[archiving].failed(reason.getErrorMessage())
         self._failures.add()
-        text = "The scheduled snapshot failed, the next try is in {seconds:g} s: error={error}"
+        text = "The scheduled snapshot failed, the next try is in {seconds:.3g} s: error={error}"
         if reason.check(TxconsulError, OSError):
             self._log.error(text, seconds=seconds, error=reason.getErrorMessage())
         else:
@@ -217,10 +226,13 @@ class ScheduledSnapshots(Service):
         if stopped.is_set():
             return 0.0
         times, now = archiving.names.times(sizes), self._now_utc()
-        last = max(times, default=0)
+        last, job = max(times, default=0), self._jobs[archiving]
         if last:
             self._newest[archiving] = last, sizes[times[last]]
+            job.succeeded_earlier(now - last)
         if last <= now < last + self._interval:  # a time in the future says nothing: a clock was wrong
+            self._retry_seconds.pop(archiving, None)
+            job.idle()
             return last + self._interval - now
         started, taken = self._clock.seconds(), max(int(now), last + 1)
         saved = await self._archives.save()
@@ -229,6 +241,9 @@ class ScheduledSnapshots(Service):
             return 0.0
         seconds = self._clock.seconds() - started
         self._newest[archiving] = taken, restored.size
+        self._retry_seconds.pop(archiving, None)
+        job.succeeded()
+        job.started()  # the deletion may hang, too
         self._durations.add(seconds * 1000)
         self._log.info(
             "Stored and verified {name}: index={index} records={records} keys={keys} bytes={size}",

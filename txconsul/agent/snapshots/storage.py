@@ -21,7 +21,11 @@ class Storage(Protocol):
     Archives by their names. All methods block, so they run in a thread.
 
     They raise L{StorageFailed} or L{OSError}.
+
+    @ivar location: its path or URL, for operators.
     """
+
+    location: str
 
     def sizes(self) -> Mapping[str, int]:
         """The names of all files, and their sizes in bytes."""
@@ -47,7 +51,7 @@ class Directory:
 
     def __init__(self, path: str, files: Files | None = None) -> None:
         """@raise StorageFailed: there is no such directory, or it cannot be written."""
-        self._path = os.path.abspath(path)
+        self._path = self.location = os.path.abspath(path)
         self._files = files or Files()
         if not os.path.isdir(path):
             raise StorageFailed(f"{path} is no directory: it must exist before the agent starts")

@@ -29,6 +29,7 @@ from txconsul.door.retries import RequestForwarder
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.gossip.pool import GossipPool
+from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import ServiceSpecificRequest
@@ -73,6 +74,8 @@ class HealthStreams(Service):
 
     @ivar size: about how many bytes the subscriptions take.
     """
+
+    jobs = NoJob("it works for requests, which get its errors")
 
     def __init__(
         self,

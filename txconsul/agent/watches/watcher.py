@@ -18,6 +18,7 @@ from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
 from txconsul.http.request import Request
 from txconsul.http.response import Response
+from txconsul.metrics.jobs import Job
 from txconsul.watches.change_detection import BadResponse, Change, Progress
 
 
@@ -42,6 +43,7 @@ class Watcher:
         self._clock = clock
         self._progress = Progress(watch.plan, cursors.find(watch.key))
         self._task: Deferred[None] | None = None
+        self.job = Job("watch", clock.seconds)
 
     def start(self) -> None:
         """Start the watch."""
@@ -52,11 +54,13 @@ class Watcher:
         cancel(self._task)
 
     async def _run(self) -> None:
+        is_handled = True
         while True:
             try:
                 change = await self._wait_for_change()
             except BadResponse as error:
                 seconds = self._progress.failed()
+                self.job.failed(error)
                 self._log.error(
                     "Watch errored: type={type} error={error} retry={seconds:g}s",
                     type=self._watch.plan.type,
@@ -65,8 +69,14 @@ class Watcher:
                 )
                 await deferLater(self._clock, seconds)  # type: ignore[arg-type]  # it wants no more than IReactorTime
                 continue
-            if change is not None and await self._handler(change):
-                self._cursors.keep(self._watch.key, change.cursor)
+            if change is not None:
+                is_handled = await self._handler(change)
+                if is_handled:
+                    self._cursors.keep(self._watch.key, change.cursor)
+                else:
+                    self.job.failed("the handler has failed; the agent's log has the cause", lasting=True)
+            if is_handled:
+                self.job.succeeded()
 
     async def _wait_for_change(self) -> Change | None:
         plan = self._watch.plan
@@ -100,6 +110,11 @@ class Watchers(Service):
         self._watches: list[ConfiguredWatch] = []
         self._watchers: dict[str, Watcher] = {}
 
+    @property
+    def jobs(self) -> list[Job]:
+        """One for each watch."""
+        return [watcher.job for watcher in self._watchers.values()]
+
     def change(self, watches: Iterable[ConfiguredWatch]) -> None:
         """Replace the watches. Those that have not changed keep running."""
         self._watches = list(watches)
@@ -123,7 +138,8 @@ class Watchers(Service):
         keys = {watch.key for watch in self._watches}
         for key in [key for key in self._watchers if key not in keys]:
             self._watchers.pop(key).stop()
-        for watch in self._watches:
+        for number, watch in enumerate(self._watches, 1):
             if watch.key not in self._watchers:
                 self._watchers[watch.key] = watcher = self._make(watch)
                 watcher.start()
+            self._watchers[watch.key].job.subject = f"entry {number} ({watch.plan.type})"

@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
 from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
 from txconsul.records.command import Command
 from txconsul.state.commands import encode_command
@@ -51,6 +52,8 @@ class ACLExpiry(StateWatcher):
         self._propose = propose
         self._localities = (True, False) if with_global else (True,)
         self._wall = wall
+        self._job = Job("token_expiry", clock.seconds)
+        self.jobs = [self._job]
 
     def _check(self) -> None:
         """Delete expired tokens, then wait for the next expiration or for a change of the tokens."""
@@ -61,6 +64,7 @@ class ACLExpiry(StateWatcher):
             if expired:
                 self._delete(tuple([acl.tokens.rows[secret].accessor_id for secret in expired]))
                 return
+        self._job.idle()
         ends = [acl.expiring.first(local=local) for local in self._localities]
         left = [unpack_time(now[:1] + end + now[13:]) - unpack_time(now) for end in ends if end is not None]
         if left:
@@ -70,7 +74,7 @@ class ACLExpiry(StateWatcher):
     def _delete(self, accessors: tuple[str, ...]) -> None:
         self._log.info("Deleting expired tokens: {number}", number=len(accessors))
         request = ACLTokenBatchDeleteRequest(token_ids=accessors)
-        done = self._propose(encode_command(Command.ACL_TOKEN_DELETE, request), request)
+        done = self._job.track(self._propose(encode_command(Command.ACL_TOKEN_DELETE, request), request))
         done.addErrback(self._log_failure).addCallback(lambda _: self._check_in(PAUSE_SECONDS))
 
     def _log_failure(self, reason: Failure) -> None:

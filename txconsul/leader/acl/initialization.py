@@ -19,6 +19,7 @@ from twisted.python.failure import Failure
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
 from txconsul.leader.proposals import Propose
+from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import (
     ACLLink,
@@ -66,6 +67,8 @@ class ACLInitialization(Service):
         self._wall = wall
         self._clock = clock
         self._alarm = Alarm(clock, self._initialize)
+        self._job = Job("initialization", clock.seconds, "ACLs")
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """Leadership was gained."""
@@ -78,7 +81,7 @@ class ACLInitialization(Service):
         self._alarm.cancel()
 
     def _initialize(self) -> None:
-        Deferred.fromCoroutine(self._write()).addErrback(self._retry_later)
+        self._job.track(Deferred.fromCoroutine(self._write())).addErrback(self._retry_later)
 
     def _retry_later(self, reason: Failure) -> None:
         if self.running:

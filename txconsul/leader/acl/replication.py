@@ -284,6 +284,7 @@ class ACLReplication(MultiService):
         if server.acl.replicates_tokens:
             self._replicate(_TOKENS)
         self.status = ACLReplicationStatus()
+        self.jobs = [job for replicator in self for job in replicator.jobs]
 
     def _replicate(self, kind: _Kind[Item]) -> None:
         report = partial(self._update_status, kind.index_field)

@@ -16,6 +16,7 @@ from twisted.logger import Logger
 
 from txconsul.driver import Alarm
 from txconsul.leader.proposals import Propose
+from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
 from txconsul.records.command import Command
 from txconsul.state.commands import encode_command
@@ -43,6 +44,8 @@ class CoordinateUpdates(Service):
         self._pending: dict[tuple[str, str], Coordinate] = {}
         self._dropped = 0
         self._alarm = Alarm(clock, self._write)
+        self._job = Job("coordinates_write", clock.seconds)
+        self.jobs = [self._job]
 
     def stopService(self) -> None:
         """Leadership was lost: nodes send their coordinates to the next leader."""
@@ -72,5 +75,5 @@ class CoordinateUpdates(Service):
         for start in range(0, len(updates), BATCH_SIZE):
             batch = CoordinateBatch(updates=updates[start : start + BATCH_SIZE])
             data = encode_command(Command.COORDINATE_BATCH_UPDATE, batch, ignorable=True)
-            done = self._propose(data, batch)
+            done = self._job.track(self._propose(data, batch))
             done.addErrback(lambda reason: self._log.warn("Batch update failed: error={error}", error=reason.value))

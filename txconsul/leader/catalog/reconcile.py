@@ -29,6 +29,7 @@ from txconsul.leader.catalog import member_registration
 from txconsul.leader.catalog.member_index import MemberIndex, node_id_of
 from txconsul.leader.catalog.member_registration import Write
 from txconsul.leader.raft_membership import RaftMembership
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import Change, ChangeKind, TooManyRemovals, addition, moves
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
@@ -88,7 +89,10 @@ class Reconcile(Service):
         self._waiting: dict[str, Callable[[], Deferred[None] | None]] = {}
         self._members = MemberIndex()
         self._busy = False
-        self._retry = False
+        #: The last error of the present round; empty if there is none.
+        self._error = ""
+        self._job = Job("reconcile", clock.seconds)
+        self.jobs = [self._job]
         metrics = metrics or Metrics()
         self._took = metrics.sample("leader.reconcile")
         self._took_for_member = metrics.sample("leader.reconcileMember")
@@ -104,7 +108,7 @@ class Reconcile(Service):
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
-        self._retry = False
+        self._error = ""
         self._forgets_from = self._clock.seconds() + INTERVAL_SECONDS
         self._reconcile_all()
         if self._turn is not None and self._turn.active():  # run the first batch at once: clients wait for this node
@@ -143,6 +147,7 @@ class Reconcile(Service):
     def _reconcile_all(self) -> None:
         self._timer = self._clock.callLater(INTERVAL_SECONDS, self._reconcile_all)
         self._started_at = self._clock.seconds()
+        self._job.started()
         # The own node first: a leader with a new address must not be removed because another server has its old one.
         members = sorted(self._group.members(), key=lambda member: not self._is_own(member))
         self._members = MemberIndex(members)
@@ -183,13 +188,17 @@ class Reconcile(Service):
         if self._started_at is not None and not self._waiting:
             self._took.add((self._clock.seconds() - self._started_at) * 1000)
             self._started_at = None
+            if not self._error:
+                self._job.succeeded()
+                self._job.due_in(INTERVAL_SECONDS)
         self._schedule_batch()
-        if self._retry and self.running and not self._waiting and self._timer is not None:
-            self._retry = False
+        if self._error and self.running and not self._waiting and self._timer is not None:
+            self._job.failed(self._error)
+            self._error = ""
             self._timer.reset(RETRY_SECONDS)
 
     def _member_failed(self, reason: Failure, name: str) -> None:
-        self._retry = True
+        self._error = f"node {name}: {reason.getErrorMessage()}"
         if self.running:
             self._log.warn("Cannot reconcile member node={node}: {error}", node=name, error=reason.getErrorMessage())
 

@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import Unavailable
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.txn import TxnRequest
@@ -63,6 +64,8 @@ class KeyExpiry(StateWatcher):
         self._deleting = False
         self._others: list[str] = []
         self._known_until = float("-inf")
+        self._job = Job("key_expiry", clock.seconds)
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """Leadership was gained."""
@@ -87,8 +90,10 @@ class KeyExpiry(StateWatcher):
         first = keys.first()
         if 0 < first <= now:
             self._delete(now)
-        elif first:
-            self._check_in(min(CHECK_SECONDS, (first - now) / 1000))
+        else:
+            self._job.idle()
+            if first:
+                self._check_in(min(CHECK_SECONDS, (first - now) / 1000))
         self._watch_keys(NEXT_EXPIRY)
 
     def _delete(self, now: int) -> None:
@@ -112,11 +117,16 @@ class KeyExpiry(StateWatcher):
             self._check_in(RETRY_SECONDS)
             return
         self._deleting = True
+        self._job.started()
         DeferredList(deletions, consumeErrors=True).addCallback(self._deletions_done)
 
     def _deletions_done(self, results: Sequence[tuple[bool, object]]) -> None:
         self._deleting = False
         failure = next((result for _, result in results if isinstance(result, Failure)), None)
+        if failure is None:
+            self._job.succeeded()
+        else:
+            self._job.failed(failure.getErrorMessage())
         if failure is not None and self.running and not failure.check(Unavailable):
             self._log.error("Cannot delete expired keys: {error}", error=failure.getErrorMessage())
         self._check_in(0 if failure is None else RETRY_SECONDS)

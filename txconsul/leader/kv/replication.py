@@ -31,6 +31,7 @@ from txconsul.leader.replication import (
     may_read,
     run_steps,
 )
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -72,7 +73,9 @@ class KeyReplicator(Replication):
 
     def __init__(self, server: ServerContext, settings: KeyReplication, wall: Callable[[], bytes]) -> None:
         """@param wall: the time of day, as Go's 15 bytes."""
-        super().__init__(server, f"keys below {quote(settings.destination)}", settings.source_datacenter)
+        prefix, source = quote(settings.destination), settings.source_datacenter
+        job = Job("kv_replication", server.clock.seconds, f"{settings.destination or 'all keys'} from {source}")
+        super().__init__(server, f"keys below {prefix}", source, job)
         self._settings = settings
         self._wall = wall
         self._keys = 0

@@ -22,6 +22,7 @@ from txconsul.door.method_registry import call_method
 from txconsul.driver import Alarm
 from txconsul.endpoints.kv import sessions
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.query import ITSELF
@@ -59,6 +60,8 @@ class SessionTTL(Service):
         self._heap: list[tuple[float, str]] = []
         self._attempts: dict[str, int] = {}
         self._alarm = Alarm(clock, self._expire_due)
+        self._job = Job("session_expiry", clock.seconds)
+        self.jobs = [self._job]
 
     @property
     def active(self) -> int:
@@ -84,13 +87,18 @@ class SessionTTL(Service):
         """Restart a session's timer."""
         ttl = _ttl_seconds(session.ttl)
         if self.running and ttl > 0:
-            self._attempts.pop(session.id, None)
+            self._end_attempts(session.id)
             self._set_deadline(session.id, self._clock.seconds() + ttl * TTL_MULTIPLIER)
 
     def forget(self, session_id: str) -> None:
         """The session was destroyed."""
         self._deadlines.pop(session_id, None)
-        self._attempts.pop(session_id, None)
+        self._end_attempts(session_id)
+
+    def _end_attempts(self, session_id: str) -> None:
+        """A session need not be destroyed any more."""
+        if self._attempts.pop(session_id, None) is not None and not self._attempts:
+            self._job.idle()
 
     def _set_deadline(self, session_id: str, deadline: float) -> None:
         self._deadlines[session_id] = deadline
@@ -112,7 +120,8 @@ class SessionTTL(Service):
 
     def _expire(self, session_id: str) -> None:
         if self._store.sessions.get(session_id)[1] is None:
-            return  # it was destroyed because its node or a check is gone
+            self._end_attempts(session_id)  # it was destroyed because its node or a check is gone
+            return
         request = SessionRequest(datacenter=self._datacenter, op="destroy", session=Session(id=session_id))
         started = self._clock.seconds()
 
@@ -120,7 +129,7 @@ class SessionTTL(Service):
             self._took.add((self._clock.seconds() - started) * 1000)
             self._log.debug("Session TTL expired: session={id}", id=session_id)
 
-        done = call_method(self._call_door, sessions.apply, request, ITSELF)
+        done = self._job.track(call_method(self._call_door, sessions.apply, request, ITSELF))
         done.addCallbacks(record_expiry, self._retry, errbackArgs=(session_id,))
 
     def _retry(self, reason: Failure, session_id: str) -> None:

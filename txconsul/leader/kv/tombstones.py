@@ -7,16 +7,19 @@ Source: Consul's C{tombstone_ttl} of 15 minutes, collected in steps of half a mi
 from __future__ import annotations
 
 from collections import deque
+from math import inf
 from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.kv import keys
 from txconsul.interfaces import ICaller
+from txconsul.metrics.jobs import Job
 from txconsul.records.kv.keys import TombstoneRequest
 from txconsul.records.query import ITSELF
 
@@ -44,6 +47,8 @@ class Tombstones(Service):
         self._last_index = 0
         self._loop = LoopingCall(self._reap_due)
         self._loop.clock = clock
+        self._job = Job("tombstones", clock.seconds)
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """Leadership was gained: existing tombstones count as created now."""
@@ -71,5 +76,10 @@ class Tombstones(Service):
 
     def _reap(self, index: int) -> None:
         request = TombstoneRequest(datacenter=self._datacenter, op="reap", reap_index=index)
-        done = call_method(self._door.call, keys.reap, request, ITSELF)
-        done.addErrback(lambda reason: self._log.warn("Cannot reap tombstones: {error}", error=reason.value))
+        self._job.track(call_method(self._door.call, keys.reap, request, ITSELF)).addErrback(self._retry, index)
+
+    def _retry(self, reason: Failure, index: int) -> None:
+        """Reap again in the next round."""
+        self._log.warn("Cannot reap tombstones: {error}", error=reason.value)
+        if self.running:
+            self._indexes.appendleft((-inf, index))

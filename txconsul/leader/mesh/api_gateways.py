@@ -16,6 +16,7 @@ from txconsul.connect.api_gateways import binding_changes
 from txconsul.connect.discovery_chain import Chain
 from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import table
@@ -36,6 +37,8 @@ class APIGateways(StateWatcher):
         super().__init__(store, clock)
         self._propose = propose
         self._wall = wall
+        self._job = Job("api_gateways", clock.seconds)
+        self.jobs = [self._job]
 
     def _check(self) -> None:
         """Write what is outdated, then check again; if nothing is, wait for a change."""
@@ -46,9 +49,10 @@ class APIGateways(StateWatcher):
 
         changes = [*binding_changes(entries, protocol, self._wall())]
         if not changes:
+            self._job.succeeded()
             self._watch_keys(table("config-entries"))
             return
         done = [self._propose(encode_command(Command.CONFIG_ENTRY, change), change) for change in changes]
-        gatherResults(done, consumeErrors=True).addCallbacks(
+        self._job.track(gatherResults(done, consumeErrors=True)).addCallbacks(
             lambda _: self._check_in(0), self._try_again, errbackArgs=("Cannot update the API gateways",)
         )

@@ -35,6 +35,7 @@ from txconsul.leader.mesh.ca_state import CAState, propose_change
 from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
 from txconsul.leader.proposals import Propose
+from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
 from txconsul.providers.ca_context import CAUnavailable
 from txconsul.providers.ca_providers import CAPlugins, CAProviders
@@ -90,6 +91,8 @@ class CertificateAuthority(Service):
         self._new_id = new_id
         self._now = now
         self._clock = clock
+        self._job = Job("ca_maintenance", clock.seconds)
+        provider_job = Job("ca_provider", clock.seconds)
         providers = CAProviders(
             plugins,
             datacenter=datacenter,
@@ -99,6 +102,7 @@ class CertificateAuthority(Service):
             worker=worker,
             entropy=entropy,
             now=now,
+            report=lambda error: provider_job.succeeded() if error is None else provider_job.failed(error),
         )
         self._state = CAState(store, propose, providers)
         self._signer = LeafSigner(
@@ -113,7 +117,12 @@ class CertificateAuthority(Service):
         )
         self.is_configuring = False
         self._timer: IDelayedCall | None = None
-        self._maintenance = ProviderMaintenance(self._state.provider)
+        self._maintenance = ProviderMaintenance(self._state.provider, provider_job)
+
+    @property
+    def jobs(self) -> list[Job]:
+        """The periodic check, and the background work of an external provider."""
+        return [self._job, *self._maintenance.jobs]
 
     # ---- start and stop ----
 
@@ -134,8 +143,18 @@ class CertificateAuthority(Service):
 
     def _check(self) -> None:
         self._timer = None
+        self._job.started()
         checked = self._state.changing.run(self._bring_up_to_date)
-        checked.addCallbacks(lambda _: self._check_within(CHECK_SECONDS), self._on_check_failure)
+        checked.addCallbacks(self._on_checked, self._on_check_failure)
+
+    def _on_checked(self, signing_error: TxconsulError | None) -> None:
+        if signing_error is None:
+            self._job.succeeded()
+            self._check_within(CHECK_SECONDS)
+        else:  # not only those who ask for a certificate should learn of a missing plugin
+            self._log.warn("This leader cannot sign certificates: {error}", error=signing_error)
+            self._job.failed(f"this leader cannot sign certificates: {signing_error}", lasting=True)
+            self._check_within(CHECK_RETRY_SECONDS)
 
     def _on_check_failure(self, reason: Failure) -> None:
         if self._state.active_root() is None:
@@ -144,6 +163,7 @@ class CertificateAuthority(Service):
             problem, seconds = "Cannot check and renew the certificate authority", CHECK_RETRY_SECONDS
         if self.running:
             self._log.warn("{problem}: {error}", problem=problem, error=reason.getErrorMessage())
+        self._job.failed(reason.getErrorMessage())
         self._check_within(seconds)
 
     def _check_within(self, seconds: float) -> None:
@@ -152,19 +172,19 @@ class CertificateAuthority(Service):
         elif self._timer is not None and self._timer.getTime() > self._clock.seconds() + seconds:
             self._timer.reset(seconds)
 
-    async def _bring_up_to_date(self) -> None:
+    async def _bring_up_to_date(self) -> TxconsulError | None:
+        """@return: why this server has no provider; None if it has one."""
         active = self._state.active_root()
         await self._initialize()
         if not self.running or active is None:
-            return
+            return None
         await self._remove_old_roots()
         try:
             await self._state.provider(self._state.configuration())
-        except TxconsulError as error:  # not only those who ask for a certificate should learn of a missing plugin
-            self._log.warn("This leader cannot sign certificates: {error}", error=error)
-            self._check_within(CHECK_RETRY_SECONDS)
-        else:
-            await self._update_intermediate()
+        except TxconsulError as error:
+            return error
+        await self._update_intermediate()
+        return None
 
     async def _initialize(self) -> None:
         """Initialize the CA if necessary."""

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import federation
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context
 from txconsul.state.db.watches import instances_of_kind
@@ -31,6 +32,8 @@ class Federation(StateWatcher):
         self._server = server
         self._datacenter = datacenter
         self._sent: FederationState | None = None
+        self._job = Job("federation_state", server.clock.seconds)
+        self.jobs = [self._job]
 
     def startService(self) -> None:
         """Leadership was gained. The previous leader may have sent the present state."""
@@ -43,12 +46,13 @@ class Federation(StateWatcher):
         gateways = tuple(self._store.catalog.instances_of_kind(_KIND))
         state = FederationState(datacenter=self._datacenter, mesh_gateways=gateways or None)
         if state == self._sent:
+            self._job.idle()
             self._watch_keys(instances_of_kind(_KIND))
             return
         request = FederationStateRequest(datacenter=self._datacenter, op="upsert", state=state)
         # the primary datacenter accepts this server only with a token
         context = Context(token=self._server.acl.replication_token()) if self._server.primary else ITSELF
-        done = call_method(self._server.ask, federation.apply, request, context)
+        done = self._job.track(call_method(self._server.ask, federation.apply, request, context))
         problem = "Cannot send this datacenter's mesh gateways to the primary datacenter"
         done.addCallbacks(self._on_sent, self._try_again, callbackArgs=(state,), errbackArgs=(problem,))
 

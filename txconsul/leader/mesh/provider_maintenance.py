@@ -9,6 +9,7 @@ from twisted.logger import Logger
 
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICAProvider
+from txconsul.metrics.jobs import Job
 from txconsul.providers.verified_ca import VerifiedExternalCA
 from txconsul.records.mesh.ca import CAConfiguration
 
@@ -18,9 +19,12 @@ class ProviderMaintenance:
 
     _log = Logger("txconsul.leader")
 
-    def __init__(self, provider: Callable[[CAConfiguration], Awaitable[ICAProvider]]) -> None:
+    def __init__(self, provider: Callable[[CAConfiguration], Awaitable[ICAProvider]], job: Job) -> None:
         """@param provider: creates the provider for a configuration."""
         self._provider = provider
+        self._job = job
+        #: It has a job only for an external provider.
+        self.jobs: list[Job] = []
         self._settings: object = None
         self._running: Deferred[None] | None = None
 
@@ -35,6 +39,7 @@ class ProviderMaintenance:
     def stop(self) -> None:
         """Cancel it."""
         running, self._running, self._settings = self._running, None, None
+        self.jobs = []
         if running is not None:
             running.addErrback(lambda _: None).cancel()
 
@@ -43,9 +48,12 @@ class ProviderMaintenance:
         try:
             provider = await self._provider(configuration)
             if isinstance(provider, VerifiedExternalCA):
+                self._job.reset()
+                self.jobs = [self._job]
                 await provider.maintain()
         except TxconsulError as error:
             if self._settings is settings:
                 self._settings = None
                 if provider is not None:  # the leader reports a missing plugin elsewhere
                     self._log.warn("The background work of the CA provider has stopped: {error}", error=error)
+                    self._job.failed(error, lasting=True)

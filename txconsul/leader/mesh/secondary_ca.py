@@ -29,6 +29,7 @@ from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.mesh.root_records import is_due
 from txconsul.leader.proposals import Propose
+from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import provider_state
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -68,6 +69,12 @@ class SecondaryAuthority(CertificateAuthority):
         #: The active root of the primary datacenter, once it is known.
         self._primary_root: CARoot | None = None
         self._following: Deferred[None] | None = None
+        self._following_job = Job("secondary_ca", self._clock.seconds)
+
+    @property
+    def jobs(self) -> list[Job]:
+        """Also the query for the primary's roots."""
+        return [*super().jobs, self._following_job]
 
     def startService(self) -> None:
         """Leadership was gained."""
@@ -88,12 +95,14 @@ class SecondaryAuthority(CertificateAuthority):
     def _log_follow_failure(self, reason: Failure) -> None:
         if self.running:  # otherwise it was cancelled
             self._log.failure("Stopped following the primary datacenter's roots after an error", reason)
+            self._following_job.failed(f"it has ended: {reason.value!r}", lasting=True)
 
     async def _follow(self) -> None:
         """Follow the primary's roots while this server leads."""
         index = 0
         while True:
             options = QueryOptions(min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
+            self._following_job.started()
             try:
                 request = DCSpecificRequest(datacenter=self._primary, options=options)
                 response = await call_method(self._ask, ca.roots, request, Context())
@@ -103,8 +112,11 @@ class SecondaryAuthority(CertificateAuthority):
                 self._log.warn(
                     "Cannot get an intermediate certificate from the primary datacenter yet: {error}", error=error
                 )
+                self._following_job.failed(error)
+                index = 0  # the next query must not wait for a change
                 await deferLater(self._clock, RETRY_SECONDS)
                 continue
+            self._following_job.succeeded()
             if response.index <= index:  # do not repeat the query without a pause
                 await deferLater(self._clock, RETRY_SECONDS)
             index = response.index if response.index >= index else 0

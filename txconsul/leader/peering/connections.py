@@ -24,9 +24,10 @@ from txconsul.grpc.client import Call, UnaryConversation
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, Stream
 from txconsul.leader.peering.addresses import DIAL_KEYS, dial_addresses
 from txconsul.leader.peering.dialing import PeerDialer
-from txconsul.leader.peering.stream import MESSAGE_BYTES_MAX, PeerStatus, PeerStream, StreamTransport
+from txconsul.leader.peering.stream import HEARTBEAT_SECONDS, MESSAGE_BYTES_MAX, PeerStatus, PeerStream, StreamTransport
 from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import DeregisterRequest
@@ -94,7 +95,13 @@ class Peers(StateWatcher):
         self._links: dict[str, PeerStatus] = {}
         self._dialers: dict[str, PeerDialer] = {}
         self._forgetting: set[str] = set()
+        self._deletion_job = Job("peering_deletion", clock.seconds)
         metrics.gauges(self._gauges)
+
+    @property
+    def jobs(self) -> list[Job]:
+        """One for each peering, and the deletion of data."""
+        return [*(link.job for link in self._links.values()), self._deletion_job]
 
     def _gauges(self) -> Iterator[Gauge]:
         for peering in self._store.peerings.all() if self.running else ():
@@ -124,10 +131,21 @@ class Peers(StateWatcher):
                 self._end_peering(peering)
             elif peering.dials:
                 self._ensure_calling(peering)
+            else:
+                self._link_of(peering)
         for key in [key for key in self._dialers if self._store.peerings.get(key) is None]:  # after a restore
             self._dialers.pop(key).stop()
 
     # ---- status ----
+
+    def _link_of(self, peering: Peering) -> PeerStatus:
+        """The status of an active peering. A stream is due unless its token has not been used yet."""
+        link = self._links.get(digits(peering.id))
+        if link is None:
+            link = self._links[digits(peering.id)] = PeerStatus(Job("peering", self._clock.seconds, peering.name))
+            if self._stream_secrets(peering.id).active_secret_id:
+                link.job.due_in(HEARTBEAT_SECONDS)
+        return link
 
     def with_stream_status(self, peering: Peering) -> Peering:
         """The peering with the present status of its stream."""
@@ -148,7 +166,7 @@ class Peers(StateWatcher):
     def _ensure_calling(self, peering: Peering) -> None:
         """Call the peer until the peering ends."""
         key, secret = digits(peering.id), self._stream_secrets(peering.id).active_secret_id
-        link = self._links.setdefault(key, PeerStatus())
+        link = self._link_of(peering)
         if not secret:
             return
         if key not in self._dialers:
@@ -224,7 +242,7 @@ class Peers(StateWatcher):
             raise PermissionDenied("invalid peering stream secret")
         if not self.running:
             raise Misplaced("node is not a leader anymore; cannot continue streaming")
-        link = self._links.setdefault(digits(peering.id), PeerStatus())
+        link = self._link_of(peering)
         if link.exchange is not None:  # the peer has called again, so the old stream is dead
             link.exchange.give_up(Aborted("the peer has called again"))
         self._log.info("Peer {name} has called", name=peering.name)
@@ -251,7 +269,7 @@ class Peers(StateWatcher):
         if peering.id not in self._forgetting:
             self._forgetting.add(peering.id)
             problem = f"Cannot delete the data of peer {peering.name} yet"
-            Deferred.fromCoroutine(self._forget(peering)).addErrback(self._try_again, problem)
+            self._deletion_job.track(Deferred.fromCoroutine(self._forget(peering))).addErrback(self._try_again, problem)
 
     async def _forget(self, peering: Peering) -> None:
         """Delete the imported data. If the peer deleted the peering, its entry stays, so that an operator sees it."""

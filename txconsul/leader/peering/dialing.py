@@ -106,6 +106,7 @@ class PeerDialer:
     def _log_failure(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
             self._log.failure("Stopped calling peer {name} after an error", reason, name=self._name)
+            self._link.job.failed(f"calling has stopped: {reason.value!r}", lasting=True)
 
     async def _move_to_gateways(self) -> None:
         while True:
@@ -172,6 +173,7 @@ class PeerDialer:
             outcome = _Outcome.STREAMED
             self._errors.clear()
         if problem:
+            link.job.failed(problem, lasting=True)
             self._warn(f" at {address}" if self._is_direct else f" through the mesh gateway at {address}", problem)
         return outcome
 

@@ -27,6 +27,7 @@ from txconsul.errors import BadRequest, CallTimedOut, InvalidRequest, TxconsulEr
 from txconsul.leader.peering import exports as peer_exports
 from txconsul.leader.peering import imports as peer_imports
 from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUNDLE, ExportedResource, resources_of
+from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import (
     UPSERT,
@@ -91,9 +92,11 @@ class PeerStatus:
     @ivar exchange: the present stream.
     @ivar received: the number of messages from the peer.
     @ivar error: why the last stream failed; empty if it ended normally.
+    @ivar job: each message from the peer is a success.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, job: Job) -> None:
+        self.job = job
         self.exchange: PeerStream | None = None
         self.received = 0
         self.error = ""
@@ -200,6 +203,7 @@ class PeerStream:
             self._link.exchange = None
             if not self._is_over:
                 self._link.error = self._link.error or "stream ended unexpectedly"
+                self._link.job.failed(self._link.error, lasting=True)
         self._is_over = True
 
     def _heartbeat(self) -> None:
@@ -285,6 +289,8 @@ class PeerStream:
         if self._is_over:
             return None
         self._has_received, self._link.error = True, ""
+        self._link.job.succeeded()
+        self._link.job.due_in(HEARTBEAT_SECONDS)
         try:
             message = decode(ReplicationMessage, data)
         except BadMessage as error:

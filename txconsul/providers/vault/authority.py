@@ -227,6 +227,9 @@ class VaultCA:
                 except TxconsulError as error:
                     _log.warn("Cannot renew the token for Vault: {error}", error=error)
                     seconds, pause = pause, min(2 * pause, RETRY_SECONDS_MAX)
+                    self._context.report(error)
+                else:
+                    self._context.report(None)
                 await deferLater(self._context.network.clock, seconds)
 
     async def _tune(self) -> None:
