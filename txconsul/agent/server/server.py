@@ -25,6 +25,7 @@ from txconsul.agent.server.state_machine_metrics import MeasuredMachine
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import ReportingMultiService, cancel
 from txconsul.consensus import Consensus, Observer
+from txconsul.consensus.entry_times import EntryTimes
 from txconsul.consensus.read_indexes import Leaders, ReadIndexes
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.agent_context import AgentContext, AgentIntrospection
@@ -68,10 +69,13 @@ BACKGROUND_SECONDS = 0.005
 
 
 class _Machine(MeasuredMachine):
-    """The state machine, which also passes lock delays to the leader."""
+    """The state machine, which also passes lock delays to the leader, and notes when checks start to fail."""
 
-    def __init__(self, metrics: Metrics, seconds: Callable[[], float], lock_delays: LockDelays) -> None:
+    def __init__(
+        self, metrics: Metrics, seconds: Callable[[], float], lock_delays: LockDelays, times: EntryTimes
+    ) -> None:
         super().__init__(metrics, seconds)
+        self._time_of = times.time_of
         self._lock_delays = lock_delays
         self._now = seconds
 
@@ -81,6 +85,7 @@ class _Machine(MeasuredMachine):
             add, now = self._lock_delays.add, self._now()
             for key, delay in delays:
                 add(key, delay / _NANOSECONDS, now)
+        self.store.failure_times.note(index, self._time_of)
         super().applied(index)
 
 
@@ -142,7 +147,7 @@ class Server(ReportingMultiService, Observer):
         metrics, acl = metrics or Metrics(), acl or ACLContext()
         stores.publish_metrics(metrics)
         lock_delays = LockDelays()
-        self.machine = _Machine(metrics, clock.seconds, lock_delays)
+        self.machine = _Machine(metrics, clock.seconds, lock_delays, EntryTimes(stores.log, environment.wall_ns))
         self.machine.wrote = environment.wrote
         self._slices = slices = TimeSlicer(clock, BACKGROUND_SECONDS)
         self._postponed: list[IDelayedCall] = []
