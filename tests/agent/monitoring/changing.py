@@ -79,7 +79,7 @@ class MetricsTestCase(SynchronousTestCase):
         self.seen.append(found)
         return found
 
-    def value(self, name: str, agent: str = "server1", **labels: str) -> float:
+    def value(self, name: str, /, agent: str = "server1", **labels: str) -> float:
         """The value of a series; of a summary, its count."""
         found = self.readings().get((agent, name, tuple(labels.items())))
         assert found is not None, f"no series {name} {labels}"

@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 from twisted.python.reflect import namedAny
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.monitoring import test_metrics_cluster, test_metrics_events
+from tests.agent.monitoring import test_metrics_cluster, test_metrics_events, test_metrics_jobs
 from tests.agent.monitoring.changing import CHANGED
 from txconsul.metrics.names import METRICS
 
@@ -18,6 +18,7 @@ ELSEWHERE = {
     "cache.fetch_error": "tests.agent.requests.test_cache_settings.MetricTests.test_told",
     "catalog.ingress.*": "tests.door.test_request_metrics.DoorTests.test_ingress",
     "client.rpc.exceeded": "tests.door.test_rate_limits",
+    "data_dir.free_percent": "tests.agent.monitoring.test_metrics_jobs.DiskTests.test_free",
     "dns.stale_queries": "tests.dns.test_server.KeepingTests.test_stale",
     "health.ingress.query-tags": "tests.door.test_request_metrics.DoorTests.test_ingress",
     "host.*": "tests.agent.introspection.test_host_info",
@@ -42,6 +43,7 @@ class ChangedTests(SynchronousTestCase):
     def test_all(self) -> None:
         """Each row of the table of metrics is declared by a test, and each declaration is a row."""
         self.assertTrue(test_metrics_cluster.SingleServerTests and test_metrics_events.StartTests)
+        self.assertTrue(test_metrics_jobs.DiskTests)
         for test in ELSEWHERE.values():
             self.assertTrue(namedAny(test), test)
         elsewhere = {name for name in METRICS if any(fnmatchcase(name, pattern) for pattern in ELSEWHERE)}

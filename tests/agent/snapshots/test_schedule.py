@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul.agent.server import stores
 from txconsul.agent.snapshots.archive_verification import Restored, VerificationFailed
-from txconsul.agent.snapshots.schedule import ABANDONED_SECONDS, Names
+from txconsul.agent.snapshots.schedule import ABANDONED_SECONDS, RETRY_SECONDS_MIN, Names
 from txconsul.agent.snapshots.storage import Directory
 from txconsul.testing import MemoryAgent, MemoryCluster, TestServer
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -156,21 +156,21 @@ class ScheduleTests(SynchronousTestCase):
         self.patch(Directory, "put", damaged)
         with capturedLogs() as events:
             self.cluster.advance(INTERVAL + 1)
-        (error,) = [event for event in events if "seconds" in event]
-        self.assertEqual((error["error"], error["seconds"]), ("snapshot archive: truncated", INTERVAL / 2))
-        self.assertEqual(self.metric("failures"), 1)
+        errors = [event for event in events if "seconds" in event]
+        self.assertEqual((errors[0]["error"], errors[0]["seconds"]), ("snapshot archive: truncated", RETRY_SECONDS_MIN))
+        self.assertEqual(self.metric("failures"), len(errors))
         self.assertEqual(sorted(os.listdir(self.path)), [Names("dc1").name(taken) for taken in before])
         self.patch(Directory, "put", put)
         self.cluster.advance(INTERVAL / 2)
         self.assertEqual(self.times()[:2], before[1:])
-        self.assertAlmostEqual(self.times()[2] - before[2], INTERVAL + INTERVAL / 2, delta=2)
+        self.assertIn(self.times()[2] - before[2] - INTERVAL, (12, 13))  # the third attempt
 
     def test_noStorage(self) -> None:
         """It goes on when the directory is there again."""
         self.begin()
         os.rename(self.path, f"{self.path}-away")
         self.cluster.advance(2 * INTERVAL)
-        self.assertEqual(self.metric("failures"), 3)
+        self.assertEqual(self.metric("failures"), 5)  # after 0, 5, 12.5, 24 and 41 seconds
         os.rename(f"{self.path}-away", self.path)
         self.cluster.advance(INTERVAL / 2)
         self.assertEqual(len(self.times()), 2)

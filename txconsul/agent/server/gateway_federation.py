@@ -78,13 +78,13 @@ class GatewayFederation(ReportingMultiService):
         #: The addresses for each entry of C{primary_gateways}.
         self._configured: dict[str, list[HostPort]] = {}
         self._running: Deferred[None] | None = None
-        self._lookups = {
+        self._lookup_jobs = {
             entry: Job("primary_gateways", network.clock.seconds, f"entry {number}")
             for number, entry in enumerate(configuration.primary_gateways, 1)
         }
 
     def _other_jobs(self) -> Iterable[Job]:
-        return self._lookups.values()
+        return self._lookup_jobs.values()
 
     # ---- gateways ----
 
@@ -116,9 +116,9 @@ class GatewayFederation(ReportingMultiService):
             if self.running:
                 text = "Cannot find the gateways of an entry of primary_gateways entry={entry}: {error}"
                 self._warnings.warn(entry, text, entry=redact_entry(entry), error=error)
-                self._lookups[entry].failed(error, lasting=True)
+                self._lookup_jobs[entry].failed(error, lasting=True)
             return
-        self._lookups[entry].succeeded()
+        self._lookup_jobs[entry].succeeded()
         if addresses and addresses != self._configured.get(entry):
             self._configured[entry] = addresses
             found = " ".join(format_address(*address) for address in addresses)

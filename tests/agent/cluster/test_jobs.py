@@ -1,0 +1,248 @@
+"""The status of background jobs in whole clusters: faults show within seconds, and end with their repair."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.snapshots.schedule import Names
+from txconsul.metrics.jobs import KINDS
+from txconsul.records.operator.jobs import OK, WAITING, JobStatus
+from txconsul.testing import MemoryAgent, MemoryCluster
+
+#: Seconds within which a fault must show.
+SHOWN_SECONDS = 15
+MANAGEMENT = "5d6f1c0e-7b52-4c1e-9a3d-0c8e2f4b6a71"
+
+
+def statuses(agent: MemoryAgent) -> dict[tuple[str, str], JobStatus]:
+    """The jobs of an agent, by name and subject."""
+    assert agent.agent is not None
+    return {(job.name, job.subject): job for job in agent.agent.job_registry.statuses()}
+
+
+class JobsTestCase(SynchronousTestCase):
+    def begin(self, *sizes: int, datacenters: tuple[str, ...] = ("dc1",), **configuration: Any) -> None:
+        self.cluster = MemoryCluster(*sizes, datacenters=datacenters, configuration=configuration).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(5)
+
+    def leader(self, datacenter: str = "dc1") -> MemoryAgent:
+        leader = self.cluster.leader(datacenter)
+        assert leader is not None
+        return leader
+
+    def ask(self, agent: MemoryAgent, method: str, path: str, body: Any = b"") -> Any:
+        response = agent.ask(method, f"/v1/{path}", body)
+        self.assertEqual(response.status, 200, response.body)
+        return response.json() if response.body else None
+
+    def failing(self) -> dict[tuple[str, str, str], str]:
+        """The errors of all failing jobs, by agent, name and subject."""
+        return {
+            (name, *key): job.last_error
+            for name, agent in self.cluster.agents.items()
+            if agent.is_up and not agent.is_paused
+            for key, job in statuses(agent).items()
+            if job.is_failing
+        }
+
+    def assertNothingFailsFor(self, seconds: int) -> None:
+        for _ in range(seconds):
+            self.cluster.advance(1)
+            self.assertEqual(self.failing(), {})
+
+
+class DatacenterTests(JobsTestCase):
+    def test_election(self) -> None:
+        """No job fails because of an election. Only the leader has the leader's jobs."""
+        self.begin(3, 1)
+        self.assertNothingFailsFor(35)
+        old = self.leader()
+        self.assertEqual(statuses(old)["reconcile", ""].state, OK)
+        self.assertEqual(statuses(old)["key_expiry", ""].state, WAITING)
+        self.assertEqual(statuses(self.cluster["client1"])["anti_entropy", ""].state, OK)
+        self.ask(old, "POST", "operator/raft/transfer-leader")
+        self.assertNothingFailsFor(5)
+        self.assertEqual(
+            [server for server in self.cluster.servers if ("reconcile", "") in statuses(server)], [self.leader()]
+        )
+        self.assertIsNot(self.leader(), old)
+        self.leader().kill()
+        self.assertNothingFailsFor(60)
+
+    def test_expiry(self) -> None:
+        """The deletion of an expired key or session is a success."""
+        self.begin(1)
+        self.ask(self.leader(), "PUT", "session/create", {"TTL": "10s"})
+        self.ask(self.leader(), "PUT", "txconsul/kv/a?ttl=5s", "1")
+        self.cluster.advance(21)
+        jobs = statuses(self.leader())
+        self.assertEqual([jobs[name, ""].state for name in ("key_expiry", "session_expiry")], [OK, OK])
+
+    def test_fullDisk(self) -> None:
+        """Jobs that write fail while the disk is full, and recover."""
+        self.begin(1)
+        leader = self.leader()
+        leader.disk.full = True
+        self.ask(leader, "PUT", "agent/service/register", {"Name": "web"})
+        self.cluster.until(lambda: ("server1", "anti_entropy", "") in self.failing(), 30)
+        self.assertIn("no space left", self.failing()["server1", "anti_entropy", ""])
+        leader.disk.full = False
+        self.cluster.until(lambda: not self.failing(), 60)
+
+    def test_noAgentToken(self) -> None:
+        """An agent without a token cannot write its node or its coordinate, until it gets one."""
+        self.begin(1, acl={"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGEMENT}})
+        self.cluster.advance(65)
+        self.assertEqual([name for _, name, _ in self.failing()], ["anti_entropy", "coordinates_send"])
+        self.ask(self.leader(), "PUT", f"agent/token/agent?token={MANAGEMENT}", {"Token": MANAGEMENT})
+        self.cluster.until(lambda: not self.failing(), 31)
+
+    def test_bootstrapEntry(self) -> None:
+        """A refused entry of C{config_entries.bootstrap} is a failure until an operator writes the entry."""
+        splitter = {"Kind": "service-splitter", "Name": "web", "Splits": [{"Weight": 100}]}
+        self.begin(1, config_entries={"bootstrap": [splitter]})
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertIn("service-splitter / web", self.failing()["server1", "initialization", "config entries"])
+        self.ask(self.leader(), "PUT", "config", {"Kind": "service-defaults", "Name": "web", "Protocol": "http"})
+        self.ask(self.leader(), "PUT", "config", splitter)
+        self.assertEqual(self.failing(), {})
+
+    def test_retryJoin(self) -> None:
+        """Nobody responds at the address."""
+        self.begin(1, retry_join_wan=["10.9.9.9"])
+        self.cluster.until(lambda: bool(self.failing()), 60)
+        self.assertEqual([*self.failing()], [("server1", "retry_join", "WAN")])
+
+
+class BackupTests(JobsTestCase):
+    """A snapshot every hour, into a directory that all servers share."""
+
+    def begin_backups(self, servers: int, interval: str = "1h") -> None:
+        self.path = os.path.abspath(self.mktemp())
+        os.makedirs(self.path)
+        self.begin(servers, snapshot_agent={"snapshot": {"interval": interval}, "local_storage": {"path": self.path}})
+        (self.first,) = Names("dc1").times(dict.fromkeys(os.listdir(self.path), 1))
+
+    def backup(self) -> JobStatus:
+        return statuses(self.leader())["backup", self.path]
+
+    def test_failure(self) -> None:
+        """A failure shows soon and keeps the time of the last backup. The repair ends it before the next interval."""
+        self.begin_backups(1, "60s")
+        os.rename(self.path, f"{self.path}.away")
+        self.cluster.until(lambda: bool(self.backup().failures), 60)
+        self.assertFalse(self.backup().is_failing)
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertIn("No such file or directory", self.failing()["server1", "backup", self.path])
+        self.assertAlmostEqual(self.backup().last_success, self.first, delta=1)
+        self.assertAlmostEqual(self.backup().failing_since, self.first + 60, delta=1)
+        os.rename(f"{self.path}.away", self.path)
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertEqual((self.backup().state, self.backup().failures), (OK, 0))
+        self.assertGreater(self.backup().last_success, self.first + 60)
+
+    def test_newLeader(self) -> None:
+        """The next leader reads the time of the last backup from the destination. If it cannot, that is unknown."""
+        self.begin_backups(3)
+        self.cluster.advance(20)
+        self.ask(self.leader(), "POST", "operator/raft/transfer-leader")
+        self.cluster.advance(3)
+        self.assertEqual((self.backup().state, self.backup().last_success), (OK, self.first))
+        os.rename(self.path, f"{self.path}.away")
+        self.ask(self.leader(), "POST", "operator/raft/transfer-leader")
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertEqual((self.backup().is_failing, self.backup().last_success), (True, 0))
+
+
+class PeeringTests(JobsTestCase):
+    """The cluster in dc2 dials the one in dc1."""
+
+    def peer(self, servers: int = 1) -> None:
+        self.begin(servers, datacenters=("dc1", "dc2"))
+        token = self.ask(self.leader(), "POST", "peering/token", {"PeerName": "two"})["PeeringToken"]
+        self.cluster.advance(30)
+        self.assertEqual(statuses(self.leader())["peering", "two"].state, WAITING)
+        self.ask(self.leader("dc2"), "POST", "peering/establish", {"PeerName": "one", "PeeringToken": token})
+        self.cluster.advance(2)
+        self.assertEqual([self.stream(datacenter).state for datacenter in ("dc1", "dc2")], [OK, OK])
+
+    def stream(self, datacenter: str) -> JobStatus:
+        return statuses(self.leader(datacenter))["peering", "two" if datacenter == "dc1" else "one"]
+
+    def assertShowsKill(self, killed: str, other: str) -> None:
+        server = self.leader(killed)
+        server.kill()
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertTrue(self.stream(other).is_failing)
+        server.start()
+        self.cluster.until(lambda: self.stream(other).state == OK, 60)
+
+    def test_acceptingSideKilled(self) -> None:
+        self.peer()
+        self.assertShowsKill("dc1", "dc2")
+
+    def test_dialingSideKilled(self) -> None:
+        self.peer()
+        self.assertShowsKill("dc2", "dc1")
+
+    def test_silentPeer(self) -> None:
+        """A missing heartbeat shows long before the stream is given up."""
+        self.peer()
+        self.leader("dc2").pause(40)
+        self.cluster.advance(26)
+        self.assertEqual((self.stream("dc1").is_failing, self.stream("dc1").overdue), (True, True))
+        self.cluster.until(lambda: self.stream("dc1").state == OK, 30)
+
+    def test_peerNeverCalls(self) -> None:
+        """A leader that has never had the stream knows that it is missing."""
+        self.peer()
+        self.leader("dc2").kill()
+        server = self.leader()
+        server.kill()
+        server.start()
+        self.cluster.until(lambda: self.cluster.leader() is not None)
+        self.cluster.advance(26)
+        self.assertEqual((self.stream("dc1").is_failing, self.stream("dc1").last_success), (True, 0))
+
+    def test_elections(self) -> None:
+        """A change of the leader on either side is no failure."""
+        self.peer(3)
+        for datacenter in ("dc1", "dc2"):
+            self.ask(self.leader(datacenter), "POST", "operator/raft/transfer-leader")
+            self.assertNothingFailsFor(20)
+        for datacenter in ("dc1", "dc2"):
+            self.leader(datacenter).kill()
+            self.assertNothingFailsFor(30)
+
+    def test_deleted(self) -> None:
+        """The job ends with the peering, on both sides."""
+        self.peer()
+        self.ask(self.leader(), "DELETE", "peering/two")
+        self.cluster.advance(2)
+        self.assertEqual([name for one in self.cluster.servers for name, _ in statuses(one) if name == "peering"], [])
+        self.assertNothingFailsFor(30)
+
+
+class ReplicationTests(JobsTestCase):
+    def test_primaryKilled(self) -> None:
+        """All that a secondary datacenter gets from the primary fails while that is down."""
+        self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1")
+        primary, secondary = self.leader(), self.leader("dc2")
+        self.assertNothingFailsFor(30)
+        primary.kill()
+        self.cluster.advance(40)
+        self.assertEqual(
+            [*self.failing()],
+            [
+                (secondary.name, "replication", "config entries"),
+                (secondary.name, "replication", "federation states"),
+                (secondary.name, "secondary_ca", ""),
+            ],
+        )
+        self.assertEqual({KINDS[name].area for _, name, _ in self.failing()}, {"replication", "certificates"})
+        primary.start()
+        self.cluster.until(lambda: not self.failing(), 120)

@@ -1,0 +1,113 @@
+"""No background work of an agent or a leader can be added without a job, or the reason why it is none."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from functools import cache
+
+from twisted.application.service import Service
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.test_layers import PACKAGE, modules, package
+from txconsul.agent.timers import ReportingMultiService
+from txconsul.metrics.jobs import KINDS, Job, NoJob
+
+#: The packages with the agent's and the leader's services.
+PACKAGES = ("agent", "leader", "consensus", "gossip", "providers")
+#: Classes from which services inherit.
+BASES = {"Service", "MultiService", "PeriodicService", "StateWatcher"}
+#: Services whose subclasses declare the jobs, and services that are no part of an agent.
+NOT_STARTED_BY_AGENTS = {"PeriodicService", "StateWatcher", "PendingAgent", "PoolService"}
+#: By reason, the modules and packages with timers or loops that neither report to a job nor have a L{NoJob}.
+LOOPS_WITHOUT_JOB = {
+    "its result is the status of a check": "agent.checks",
+    "it works for a request or a stream, which gets its errors": """
+        agent.grpc_services agent.introspection.profiles agent.listeners agent.mesh.blocking_watch
+        agent.mesh.peer_queries agent.mesh.prepared_queries agent.mesh.update_rate agent.mesh.xds_stream agent.requests
+        agent.server.native_tls agent.streaming consensus.applier consensus.leadership_transfer consensus.proposals
+        leader.mesh.concurrency_limit leader.mesh.leaf_signing leader.peering.tokens
+    """,
+    "it is a step of a job that another module reports": """
+        agent.joining.discovery agent.monitoring.telemetry leader.kv.replication providers.plugin_calls providers.statsd
+        providers.vault.authority
+    """,
+    "the doctor reports a full disk and a missing leader": "agent.server.server consensus.disk_writes",
+    "it runs once, when the agent stops": "agent.graceful_leave agent.server.server_leave",
+    "it is a base for others": "agent.timers leader.state_watcher",
+    "it is no part of an agent": "gossip.tap",
+}
+
+_DECLARES = re.compile(r"^ +(jobs = |self\.jobs\b.*= |def jobs\()", re.MULTILINE)
+_REPEATS = re.compile(r"\b(LoopingCall|callLater|deferLater|Alarm|in_background)\(")
+_REPORTS = re.compile(r"\bNoJob\(|job\w*(\[\w+\])?\.(failed|track)\(")
+
+
+@cache
+def sources() -> dict[str, str]:
+    """The text of each module of L{PACKAGES}, by its name without C{txconsul}."""
+    return {
+        name.removeprefix("txconsul."): path.read_text(encoding="utf-8")
+        for name, path in modules().items()
+        if package(name) in PACKAGES
+    }
+
+
+def services_without_declaration(source: str) -> Iterator[str]:
+    """The names of the service classes that have no attribute C{jobs}."""
+    if not any(base in source for base in BASES):
+        return
+    for node in ast.parse(source).body:
+        if not isinstance(node, ast.ClassDef) or BASES.isdisjoint(map(ast.unparse, node.bases)):
+            continue
+        if not _DECLARES.search(ast.unparse(node)):
+            yield node.name
+
+
+class DeclarationTests(SynchronousTestCase):
+    def test_services(self) -> None:
+        """Each service has the attribute C{jobs}; also one that only a rare configuration starts."""
+        found = {name for source in sources().values() for name in services_without_declaration(source)}
+        self.assertEqual(found, NOT_STARTED_BY_AGENTS, "see 'Add a background job' in docs/contributing.md")
+
+    def test_loops(self) -> None:
+        """A module that does something later or repeatedly reports its errors to a job, or says why not."""
+        found = {name for name, source in sources().items() if _REPEATS.search(source) and not _REPORTS.search(source)}
+        for listed in " ".join(LOOPS_WITHOUT_JOB.values()).split():
+            covered = {name for name in found if f"{name}.".startswith(f"{listed}.")}
+            self.assertTrue(covered, f"{listed} need not be listed")
+            found -= covered
+        self.assertEqual(found, set(), "see 'Add a background job' in docs/contributing.md")
+
+    def test_kinds(self) -> None:
+        """The table has exactly the kinds that are used."""
+        used = {name for source in sources().values() for name in re.findall(r'\bJob\("(\w+)"', source)}
+        self.assertEqual(used, set(KINDS))
+
+    def test_documented(self) -> None:
+        """The manual lists each kind in its area."""
+        page = (PACKAGE.parent / "docs" / "operating.md").read_text(encoding="utf-8")
+        section = page.partition("## Background jobs")[2].partition("\n## ")[0]
+        rows = [re.findall(r"`(\w+)`", line) for line in section.splitlines() if line.startswith("| `")]
+        listed = {name: area for area, *names in rows for name in names}
+        self.assertEqual(listed, {name: kind.area for name, kind in KINDS.items()})
+
+
+class ReportingMultiServiceTests(SynchronousTestCase):
+    def test_refusesUndeclared(self) -> None:
+        self.assertRaises(TypeError, Service().setServiceParent, ReportingMultiService())
+
+    def test_jobsOfRunningServices(self) -> None:
+        class Working(Service):
+            jobs = (Job("backup", lambda: 0.0),)
+
+        class Measuring(Service):
+            jobs = NoJob("it only measures")
+
+        parent = ReportingMultiService()
+        Working().setServiceParent(parent)
+        Measuring().setServiceParent(parent)
+        self.assertEqual([*parent.jobs], [])
+        parent.startService()
+        self.assertEqual([*parent.jobs], [*Working.jobs])
