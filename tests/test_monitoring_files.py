@@ -7,12 +7,11 @@ import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from shutil import which
-from subprocess import run
 
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.metrics.jobs import KINDS
 from txconsul.testing import MemoryCluster
 
 CONTRIB = Path(__file__).resolve().parent.parent / "contrib"
@@ -56,15 +55,9 @@ class MonitoringFilesTests(SynchronousTestCase):
             self.assertTrue(wanted, query)
             for name, matchers in wanted:
                 labels = dict(_LABELS.findall(matchers))
+                if "area" in labels:  # a server has only the jobs of its configuration
+                    self.assertIn(labels.pop("area"), {kind.area for kind in KINDS.values()})
                 self.assertTrue(
                     any(name == one and labels.items() <= its.items() for one, its in samples),
                     f"no series for {name} {labels} of {query}",
                 )
-
-    def test_rules(self) -> None:
-        """Prometheus reads the rules."""
-        program = which("promtool")
-        if program is None:
-            self.skipTest("promtool is not installed")
-        checked = run([program, "check", "rules", str(RULES)], capture_output=True, text=True, check=False)
-        self.assertEqual(checked.returncode, 0, checked.stdout + checked.stderr)

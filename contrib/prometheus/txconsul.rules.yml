@@ -2,6 +2,26 @@
 groups:
   - name: txconsul
     rules:
+      - alert: ConsulHasNoServers
+        expr: absent(consul_server_isLeader)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No server reports metrics. All are down, or Prometheus cannot reach them.
+      - alert: ConsulServerIsDown
+        # A target that was a server in the last week. Autopilot soon removes a dead server from Raft, but not from here.
+        expr: up == 0 and on (job, instance) last_over_time(consul_server_isLeader[7d])
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The server {{ $labels.instance }} does not respond to Prometheus.
+      - alert: ConsulServersAreMissing
+        # For targets from service discovery, which vanish with their server.
+        expr: max(consul_raft_peers) - count(consul_server_isLeader) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the servers in the Raft configuration report no metrics."
       - alert: ConsulHasNoLeader
         expr: sum(consul_server_isLeader) == 0
         for: 1m
@@ -26,12 +46,11 @@ groups:
         annotations:
           summary: There were {{ $value | printf "%.0f" }} elections in an hour. Servers or their network are overloaded.
       - alert: ConsulFollowerIsSilent
-        # A leader steps down after 1 s times performance.raft_multiplier, which is 5 by default.
-        expr: consul_raft_leader_lastContact{quantile="0.9"} > 2000
+        expr: consul_raft_leader_lastContact{quantile="0.9"} > 200
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: Followers have not answered {{ $labels.instance }} for {{ $value }} ms.
+          summary: Followers take {{ $value }} ms to answer {{ $labels.instance }}.
       - alert: ConsulWritesAreSlow
         expr: rate(consul_raft_commitTime_sum[5m]) / rate(consul_raft_commitTime_count[5m]) > 200
         for: 5m
@@ -60,8 +79,65 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A certificate of the mesh's authority expires in {{ $value | humanizeDuration }}.
-      - alert: ConsulSnapshotsFail
-        expr: increase(consul_snapshot_agent_failures[1h]) > 2
+      - alert: ConsulDiskIsFull
+        expr: consul_data_dir_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is full, so this server cannot store writes.
+      - alert: ConsulDiskIsAlmostFull
+        expr: consul_data_dir_free_percent < 10
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Scheduled snapshots fail. The log of {{ $labels.instance }} has the cause.
+          summary: The disk of {{ $labels.instance }} has only {{ $value | printf "%.0f" }} % free.
+  # One rule for each area of background jobs. `txconsul operator doctor` has the error, and what to do.
+  - name: txconsul-jobs
+    rules:
+      - alert: ConsulSnapshotsFail
+        expr: consul_job_failing{area="backups"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Scheduled snapshots to {{ $labels.subject }} fail on {{ $labels.instance }}.
+      - alert: ConsulReplicationFails
+        expr: consul_job_failing{area="replication"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The job {{ $labels.name }}{{ with $labels.subject }} ({{ . }}){{ end }} fails on {{ $labels.instance }}.
+      - alert: ConsulPeeringFails
+        expr: consul_job_failing{area="peers"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The job {{ $labels.name }}{{ with $labels.subject }} ({{ . }}){{ end }} fails on {{ $labels.instance }}.
+      - alert: ConsulCertificateRenewalFails
+        expr: consul_job_failing{area="certificates"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The job {{ $labels.name }}{{ with $labels.subject }} ({{ . }}){{ end }} fails on {{ $labels.instance }}.
+      - alert: ConsulCatalogUpdatesFail
+        expr: consul_job_failing{area="catalog"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The job {{ $labels.name }}{{ with $labels.subject }} ({{ . }}){{ end }} fails on {{ $labels.instance }}.
+      - alert: ConsulClusterJobFails
+        expr: consul_job_failing{area="cluster"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The job {{ $labels.name }}{{ with $labels.subject }} ({{ . }}){{ end }} fails on {{ $labels.instance }}.
+      - alert: ConsulExpiryFails
+        expr: consul_job_failing{area="expiry"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The job {{ $labels.name }}{{ with $labels.subject }} ({{ . }}){{ end }} fails on {{ $labels.instance }}.
+      - alert: ConsulAgentJobFails
+        expr: consul_job_failing{area="agent"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The job {{ $labels.name }}{{ with $labels.subject }} ({{ . }}){{ end }} fails on {{ $labels.instance }}.
