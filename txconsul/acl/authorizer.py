@@ -34,7 +34,7 @@ _GRANTS: dict[str, frozenset[str]] = {
     WRITE: frozenset({READ, LIST, WRITE}),
 }
 #: If there is no rule for the resource, that for another one applies.
-_INSTEAD = {"mesh": "operator", "peering": "operator"}
+INSTEAD = {"mesh": "operator", "peering": "operator"}
 
 
 class _Names:
@@ -114,7 +114,7 @@ class Authorizer:
         self.default = default
         self._cluster = {about: _GRANTS[verb.lower()] for about, verb in policy.cluster.items()}
         self._named = {resource: _names(policy, resource) for resource in NAMED}
-        self._named["intention"] = _names(policy, "service", _intention_access)
+        self._named["intention"] = _names(policy, "service", intention_access)
         self.readable_types = frozenset([resource for resource in NAMED if self.may_every(READ, resource)])
         self.writes_service = self.may_some(WRITE, "service")
 
@@ -163,14 +163,14 @@ class Authorizer:
 
     def _may_cluster_wide(self, verb: str, resource: str) -> bool:
         permission = self._cluster.get(resource)
-        if permission is None and resource in _INSTEAD:
-            permission = self._cluster.get(_INSTEAD[resource])
+        if permission is None and resource in INSTEAD:
+            permission = self._cluster.get(INSTEAD[resource])
         if permission is None:
             return self.default and resource != "acl"
         return verb in permission
 
 
-def _intention_access(rule: Rule) -> str:
+def intention_access(rule: Rule) -> str:
     """
     Return the permission of a service rule for the service's intentions. Without an explicit one, it is at most to read
     them.

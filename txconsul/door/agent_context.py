@@ -9,13 +9,14 @@ from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
 import msgspec
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Exposed
+from txconsul.records.acl.explanation import Explanation
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.coordinates import DatacenterMap, Position
 from txconsul.records.catalog.services import NodeService, ServiceDefinition
@@ -312,6 +313,7 @@ class AgentContext:
         they are there already.
     @ivar examiner: examines the datacenter for a diagnosis.
     @ivar count_requests: counts the HTTP requests of so many seconds.
+    @ivar parse_in_thread: runs a function that parses a long text, outside of the reactor's thread.
     @ivar leave: leaves the pools, then stops the agent; a Deferred that fires when it has left.
     @ivar reload: reads the configuration again, and applies what changed; a Deferred that fires when it is done.
     """
@@ -327,5 +329,6 @@ class AgentContext:
     synced: Callable[[], Deferred[None] | None] = lambda: None
     examiner: Examiner | None = None
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
+    parse_in_thread: Callable[[Callable[[], Explanation]], Deferred[Explanation]] = maybeDeferred
     leave: Callable[[], Deferred[None]] = lambda: succeed(None)
     reload: Callable[[], Deferred[None] | None] = lambda: None

@@ -20,15 +20,20 @@ TASKS_MAX = 1024
 class LimitedWorker:
     """Passes tasks to a L{Worker}, which may have other users too."""
 
-    def __init__(self, worker: Worker | None = None) -> None:
-        """@param worker: None to work in the caller's thread."""
+    def __init__(self, worker: Worker | None = None, tasks_max: int = TASKS_MAX, name: str = "the disk") -> None:
+        """
+        @param worker: None to work in the caller's thread.
+        @param name: what tasks wait for, in the refusal.
+        """
+        self._tasks_max = tasks_max
+        self._name = name
         self._worker = worker or Inline()
         self._unfinished = 0
 
     def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """Like L{Worker.run}, but fail with L{Unavailable} at the limit. A cancelled task counts until it has run."""
-        if self._unfinished >= TASKS_MAX:
-            return fail(Unavailable("too many requests are waiting for the disk"))
+        if self._unfinished >= self._tasks_max:
+            return fail(Unavailable(f"too many requests are waiting for {self._name}"))
         result: Deferred[T] = Deferred()
 
         def on_done(outcome: T | Failure) -> None:

@@ -19,17 +19,20 @@ from txconsul.api.route_definition import (
     calls,
     datacenter,
     of_datacenter,
+    options_of,
+    read_body,
     render_result,
     render_value,
     required_name,
     respond,
 )
 from txconsul.codec import json
-from txconsul.endpoints.acl import queries
+from txconsul.endpoints.acl import explanation, queries
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.records.acl.builtin_policies import Template, schema
+from txconsul.records.acl.explanation import ExplainRequest
 from txconsul.records.acl.objects import ACLTemplatedPolicyVariables
 from txconsul.records.acl.requests import (
     ACLAuthorizationRequest,
@@ -101,6 +104,12 @@ def _preview_request(api: API, call: Call, request: Request) -> ACLTemplatedPoli
     return ACLTemplatedPolicyRequest(name=name, variables=variables)
 
 
+def _explain_request(api: API, call: Call, request: Request) -> ExplainRequest:
+    body = read_body(ExplainRequest, request.body, "Failed to decode request body")
+    options = QueryOptions(allow_stale=options_of(api, call.target).allow_stale)
+    return ExplainRequest(datacenter=datacenter(api, call.target), options=options, rules=body.rules, token=body.token)
+
+
 ROUTES = [
     Route(b"/v1/acl/replication", {"GET": Action(_serve_replication_status, of_datacenter)}),
     Route(
@@ -110,4 +119,5 @@ ROUTES = [
     Route(b"/v1/acl/templated-policy/name/", {"GET": calls(queries.templates, _template_request, _render_template)}),
     Route(b"/v1/acl/templated-policy/preview/", {"POST": calls(queries.preview, _preview_request)}),
     Route(b"/v1/internal/acl/authorize", {"POST": Action(_serve_authorize)}),
+    Route(b"/v1/txconsul/acl/explain", {"POST": calls(explanation.explain_permissions, _explain_request)}),
 ]
