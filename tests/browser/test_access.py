@@ -1,15 +1,19 @@
-"""Access control, intentions and the cluster in a browser."""
+"""Logging in, tokens, policies, roles and auth methods in a browser."""
 
 from __future__ import annotations
 
 import json
 from time import time
+from typing import Any
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from tests.browser.browser import MANAGER, BrowserTestCase
+from tests.browser.browser import MANAGER, BrowserTestCase, task
+
+#: The page reads nothing again by itself, so that a test decides when it learns of a change.
+NO_UPDATES = "localStorage.setItem('consul:client', JSON.stringify({blocking: false}))"
 
 
 class AccessTests(BrowserTestCase):
@@ -19,6 +23,25 @@ class AccessTests(BrowserTestCase):
         "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}},
     }
 
+    def acl(self, path: str, value: object = None) -> Any:
+        """Read an object of access control, or write it."""
+        return self.api("GET" if value is None else "PUT", f"/v1/acl/{path}", value)
+
+    def confirm(self) -> None:
+        """Agree to the question of a dialog."""
+        self.click_at("dialog .actions button:last-child")
+
+    def value(self, name: str) -> str | None:
+        """The text in a field."""
+        return self.named(name).get_attribute("value")
+
+    def refuses(self, button: str, reason: str) -> None:
+        """Wait until a button is disabled with this reason."""
+        self.until(lambda _: reason in (self.named(button).get_dom_attribute("title") or ""), reason)
+        element = self.named(button)
+        self.assertTrue(not element.is_enabled() or element.get_dom_attribute("aria-disabled") == "true", button)
+
+    @task("log in with a token")
     def test_login(self) -> None:
         """The token is kept as Consul's UI keeps it, until the user logs out."""
         self.register("shop")
@@ -43,14 +66,36 @@ class AccessTests(BrowserTestCase):
         self.assertEqual(self.browser.execute_script("return sessionStorage.length"), 0)
         self.assertEqual(self.named("Value").get_attribute("value"), "")
 
-    def test_account(self) -> None:
-        """Only a token that the agent refuses is called invalid. One that an auth method made ends with the logout."""
+    @task("see auth methods and binding rules")
+    def test_authMethod(self) -> None:
+        """
+        A binding rule is made and changed. The token of a login ends with the logout. Only a token that the agent
+        refuses is called invalid.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
         method = {"Name": "tickets", "Type": "jwt", "MaxTokenTTL": "1h", "Config": {"JWTValidationPubKeys": [public]}}
-        self.api("PUT", "/v1/acl/auth-method", method)
-        self.api("PUT", "/v1/acl/binding-rule", {"AuthMethod": "tickets", "BindType": "service", "BindName": "web"})
-        self.open("")
+        self.acl("auth-method", method)
+        self.open("dc1/acls/auth-methods")
+        self.log_in()
+        self.click("tickets")
+        self.sees("after 1h", "BEGIN PUBLIC KEY", "nobody can log in")
+        self.click("New binding rule")
+        self.choose("Gives", "templated policy")
+        self.fill("Name", "builtin/service")
+        self.fill("Variable", "web")
+        self.click("Save")
+        self.sees("for web", "for every login")
+        self.click("templated policy builtin/service")
+        self.fill("Description", "for the shop")
+        self.click("Save")
+        self.confirm()
+        self.sees("for every login", "for the shop")
+        (rule,) = self.acl("binding-rules")
+        self.assertEqual((rule["Description"], rule["BindVars"]), ("for the shop", {"name": "web"}))
+
+        self.click("Log out")
+        self.click("Settings")
         self.click("Log in")
         self.click("Use an auth method")
         self.fill("Name of the auth method", "tickets")
@@ -71,97 +116,138 @@ class AccessTests(BrowserTestCase):
         self.browser.refresh()
         self.sees("Your token is no longer valid")
 
-    def test_policyRoleToken(self) -> None:
-        """A policy, a role and a token are made, changed and deleted."""
+    @task("see, create, change, delete policies")
+    def test_policy(self) -> None:
+        """Rules are explained in any notation. Saving keeps line ends, datacenters and the changes of others."""
         self.open("dc1/acls/policies/create")
         self.log_in()
+        self.sees("Nothing yet")
+        self.fill("Rules", 'key "a" {')
+        self.sees("Failed to parse ACL rules")
+        self.assertNotIn("Nothing yet", self.text())
+        self.fill("Rules", '{"acl": "write", "key_prefx": {}, "key_prefix": [{"config/": [{"policy": "read"}]}]}')
+        self.sees("can give itself every permission", "keys that begin with config/", 'did you mean "key_prefix"')
         self.fill("Name", "reader")
-        self.fill("Rules", 'key_prefix "config/" { policy = "read" }')
-        self.sees("keys that begin with config/")
+        self.fill("Valid in", "dc1, dc2")
         self.click("Save")
-        self.sees("Saved reader")
-        policy = self.api("GET", "/v1/acl/policy/name/reader")
-        self.assertIn("config/", policy["Rules"])
+        self.sees("Saved reader", "only in dc1, dc2")
 
+        rules = '# one\r\n# two\nacl = "read"\r\n'
+        policy = self.acl("policy/name/reader")
+        path = f"policy/{policy['ID']}"
+        self.acl(path, {**policy, "Rules": rules})
+        self.run_first(NO_UPDATES)
+        self.open(f"dc1/acls/policies/{policy['ID']}")
+        self.named("Rules").send_keys('mesh = "read"\n')
+        self.click("Save")
+        self.sees("1 line added, 0 removed")
+        self.acl(path, {**policy, "Rules": rules + 'keyring = "deny"\r\n'})
+        self.confirm()
+        self.sees("Somebody else has changed this", 'keyring = "deny"')
+        self.assertNotIn("mesh", self.acl(path)["Rules"])
+
+        self.browser.refresh()  # neither the conflict nor the text is lost
+        self.sees("Somebody else has changed this")
+        self.assertIn("mesh", self.value("Rules") or "")
+        self.click("Continue with mine")
+        self.click("Save")
+        self.sees("1 line added, 1 removed")
+        self.acl(path, {**self.acl(path), "Description": "of somebody else"})
+        self.confirm()
+        self.sees("Saved reader")
+        saved = self.acl(path)
+        self.assertEqual(
+            (saved["Rules"], saved["Description"], saved["Datacenters"]),
+            (rules + 'mesh = "read"\r\n', "of somebody else", ["dc1", "dc2"]),
+        )
+        self.click("reader")
+        self.click("Delete")
+        self.confirm()
+        self.sees("Deleted reader")
+        self.assertIsNone(self.acl(path))
+
+    @task("see, create, change, delete roles")
+    @task("see, create, change, clone, delete tokens")
+    def test_roleAndToken(self) -> None:
+        """All that gives permissions is set, shown, explained together, and kept."""
+        self.acl("policy", {"Name": "reader", "Rules": 'acl = "read" service "web" { policy = "deny" }'})
         self.open("dc1/acls/roles/create")
+        self.log_in()
         self.fill("Name", "readers")
         self.choose("Add to Policies", "reader")
+        self.click("Add a templated policy")
+        self.choose("Template", "builtin/dns")
+        self.sees("all prepared queries")
         self.click("Save")
-        self.sees("Saved readers")
-        role = self.api("GET", "/v1/acl/role/name/readers")
-        self.assertEqual(role["Policies"], [{"ID": policy["ID"], "Name": "reader"}])
+        self.sees("Saved readers", "template builtin/dns")
+        self.click("readers")
+        self.fill("Description", "mine")
+        role = self.acl("role/name/readers")
+        self.acl(f"role/{role['ID']}", {**role, "Description": "theirs"})
+        self.click("Use their version")
+        self.until(lambda _: self.value("Description") == "theirs")
+        self.click("Add a node identity")
+        self.fill("Node name", "n1")
+        self.click("Save")
+        self.confirm()
+        self.sees("Saved readers", "node n1 in dc1")
 
         self.open("dc1/acls/tokens/create")
         self.fill("Description", "for the shop")
         self.choose("Add to Roles", "readers")
+        self.click("Add a service identity")
+        self.fill("Service name", "web")
+        self.click("Add a templated policy")
+        self.choose("Template", "builtin/api-gateway")
+        self.fill("Name in the template", "edge")
+        self.fill("Datacenters of the template", "dc1, dc2")
+        self.fill("Expires after", "8h")
+        self.click("Only valid in dc1")
         self.click("Save")
-        self.sees("The token is saved", "for the shop")
-        self.click("for the shop")
+        self.sees("Saved for the shop", "in 7 h", "only in dc1", "node identity n1 of role readers", "service edge")
+        self.sees("deny\nservice web\npolicy reader of role readers", "write\nservice web-sidecar-proxy")
+        path = "token/" + self.browser.current_url.rpartition("/")[2]
+        token = self.acl(path)
+        self.assertEqual(token["TemplatedPolicies"][0]["Datacenters"], ["dc1", "dc2"])
+        self.assertNotIn(token["SecretID"], self.text())
+        self.click("Show")
+        self.sees(token["SecretID"])
+
         self.fill("Description", "for the market")
         self.click("Save")
-        self.sees("for the market")
-        token = next(one for one in self.api("GET", "/v1/acl/tokens") if one["Description"] == "for the market")
-        self.assertEqual([one["Name"] for one in token["Roles"]], ["readers"])
-        self.open(f"dc1/acls/tokens/{token['AccessorID']}")
+        token = self.acl(path, {**token, "NodeIdentities": [{"NodeName": "n2", "Datacenter": "dc2"}]})
+        self.confirm()
+        self.sees("expires in 7 h", "node n2 in dc2", "service web", "template builtin/api-gateway edge in dc1, dc2")
+        saved = self.acl(path)
+        self.assertEqual({name for name in token if saved[name] != token[name]}, {"Description", "Hash", "ModifyIndex"})
+
+        self.click("for the market")
         self.click("Clone")
+        self.confirm()
         self.sees("Copy of for the market")
         self.click("Delete")
-        self.click_at("dialog .danger")
+        self.confirm()
         self.sees("Deleted Copy of")
-        self.assertNotIn("Copy of", str(self.api("GET", "/v1/acl/tokens")))
+        self.assertNotIn("Copy of", str(self.acl("tokens")))
 
-        # What the token may not do is said before it is tried.
-        self.api("PUT", "/v1/kv/config/a", b"x")
-        self.click("Log out")
-        self.log_in(token["SecretID"])
-        self.open("dc1/kv/config/a/edit")
-        self.sees('Your token lacks the permission key:write for "config/a".')
-        self.assertFalse(self.named("Delete").is_enabled())
-
-    def test_missingRights(self) -> None:
-        """Who may only read sees which permission sessions and peers need."""
-        rules = 'operator = "read" node_prefix "" { policy = "read" } session_prefix "" { policy = "read" }'
-        self.api("PUT", "/v1/acl/policy", {"Name": "reader", "Rules": rules})
-        secret = self.api("PUT", "/v1/acl/token", {"Policies": [{"Name": "reader"}]})["SecretID"]
-        self.api("PUT", "/v1/session/create", {"Node": "one", "Name": "deploy"})
-        self.open("dc1/nodes/one/lock-sessions")
-        self.log_in(secret)
-        self.sees("deploy", 'Your token lacks the permission session:write for "one".')
-        self.assertFalse(self.named("End").is_enabled())
-        self.open("dc1/peers")
-        self.sees("Your token lacks the permission peering:write.")
-        self.assertFalse(self.named("Make a token").is_enabled())
-
-    def test_intentions(self) -> None:
-        """An intention is made, changed and deleted."""
-        self.open("dc1/intentions/create")
-        self.log_in()
-        self.fill("Source", "web")
-        self.fill("Destination", "db")
-        self.browser.refresh()
-        self.sees("your unsaved changes")
-        self.click("Save")
-        self.sees("The intention is saved")
-        exact = "/v1/connect/intentions/exact?source=web&destination=db"
-        self.assertEqual(self.api("GET", exact)["Action"], "allow")
-        self.open("dc1/intentions/default:default:web:default:default:db")
-        self.click("Deny")
-        self.click("Save")
-        self.sees("The intention is saved")
-        self.assertEqual(self.api("GET", exact)["Action"], "deny")
-        self.click_at(".list a.row")
-        self.click("Delete")
-        self.click_at("dialog .danger")
-        self.sees("The intention is deleted")
-        self.assertIsNone(self.api("GET", exact))
-
-    def test_cluster(self) -> None:
-        """The servers' state is shown; a token for a peer is made."""
-        self.open("dc1/overview/server-status")
-        self.log_in()
-        self.sees("All servers are healthy", "leader", "voter")
+        # The token may read the pages of access control, and change nothing.
+        self.click("for the market")
+        self.click("Log in with it")
+        self.confirm()
+        self.sees("Only shown with acl:write", "service edge")
+        for button in ("Save", "Clone"):
+            self.refuses(button, "Your token lacks the permission acl:write.")
+        self.refuses("Delete", "You are logged in with this token.")
+        self.click("Roles")
+        self.refuses("New role", "acl:write")
         self.click("Peers")
-        self.fill("Name of the other cluster", "east")
-        self.click("Make a token")
-        self.sees("Token for the other cluster", "pending")
-        self.assertEqual([one["Name"] for one in self.api("GET", "/v1/peerings")], ["east"])
+        self.refuses("Make a token", "peering:write")
+
+        self.click("Log out")
+        self.open(f"dc1/acls/roles/{role['ID']}")
+        self.log_in()
+        self.sees("for the market")
+        self.click("Delete")
+        self.confirm()
+        self.sees("Deleted readers")
+        self.assertEqual(self.acl("roles"), [])

@@ -5,21 +5,27 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.browser.browser import BrowserTestCase
+from tests.browser.browser import MANAGER, BrowserTestCase, task
 from tests.real.process import fetch
 
 
 class PeerTests(BrowserTestCase):
-    """Without access control. The other cluster, C{west}, is a server with a web UI of its own."""
+    """With access control. The other cluster, C{west}, is one server without it, with a web UI of its own."""
+
+    @property
+    def more(self) -> dict[str, Any]:  # type: ignore[override]
+        """Peers talk at the gRPC port of the address that a server advertises, so ours listens there."""
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}
+        return {"client_addr": self.bind_host, "acl": acl}
 
     def setUp(self) -> None:
-        """Start it too. Peers talk at the gRPC port of the address that a server advertises."""
+        """Start the other cluster too."""
         super().setUp()
         self.other = self.own_address()
         host, port = self.other
         path = self.configuration(
             datacenter="west",
-            node_name="two",
+            node_name="three",
             data_dir=str(self.directory / "west"),
             bind_addr=host,
             client_addr=host,
@@ -27,46 +33,87 @@ class PeerTests(BrowserTestCase):
             ports={"http": port},
             ui_config={"enabled": True},
         )
-        self.wait_until_it_serves(self.run_agent("-config-file", path))
-
-    @property
-    def more(self) -> dict[str, Any]:  # type: ignore[override]
-        """Our server listens there as well."""
-        return {"client_addr": self.bind_host}
-
-    def write(self, path: str, value: object) -> None:
-        """Write something in the other cluster."""
-        self.assertEqual(fetch(*self.other, "PUT", f"/v1/{path}", json.dumps(value)).status, 200)
-
-    def test_peers(self) -> None:
-        """One cluster makes a token and the other joins with it. What that exports is seen here, until the end."""
+        self.west = self.run_agent("-config-file", path)
+        self.wait_until_it_serves(self.west)
         self.open("dc1/peers")
-        self.fill("Name of the other cluster", "west")
+        self.log_in()
+
+    def in_west(self, method: str, path: str, value: object = None) -> Any:
+        """The answer to a request in the other cluster."""
+        answer = fetch(*self.other, method, f"/v1/{path}", json.dumps(value))
+        self.assertEqual(answer.status, 200, answer.body)
+        return answer.json()
+
+    def make_token(self, name: str) -> str:
+        """Make a peering token on the page."""
         self.click("Make a token")
-        token = self.named("Token for the other cluster").get_attribute("value")
-        self.browser.get(f"http://{self.other[0]}:{self.other[1]}/ui/west/peers")
-        self.click_at("form + form input")
-        self.press("east")
-        self.fill("Token", token)
-        self.click("Join")
-        self.sees("The clusters are peered", "active")
+        self.fill("Name of the other cluster", name)
+        self.click("Make the token")
+        token = self.named("Token for the other cluster").get_attribute("value") or ""
+        self.click("Done")
+        return token
 
-        check = {"CheckID": "c", "Name": "http", "ServiceID": "billing", "Status": "critical"}
-        node = {"Node": "w1", "Address": "10.0.0.1", "Service": {"Service": "billing"}, "Check": check}
-        self.write("catalog/register", node)
-        shared = [{"Name": "billing", "Consumers": [{"Peer": "east"}]}]
-        self.write("config", {"Kind": "exported-services", "Name": "default", "Services": shared})
-        self.sees("1 exported service")
-        self.click("east")
-        self.sees("Exported services", "billing")
+    def enter_token(self, name: str, token: str) -> None:
+        """Establish a peering on the page. The token is pasted: typing it would take long."""
+        self.click("Enter a token")
+        self.fill("Name of the other cluster", name)
+        self.browser.execute_script("arguments[0].value = arguments[1]", self.named("Token"), token)
+        self.click("Establish the peering")
 
-        self.open("dc1/peers")
-        self.sees("1 imported service")
-        self.click("west")
-        self.click("billing")
-        self.sees("critical", "west shares the state of its services")
-        self.open("dc1/peers/west")
+    def end_peering(self) -> None:
+        """End the peering whose page is shown."""
         self.click("End the peering")
         self.click_at("dialog .danger")
         self.sees("The peering ends", "No peers")
         self.assertEqual(self.api("GET", "/v1/peerings"), [])
+
+    @task("make a peering, end one")
+    @task("see cluster peers")
+    def test_peers(self) -> None:
+        """A client agent makes a token, and later uses one. Its page shows what is shared, and a broken stream."""
+        token = self.make_token("west")
+        self.sees("pending")
+        self.click("Make a token")
+        self.fill("Name of the other cluster", "west")
+        self.click("Make the token")
+        self.sees("There is a peer west already")  # and the first token stays valid
+        self.browser.get(f"http://{self.other[0]}:{self.other[1]}/ui/west/peers")
+        self.enter_token("east", token)
+        self.sees("The peering with east is established", "active")
+        self.open("dc1/peers/west")
+        self.sees("active", "from west to here")
+        self.end_peering()
+
+        token = self.in_west("POST", "peering/token", {"PeerName": "north"})["PeeringToken"]
+        self.enter_token("west", "wrong")
+        self.sees("failed to decode token")
+        self.click("Cancel")
+        self.enter_token("west", token)
+        check = {"CheckID": "c", "Name": "http", "ServiceID": "billing", "Status": "critical"}
+        node = {"Node": "w1", "Address": "10.0.0.1", "Service": {"Service": "billing"}, "Check": check}
+        self.in_west("PUT", "catalog/register", node)
+        self.in_west("PUT", "config", exported("billing", "north"))
+        self.register("shop")
+        self.api("PUT", "/v1/config", exported("shop", "west"))
+        self.sees("1 imported service", "1 exported service")
+        self.click("west")
+        self.click("billing")
+        self.sees("critical", "west shares the state of its services")
+        self.open("dc1/peers/west/exported-services")
+        self.sees("shop")
+        self.click("Server addresses")
+        self.sees(f"{self.other[0]}:8503")
+
+        self.west.kill()
+        self.sees("The stream with this peer is broken")
+        self.click("Imported services")
+        self.sees("was critical")
+        self.end_peering()
+        self.open("west/peers")
+        self.sees("The peers of west are not known here")
+
+
+def exported(service: str, peer: str) -> dict[str, object]:
+    """The config entry that exports a service to a peer."""
+    services = [{"Name": service, "Consumers": [{"Peer": peer}]}]
+    return {"Kind": "exported-services", "Name": "default", "Services": services}

@@ -27,12 +27,14 @@ class Source(NamedTuple):
     Rules, and where they come from.
 
     @ivar name: such as C{policy web of role ops}; empty for rules that are being edited.
-    @ivar applies: false if they are limited to other datacenters.
+    @ivar applies: false if they have no effect in this datacenter.
+    @ivar datacenters: those to which they are limited.
     """
 
     name: str
     rules: str
     applies: bool = True
+    datacenters: tuple[str, ...] | None = None
 
 
 def sources_of(
@@ -51,7 +53,11 @@ def sources_of(
         linked = [policies[link.id] for link in holder.policies or () if link.id in policies]
         named: list[tuple[str, ACLPolicy | None]] = [(f"policy {policy.name}", policy) for policy in linked]
         named += [(_name_of(applied), synthetic_policy(applied)) for applied in templated_policies([holder])]
-        sources += [Source(name + suffix, policy.rules, policy in effective) for name, policy in named if policy]
+        sources += [
+            Source(name + suffix, policy.rules, policy in effective, policy.datacenters)
+            for name, policy in named
+            if policy
+        ]
     return sources
 
 
@@ -66,10 +72,11 @@ def explain(sources: Sequence[Source], datacenter: str) -> Explanation:
 
     parsed: list[tuple[str, Policy]] = []
     problems, warnings = list[str](), list[str]()
-    for name, rules, applies in sources:
+    for name, rules, applies, datacenters in sources:
         prefix = f"{name}: " if name else ""
         if not applies:
-            warnings.append(f"{name} has no effect in {datacenter}")
+            reason = f": it is limited to {', '.join(datacenters)}" if datacenters else ""
+            warnings.append(f"{name} has no effect in {datacenter}{reason}")
             continue
         try:
             parsed.append((name, read_stored(rules) if name else read_rules(rules)))

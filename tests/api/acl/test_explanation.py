@@ -92,8 +92,8 @@ class ExplanationTests(ACLTestCase):
             explanation["Warnings"],
             [
                 f"policy {an_id(9)} does not exist",
-                "policy far has no effect in dc1",
-                "service identity web has no effect in dc1",
+                "policy far has no effect in dc1: it is limited to dc2",
+                "service identity web has no effect in dc1: it is limited to dc2",
             ],
         )
         self.assertEqual(explanation["DefaultPolicy"], "deny")

@@ -1,0 +1,169 @@
+// The form of a token, policy, role or binding rule.
+//
+// The API has no check-and-set for them, and a write replaces the whole object. So saving reads the object again, and
+// writes it with only the edited fields replaced. If somebody else has changed one of these, the user decides.
+import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { APIError, read, url, write } from "../../api.js";
+import { attempt, notify } from "../../dialog.js";
+import { Diff, reviewThenSave } from "../../diff.js";
+import { Restored, useFields } from "../../draft.js";
+import { clearCache } from "../../live.js";
+import { Missing, usePermissions } from "../../permission_checks.js";
+import { go } from "../../router.js";
+import { agree, textOf } from "./fields.js";
+import { ACL_WRITE } from "./lists.js";
+
+const pick = (object, fields) => Object.fromEntries(fields.map((field) => [field, object[field] ?? null]));
+
+// The object as the leader has it. Global ones are written in the primary datacenter, and other datacenters lag.
+async function readCurrent({ dc, what, id, isGlobal }) {
+  const primary = isGlobal && (await read(url`/v1/acl/replication?dc=${dc}`)).SourceDatacenter;
+  try {
+    return await read(url`/v1/acl/${what}/${id}?dc=${primary || dc}&consistent`);
+  } catch (error) {
+    if (error.status !== 404 && !/^token (does not exist|has expired)/.test(error.message)) throw error;
+    throw new APIError(error.status, `This ${what.replace("-", " ")} no longer exists. Nothing was saved.`);
+  }
+}
+
+// target: {dc, what, id, isGlobal}; what is the object's path in the API, and a new one has no id.
+// live: the stored object, or the defaults of a new one.
+export function useEditor(target, live) {
+  const { dc, what, id = "" } = target;
+  // changes: the edited fields. base: their stored values when the user began to edit them.
+  const draft = useFields(`${dc} ${what} ${id}`, { changes: {}, base: {} });
+  const { changes, base } = draft.fields;
+  const [newer, setNewer] = useState(null); // what saving has found, until the live object follows
+  const stored = newer && newer.since === live.ModifyIndex ? newer.object : live;
+  const conflictsWith = (other) =>
+    Object.keys(changes).filter((field) => !agree(base, other, field) && !agree(changes, other, field));
+
+  function set(more) {
+    const next = { ...changes, ...more };
+    const original = { ...stored, ...base };
+    const edited = Object.keys(next).filter((field) => !agree(next, original, field));
+    draft.set({ changes: pick(next, edited), base: pick(original, edited) });
+  }
+
+  // Resolves to the written object, or to null after a conflict.
+  async function update() {
+    const current = await readCurrent(target);
+    if (conflictsWith(current).length) {
+      setNewer({ since: live.ModifyIndex, object: current });
+      return null;
+    }
+    return write("PUT", url`/v1/acl/${what}/${id}?dc=${dc}`, { ...current, ...changes });
+  }
+
+  const fields = { ...stored, ...changes };
+  const conflicts = conflictsWith(stored);
+  return {
+    ...target,
+    draft,
+    stored,
+    fields,
+    set,
+    update,
+    create: () => write("PUT", url`/v1/acl/${what}?dc=${dc}`, fields),
+    isEdited: Object.keys(changes).length > 0,
+    conflict: conflicts.length > 0 && {
+      before: textOf({ ...stored, ...base }),
+      keepMine: () => draft.set({ base: pick(stored, Object.keys(changes)) }),
+      takeTheirs: () => set({ ...pick(base, conflicts) }),
+    },
+  };
+}
+
+function Conflict({ editor: { conflict, stored } }) {
+  return html`<div class="conflict" role="alert" tabindex="-1">
+    <p><strong>Somebody else has changed this while you were editing.</strong>${" "}
+      Your changes are still in the form, and are not saved. Add to them what you want to keep of this change.</p>
+    <${Diff} before=${conflict.before} after=${textOf(stored)} label="The other change" />
+    <div class="actions"><button type="button" onClick=${conflict.takeTheirs}>Use their version</button>
+      <button type="button" onClick=${conflict.keepMine}>Continue with mine</button></div></div>`;
+}
+
+// Leave a form whose object has changed, so that no page shows its old state.
+export function leave(to, note) {
+  clearCache();
+  notify(note);
+  go(to);
+}
+
+// name: of the object. back: the address of its list. after: gives the address to show after a new one is saved.
+// readOnly: why it cannot be changed. actions: further buttons.
+export function Form({ editor, name, back, after, readOnly, actions, children }) {
+  const { dc, id, draft, stored, fields, conflict } = editor;
+  const may = usePermissions(dc, ACL_WRITE);
+  const form = useRef();
+  const isSaving = useRef(false);
+  const showConflict = () => form.current?.querySelector(".conflict")?.focus();
+  useEffect(() => {
+    if (!form.current.contains(document.activeElement) || document.activeElement.matches("button")) showConflict();
+  }, [Boolean(conflict)]);
+
+  async function save() {
+    let saved = null;
+    if (id) {
+      const question = {
+        title: `Save ${name}?`,
+        label: "Stored → yours",
+        before: textOf(stored),
+        after: textOf(fields),
+      };
+      await reviewThenSave({ ...question, save: async () => Boolean((saved = await editor.update())) });
+    } else saved = await editor.create();
+    if (!saved) return showConflict();
+    draft.done();
+    leave((!id && after?.(saved)) || back, `Saved ${name}`);
+  }
+
+  async function submit(event) {
+    event.preventDefault();
+    if (conflict) return showConflict();
+    if (id && !editor.isEdited) return notify("Nothing has changed.");
+    if (isSaving.current) return;
+    isSaving.current = true;
+    await attempt(save);
+    isSaving.current = false;
+  }
+
+  const reason = readOnly || may.missing;
+  return html`<form class="card access-form" ref=${form} onSubmit=${submit}>
+    <${Restored} draft=${draft} />${conflict && html`<${Conflict} editor=${editor} />`}
+    <fieldset disabled=${Boolean(reason)}>${children}</fieldset>
+    ${readOnly ? html`<p class="soft">${readOnly}</p>` : html`<${Missing} permission=${may} />`}
+    <div class="actions">${id && actions}<i class="space"></i>
+      <a class="button" href=${back} onClick=${draft.done}>${reason ? "Back" : "Cancel"}</a>
+      <button class="main" disabled=${Boolean(reason)} title=${reason || null}>Save</button></div></form>`;
+}
+
+// text: what follows from deleting the object.
+export function Delete({ editor: { dc, what, id, draft }, name, back, text, unavailable }) {
+  const run = async () => {
+    await write("DELETE", url`/v1/acl/${what}/${id}?dc=${dc}`);
+    draft.done();
+    leave(back, `Deleted ${name}`);
+  };
+  return html`<${Action} dc=${dc} kind="quiet danger" needs=${ACL_WRITE} unavailable=${unavailable}
+    question=${[`Delete ${name}?`, text, "Delete"]} run=${run}>Delete<//>`;
+}
+
+// An input for a field with a line of text. Further properties go to the input.
+export const TextField = ({ editor, field, label = field, hint, ...more }) =>
+  html`<label class="field">${label} ${hint && html`<span class="soft">${hint}</span>`}
+    <input value=${editor.fields[field] || ""} onInput=${(event) => editor.set({ [field]: event.target.value })}
+      ...${more} /></label>`;
+
+// An input for a list of names, separated by commas. Without names, the list is null.
+export function NamesInput({ names, onChange, ...more }) {
+  const [typed, setTyped] = useState("");
+  const split = (text) => text.split(/[\s,]+/).filter(Boolean);
+  const joined = (names || []).join(", ");
+  const change = ({ target: { value } }) => {
+    setTyped(value);
+    onChange(split(value).length ? split(value) : null);
+  };
+  return html`<input value=${split(typed).join(", ") === joined ? typed : joined} onInput=${change} ...${more} />`;
+}

@@ -1,0 +1,95 @@
+// The two steps of a peering: one cluster makes a token, and the other one establishes the peering with it.
+import { html, useState } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { read, write } from "../../api.js";
+import { Modal, messageOf, notify } from "../../dialog.js";
+import { Copy } from "./secret.js";
+
+export const PEERING_WRITE = [["peering", "write"]];
+
+// The API would replace a peering of this name, or its token.
+async function refuseExisting(name) {
+  if ((await read("/v1/peerings")).some(({ Name }) => Name === name))
+    throw new Error(`There is a peer ${name} already. Choose another name, or renew the token on its page.`);
+}
+
+// A dialog that asks for the name of a new peer. run: gets the name and the form's fields. What it throws is shown.
+function PeerDialog({ title, text, verb, peering, run, onClose, children }) {
+  const [state, setState] = useState({});
+  const submit = async (event) => {
+    event.preventDefault();
+    if (state.busy) return;
+    const fields = Object.fromEntries(new FormData(event.target));
+    setState({ busy: true });
+    try {
+      if (!peering) await refuseExisting(fields.name);
+      await run(peering?.Name || fields.name, fields);
+    } catch (error) {
+      setState({ problem: messageOf(error) });
+    }
+  };
+  return html`<${Modal} label=${title} onClose=${onClose}><form method="post" onSubmit=${submit}>
+    <h2>${title}</h2><p class="soft">${text}</p>
+    ${
+      !peering &&
+      html`<label class="field">Name of the other cluster<input name="name" required autofocus maxlength="63"
+        pattern="[a-z0-9]([a-z0-9\\-]*[a-z0-9])?" title="Small letters, digits and -" /></label>`
+    }
+    ${children}${state.problem && html`<p class="problem" role="alert">${state.problem}</p>`}
+    <div class="actions"><button type="button" onClick=${onClose}>Cancel</button>
+      <button class="main" aria-disabled=${Boolean(state.busy)}>${verb}</button></div></form><//>`;
+}
+
+const MadeToken = ({ token, onClose }) => html`<${Modal} label="Peering token" onClose=${onClose}>
+  <h2>Enter this token at the other cluster</h2>
+  <p class="soft">Go to Peers there, and choose “Enter a token”. It works once, and is not shown again.</p>
+  <label class="field">Token for the other cluster<textarea readonly rows="7" value=${token} autofocus
+    onFocus=${(event) => event.target.select()}></textarea></label>
+  <div class="actions"><${Copy} text=${token} /><button class="main" onClick=${onClose}>Done</button></div><//>`;
+
+function Generate({ peering, onClose }) {
+  const [token, setToken] = useState("");
+  const run = async (PeerName, { addresses }) => {
+    const ServerExternalAddresses = addresses.match(/[^\s,]+/g);
+    const wrong = ServerExternalAddresses?.find((address) => !/.:\d+$/.test(address));
+    if (wrong) throw new Error(`The address ${wrong} has no port.`);
+    setToken((await write("POST", "/v1/peering/token", { PeerName, ServerExternalAddresses })).PeeringToken);
+  };
+  if (token) return html`<${MadeToken} token=${token} onClose=${onClose} />`;
+  const text = peering
+    ? "An earlier token that was not used becomes invalid."
+    : "The other cluster connects to this one with the token.";
+  return html`<${PeerDialog} title="Make a peering token" text=${text} verb="Make the token" peering=${peering}
+    run=${run} onClose=${onClose}>
+    <label class="field">External addresses <span class="soft">if it cannot reach the servers directly</span>
+      <input name="addresses" placeholder="Optional: lb.example.com:8503" /></label><//>`;
+}
+
+function Establish({ peering, onClose }) {
+  const run = async (PeerName, { token }) => {
+    // Establishing again replaces the metadata.
+    const Meta = peering && (await read(`/v1/peering/${encodeURIComponent(PeerName)}`)).Meta;
+    await write(
+      "POST",
+      "/v1/peering/establish",
+      { PeerName, Meta, PeeringToken: token.replace(/\s/g, "") },
+      { seconds: 60 },
+    );
+    notify(`The peering with ${PeerName} is established.`);
+    onClose();
+  };
+  return html`<${PeerDialog} title="Enter a peering token" text="This cluster connects to the one that has made the token."
+    verb="Establish the peering" peering=${peering} run=${run} onClose=${onClose}>
+    <label class="field">Token<textarea name="token" required rows="5" spellcheck=${false}></textarea></label><//>`;
+}
+
+// peering: the one whose token is renewed; none for a new one.
+function DialogButton({ Dialog, dc, kind, peering, unavailable, children }) {
+  const [open, setOpen] = useState(false);
+  return html`<${Action} dc=${dc} kind=${kind} needs=${PEERING_WRITE} unavailable=${unavailable}
+    run=${() => setOpen(true)}>${children}<//>
+    ${open && html`<${Dialog} peering=${peering} onClose=${() => setOpen(false)} />`}`;
+}
+
+export const MakeToken = (properties) => html`<${DialogButton} Dialog=${Generate} ...${properties} />`;
+export const EnterToken = (properties) => html`<${DialogButton} Dialog=${Establish} ...${properties} />`;

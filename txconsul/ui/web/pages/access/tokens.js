@@ -1,0 +1,134 @@
+// Tokens of access control.
+import { html } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { url, write } from "../../api.js";
+import { logInWith } from "../../login.js";
+import { Facts, Heading } from "../../parts.js";
+import { homeDatacenter } from "../../options.js";
+import { address } from "../../router.js";
+import { Ago, Until, dateOf } from "../../time.js";
+import { storedToken } from "../../token.js";
+import { Delete, Form, TextField, leave, useEditor } from "./editor.js";
+import { ExplainedGrants } from "./explanation.js";
+import { grantsOf } from "./fields.js";
+import { GrantTags, Identities, Links } from "./grants.js";
+import { ACL_WRITE, AccessList, Stored, nameOfToken, searchIn, useStored } from "./lists.js";
+import { Secret } from "./secret.js";
+
+const MANAGEMENT_POLICY = "00000000-0000-0000-0000-000000000001";
+const ANONYMOUS_TOKEN = "00000000-0000-0000-0000-000000000002";
+const HIDDEN = "<hidden>"; // the secret, for those without acl:write
+
+const isYours = (token) => token.AccessorID === storedToken()?.AccessorID;
+const expires = (token) => Boolean(dateOf(token.ExpirationTime));
+const isManagement = (token) => Boolean(token.Policies?.some(({ ID }) => ID === MANAGEMENT_POLICY));
+
+// The values of the parameter "kind": [text, which tokens it selects]. The first three are those of Consul's UI.
+const KINDS = {
+  "global-management": ["Global management", isManagement],
+  global: ["Global", (token) => !token.Local],
+  local: ["Local", (token) => token.Local],
+  expiring: ["With expiry", expires],
+  login: ["From a login", (token) => token.AuthMethod],
+};
+const CHOICES = [
+  {
+    name: "kind",
+    label: "Kind",
+    options: [["", "Any kind"], ...Object.entries(KINDS).map(([kind, [text]]) => [kind, text])],
+    test: (token, kind) => Object.hasOwn(KINDS, kind) && KINDS[kind][1](token),
+  },
+];
+const SEARCH = {
+  ...searchIn("Description", "AccessorID", "AuthMethod"),
+  Role: (token) => token.Roles?.map(({ Name }) => Name),
+  Policy: (token) => grantsOf({ ...token, Roles: null }),
+};
+
+const row = (token) => html`<div><strong>${nameOfToken(token)}</strong>
+    ${isYours(token) && html` <span class="tag yours">yours</span>`}
+    <div class="soft dotted"><code>${token.AccessorID.slice(0, 8)}</code><span>${token.Local ? "local" : "global"}</span>
+      ${token.AuthMethod && html`<span>login by ${token.AuthMethod}</span>`}
+      ${expires(token) && html`<span class="expiry">expires <${Until} time=${token.ExpirationTime} /></span>`}</div></div>
+  <${GrantTags} holder=${token} />`;
+
+export const Tokens = ({ dc }) => html`<${AccessList} dc=${dc} title="Tokens" kind="tokens" create="New token"
+  idOf=${(token) => token.AccessorID} row=${row} choices=${CHOICES} search=${SEARCH} />`;
+
+function TokenFacts({ dc, token }) {
+  const { AccessorID, SecretID, ExpirationTime, AuthMethod } = token;
+  const expiry = () =>
+    html`<${Until} time=${ExpirationTime} /> <span class="soft">${dateOf(ExpirationTime).toLocaleString()}</span>`;
+  return html`<${Facts} facts=${[
+    ["Accessor ID", html`<code>${AccessorID}</code>`],
+    ["Secret ID", SecretID === HIDDEN ? "Only shown with acl:write" : html`<${Secret} secret=${SecretID} />`],
+    ["Used for", AccessorID === ANONYMOUS_TOKEN ? "every request without a token" : ""],
+    ["Valid", token.Local ? `only in ${dc}` : "in all datacenters"],
+    ["Expires", expires(token) ? expiry() : "never"],
+    ["Created", html`<${Ago} time=${token.CreateTime} />`],
+    ["Auth method", AuthMethod && html`<a href=${address(dc, "acls", "auth-methods", AuthMethod)}>${AuthMethod}</a>`],
+  ]} />`;
+}
+
+// readOnly: why the token cannot be changed here.
+function TokenActions({ editor, back, readOnly }) {
+  const { dc, id, stored: token } = editor;
+  const name = nameOfToken(token);
+  const clone = async () => {
+    const copy = await write("PUT", url`/v1/acl/token/${id}/clone?dc=${dc}`, { Description: `Copy of ${name}` });
+    leave(address(dc, "acls", "tokens", copy.AccessorID), "This is the copy.");
+  };
+  const undeletable =
+    (id === ANONYMOUS_TOKEN && "The anonymous token cannot be deleted.") ||
+    (isYours(token) && "You are logged in with this token. Log in with another one to delete it.");
+  const consequence = isManagement(token)
+    ? "It may manage everything. Make sure that you have another such token."
+    : "Programs that use it lose their permissions at once.";
+  const unusable =
+    (isYours(token) && "You are logged in with this token.") ||
+    (id === ANONYMOUS_TOKEN && "Log out to use the anonymous token.") ||
+    (token.SecretID === HIDDEN && "Your token lacks the permission acl:write, which shows secrets.");
+  return html`
+    <${Delete} editor=${editor} name=${name} back=${back} text=${consequence} unavailable=${readOnly || undeletable} />
+    <${Action} dc=${dc} kind="quiet" needs=${ACL_WRITE} run=${clone}
+      unavailable=${readOnly || (token.AuthMethod && "A token from a login cannot be cloned.")}
+      question=${[`Clone ${name}?`, "The copy has a new secret, and the saved permissions and expiry.", "Clone"]}>Clone<//>
+    <${Action} dc=${dc} kind="quiet" unavailable=${readOnly || unusable} run=${() => logInWith(token)}
+      question=${[`Log in with ${name}?`, "This browser forgets your present token.", "Log in"]}>Log in with it<//>`;
+}
+
+// What can only be chosen for a new token.
+const Lifetime = ({ editor }) => html`
+  <${TextField} editor=${editor} field="ExpirationTTL" label="Expires after" hint="such as 30m or 720h"
+    placeholder="Never" pattern="([0-9.]+(h|m|s))+" title="A number with h, m or s" />
+  <label class="option"><input type="checkbox" checked=${editor.fields.Local} disabled=${editor.dc !== homeDatacenter}
+    onChange=${(event) => editor.set({ Local: event.target.checked })} />
+    <span>Only valid in ${editor.dc}${editor.dc !== homeDatacenter && ": make such a token at one of its agents"}</span></label>`;
+
+function TokenForm({ dc, live }) {
+  const editor = useEditor({ dc, what: "token", id: live.AccessorID, isGlobal: !live.Local }, live);
+  const { id, fields, stored } = editor;
+  const back = address(dc, "acls", "tokens");
+  // The API writes local tokens in the agent's own datacenter, whichever one a request names.
+  const readOnly =
+    stored.Local && dc !== homeDatacenter && `This token is local to ${dc}. Use the page of an agent there.`;
+  return html`<div class="access-page"><div>${id && html`<${TokenFacts} dc=${dc} token=${stored} />`}
+    <${Form} editor=${editor} name=${fields.Description || "the token"} back=${back} readOnly=${readOnly}
+      after=${(token) => address(dc, "acls", "tokens", token.AccessorID)}
+      actions=${html`<${TokenActions} editor=${editor} back=${back} readOnly=${readOnly} />`}>
+      <${TextField} editor=${editor} field="Description" autofocus=${!id} />
+      <${Links} editor=${editor} field="Policies" /><${Links} editor=${editor} field="Roles" />
+      <${Identities} editor=${editor} />${!id && html`<${Lifetime} editor=${editor} />`}
+    <//></div>
+    <${ExplainedGrants} editor=${editor} /></div>`;
+}
+
+export function Token({ dc, id }) {
+  const result = useStored(dc, "token", id, { polls: true }); // the API does not block for one token
+  // The API responds with 403 for a token that is not there, and 404 for other objects.
+  const isMissing = /^token (does not exist|has expired)/.test(result.error?.message);
+  const title = id === "create" ? "New token" : result.data ? nameOfToken(result.data) : "Token";
+  return html`<${Heading} title=${title} trail=${[["Tokens", address(dc, "acls", "tokens")]]} />
+    <${Stored} dc=${dc} kind="tokens" what="token" of=${isMissing ? { data: null } : result}>
+      ${(live) => html`<${TokenForm} dc=${dc} live=${live} />`}<//>`;
+}
