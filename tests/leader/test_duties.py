@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from twisted.internet.defer import fail
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -131,6 +132,15 @@ class TombstoneTests(SynchronousTestCase):
         self.assertEqual(self.reaped(), [2])
         self.tombstones.stopService()
         self.assertEqual(self.served.clock.getDelayedCalls(), [])
+
+    def test_failure(self) -> None:
+        """A removal that fails is repeated in each round, and is a failing job until then."""
+        refusing = self.patch(self.served.door, "call", lambda *_: fail(DiskFull()))
+        self.served.clock.pump([STEP_SECONDS] * int(TTL_SECONDS / STEP_SECONDS + 1))
+        self.assertTrue(self.tombstones.jobs[0].status(0).is_failing)
+        refusing.restore()
+        self.served.clock.advance(STEP_SECONDS)
+        self.assertEqual((self.reaped(), self.tombstones.jobs[0].status(0).state), ([2], "ok"))
 
     def test_leadershipIsLost(self) -> None:
         """A former leader removes nothing."""

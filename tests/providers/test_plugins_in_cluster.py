@@ -11,6 +11,7 @@ from twisted.internet.defer import Deferred, fail
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.test_jobs import statuses
 from tests.connect.making import key
 from tests.providers.sample_plugins import (
     LabelledCAFactory,
@@ -152,6 +153,9 @@ class AuthorityTests(ClusterCase):
         self.assertIn(missing, self.refused("GET", next(self.services)))
         self.assertIn(f"This leader cannot sign certificates: {missing}", "\n".join(self.log))
         self.done("PUT", "/v1/kv/a", b"1")
+        self.cluster.advance(15)
+        job = statuses(self.cluster.leader() or self.fail("no leader"))["ca_maintenance", ""]
+        self.assertEqual((job.is_failing, missing in job.last_error), (True, True))
         self.assertIn("ForceWithoutCrossSigning", self.refused("PUT", CONFIGURATION, {"Provider": "consul"}))
         self.assertEqual((self.roots(), self.stored_keys()), (roots, ["plugin/labelled/a"]))
         self.done("PUT", CONFIGURATION, {"Provider": "consul", "ForceWithoutCrossSigning": True})
@@ -363,6 +367,10 @@ class MetricSinkTests(ClusterCase):
         errors = [line.partition(" error=")[0] for line in self.log if line.startswith("cannot send metrics")]
         self.assertEqual(errors, [f"cannot send metrics: sink={sink}" for sink in ("raising entry=1", "slow entry=2")])
         self.assertNotIn("hunter2", json.dumps([self.log, self.done("GET", "/v1/agent/self")]))
+        self.cluster.advance(40)
+        jobs = [job for job in statuses(self.cluster["server1"]).values() if job.name == "metric_sink"]
+        self.assertEqual([(job.is_failing, job.overdue) for job in jobs], [(False, False), (True, False), (True, True)])
+        self.assertNotIn("hunter2", repr(jobs))
 
     def test_hangsAtStart(self) -> None:
         """Without C{retry_failed_connection}, a sink that does not respond ends the start."""

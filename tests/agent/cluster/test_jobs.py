@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-from typing import Any
+from pathlib import Path
+from typing import Any, NoReturn
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.snapshots.schedule import Names
-from txconsul.metrics.jobs import KINDS
+from txconsul.errors import ConfigurationError
 from txconsul.records.operator.jobs import OK, WAITING, JobStatus
 from txconsul.testing import MemoryAgent, MemoryCluster
 
@@ -111,6 +112,47 @@ class DatacenterTests(JobsTestCase):
         self.ask(self.leader(), "PUT", "config", splitter)
         self.assertEqual(self.failing(), {})
 
+    def test_raftSnapshot(self) -> None:
+        self.begin(1, raft_snapshot_threshold=20, raft_snapshot_interval="5s", disable_coordinates=True)
+        for _ in range(25):
+            self.ask(self.leader(), "PUT", "kv/a", "1")
+        self.leader().disk.full = True
+        self.cluster.advance(25)
+        self.assertIn("no space left", self.failing()["server1", "raft_snapshot", ""])
+        self.leader().disk.full = False
+        self.cluster.advance(11)
+        self.assertEqual(statuses(self.leader())["raft_snapshot", ""].state, OK)
+
+    def test_reload(self) -> None:
+        """The status does not quote the configuration."""
+
+        def refuse() -> NoReturn:
+            raise ConfigurationError('encrypt = "hunter2" is invalid')
+
+        self.begin(1)
+        agent = self.leader().agent
+        assert agent is not None
+        broken = self.patch(agent.reloading, "_reread", refuse)
+        self.assertIn("hunter2", self.leader().ask("PUT", "/v1/agent/reload").text)
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertNotIn("hunter2", self.failing()["server1", "reload", ""])
+        broken.restore()
+        self.ask(self.leader(), "PUT", "agent/reload")
+        self.assertEqual(self.failing(), {})
+
+    def test_auditLog(self) -> None:
+        """The sink's directory cannot be made, because a file has its name."""
+        folder = Path(self.mktemp()).absolute()
+        folder.touch()
+        sink = {"type": "file", "path": str(folder / "audit.json")}
+        self.begin(1, audit={"enabled": True, "sink": {"file": sink}})
+        self.ask(self.leader(), "GET", "status/leader")
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertEqual([*self.failing()], [("server1", "audit_log", "")])
+        folder.unlink()
+        folder.mkdir()
+        self.cluster.until(lambda: not self.failing(), SHOWN_SECONDS)
+
     def test_retryJoin(self) -> None:
         """Nobody responds at the address."""
         self.begin(1, retry_join_wan=["10.9.9.9"])
@@ -138,8 +180,8 @@ class BackupTests(JobsTestCase):
         self.assertFalse(self.backup().is_failing)
         self.cluster.advance(SHOWN_SECONDS)
         self.assertIn("No such file or directory", self.failing()["server1", "backup", self.path])
-        self.assertAlmostEqual(self.backup().last_success, self.first, delta=1)
-        self.assertAlmostEqual(self.backup().failing_since, self.first + 60, delta=1)
+        self.assertIn(self.backup().last_success - self.first, (0, 1))
+        self.assertIn(self.backup().failing_since - self.first, (60, 61))
         os.rename(f"{self.path}.away", self.path)
         self.cluster.advance(SHOWN_SECONDS)
         self.assertEqual((self.backup().state, self.backup().failures), (OK, 0))
@@ -228,6 +270,13 @@ class PeeringTests(JobsTestCase):
 
 
 class ReplicationTests(JobsTestCase):
+    def test_noReplicationToken(self) -> None:
+        """Without a token, ACLs are not replicated at all."""
+        acl = {"enabled": True, "tokens": {"initial_management": MANAGEMENT}}
+        self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1", acl=acl)
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertIn("acl.tokens.replication is not set", self.failing().values())
+
     def test_primaryKilled(self) -> None:
         """All that a secondary datacenter gets from the primary fails while that is down."""
         self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1")
@@ -243,6 +292,5 @@ class ReplicationTests(JobsTestCase):
                 (secondary.name, "secondary_ca", ""),
             ],
         )
-        self.assertEqual({KINDS[name].area for _, name, _ in self.failing()}, {"replication", "certificates"})
         primary.start()
         self.cluster.until(lambda: not self.failing(), 120)

@@ -14,7 +14,13 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import CLUSTER, NOW, TRUST, authority
-from txconsul.agent.mesh.leaf_certificates import UNUSED_SECONDS_MAX, LeafCertificates, SigningContext, Subject
+from txconsul.agent.mesh.leaf_certificates import (
+    IN_USE_SECONDS,
+    UNUSED_SECONDS_MAX,
+    LeafCertificates,
+    SigningContext,
+    Subject,
+)
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
 from txconsul.connect.leaf_signing_requests import read_leaf_subject
@@ -163,6 +169,19 @@ class LeavesTests(SynchronousTestCase):
         self.pass_days(2 * UNUSED_SECONDS_MAX / DAY + 3)
         self.assertLessEqual(len(self.authority.signed), asked + 2)
         self.assertEqual(self.leaves._cached, {})
+
+    def test_job(self) -> None:
+        """A renewal that keeps failing is reported while its certificate is in use."""
+        self.get()
+        self.authority.refused = NoKnownServers()
+        self.pass_days(2.8)
+        self.assertEqual(self.leaves.jobs[0].status(0).state, "ok")
+        for _ in range(4):
+            self.get()
+            self.clock.advance(100)
+        self.assertTrue(self.leaves.jobs[0].status(0).is_failing)
+        self.clock.advance(IN_USE_SECONDS)
+        self.assertFalse(self.leaves.jobs[0].status(0).is_failing)
 
     def set_clocks(self, days: float) -> None:
         """Set the wall clock, as after a suspension of the machine."""

@@ -73,6 +73,22 @@ class WatchingCase(SynchronousTestCase):
 class WatcherTests(WatchingCase):
     """L{Watcher} and L{Watchers}."""
 
+    def test_job(self) -> None:
+        """A failed handler is reported until it succeeds, also when a query ends without a change."""
+        self.watch(SERVICES)
+        self.watchers.startService()
+        (job,) = self.watchers.jobs
+        self.asked[-1][1].callback(says({"a": []}))
+        self.changes[-1][1].callback(False)
+        self.asked[-1][1].callback(says({"a": []}))
+        self.clock.advance(15)
+        self.assertEqual((job.subject, job.status(0).is_failing), ("entry 1 (services)", True))
+        self.asked[-1][1].callback(says({"b": []}, 6))
+        self.changes[-1][1].callback(True)
+        self.assertEqual(job.status(0).state, "ok")
+        self.watch()
+        self.assertEqual(self.watchers.jobs, [])
+
     def test_asks(self) -> None:
         """Requests go to the agent's own API, escaped, with the watch's token and datacenter."""
         self.watch(KEY)

@@ -220,8 +220,11 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.assertEqual((duty.status.error, duty.status.last_success), (NoPathToDatacenter.text, WALL))
         self.assertEqual(duty.status.lag // 10_000_000_000, 60)
         self.assertEqual(self.gauges()["kv.replication.status"], 0)
+        job = duty.jobs[0].status(0)
+        self.assertEqual((job.subject, job.is_failing, job.last_error), ("g/ from dc0", True, NoPathToDatacenter.text))
         self.lost = None
         self.wait()
+        self.assertEqual(duty.jobs[0].status(0).state, "ok")
         self.assertEqual(self.checks, 1)  # Consul logs an error for each
         self.assertEqual({*self.keys()}, {"g/b"})
         self.assertEqual(self.gauges(), {"kv.replication.status": 1, "kv.replication.lag": 0})

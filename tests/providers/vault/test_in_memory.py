@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.test_jobs import statuses
 from tests.providers.vault.chains import verify
 from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault, Received, Refusal
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, signing_key_id
@@ -312,8 +313,13 @@ class TokenTests(VaultCase):
         self.cluster.advance(110)
         self.assert_logged("and cannot be renewed")
         self.assertIn("the token has expired", self.refused("GET", next(self.services)))
+        self.cluster.advance(20)
+        job = statuses(self.leader)["ca_provider", ""]
+        self.assertTrue(job.is_failing, job)
         self.configure(Token=self.vault.new_token())
         self.assert_signs()
+        self.cluster.advance(1)
+        self.assertEqual(statuses(self.leader)["ca_provider", ""].state, "ok")
 
     def test_logsInAgain(self) -> None:
         """After the token's end or revocation, once for all requests; not because a permission is missing."""

@@ -48,7 +48,7 @@ class ProviderMaintenance:
         try:
             provider = await self._provider(configuration)
             if isinstance(provider, VerifiedExternalCA):
-                self._job.reset()
+                self._job.idle()  # earlier failures may have been those of other settings
                 self.jobs = [self._job]
                 await provider.maintain()
         except TxconsulError as error:
