@@ -80,6 +80,7 @@ from txconsul.metrics.jobs import Job, JobRegistry
 from txconsul.process import PidFile
 from txconsul.rpc.dialer import Dialer
 from txconsul.storage.file_writer import FileWriter
+from txconsul.storage.limited_worker import LimitedWorker
 from txconsul.system.host import CPUTimes
 
 if TYPE_CHECKING:
@@ -339,6 +340,7 @@ class AgentParts(ReportingMultiService, ABC):
             synced=self.catalog.when_synced,
             examiner=self._make_examiner(),
             count_requests=lambda seconds: self.listeners.count_requests(seconds),
+            parse_in_thread=LimitedWorker(self._stores.configuration, 16, "the parser").run,
             leave=self.leaving.leave,
             reload=self.reloading.reload,
         )
