@@ -37,7 +37,7 @@ from txconsul.codec.json import BadJSON, parse
 from txconsul.door.method_registry import AgentResponse, Method
 from txconsul.endpoints.agent import control, services
 from txconsul.endpoints.agent.services import LocalServiceHealth
-from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.errors import BadRequest, Conflict, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.language.go.strconv import parse_bool
@@ -239,7 +239,14 @@ def _health_action(
 
 
 def _puts(method: Method[R, object], build: Build[R]) -> dict[str, Action]:
-    return {"PUT": calls(method, build, render_nothing)}
+    return {"PUT": calls(method, build, render_nothing, _check_expected_agent)}
+
+
+def _check_expected_agent(api: API, target: Target, path_suffix: bytes) -> None:
+    """Refuse a change that is meant for another agent: a load balancer may send the web UI's requests to any."""
+    expected = target.get("expect-agent")
+    if expected and expected != f"{api.settings.node_name}.{api.settings.datacenter}":
+        raise Conflict("Nothing was changed: the request reached another agent than the one that it is meant for")
 
 
 def _gets(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:

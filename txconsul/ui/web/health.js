@@ -82,27 +82,13 @@ export function ServiceHealth({ service }) {
   }</span>${all > 1 && html`<${Bar} service=${service} />`}</span>`;
 }
 
-// "http 8080, metrics 9102"; empty for a service with one port.
-export const ports = ({ Ports }) => (Ports || []).map((port) => `${port.Name} ${port.Port}`).join(", ");
-
-// How many fail. all: how many there are, as a number or in words.
-export const attention = (failing, all) =>
-  failing
-    ? `${failing} of ${all.toLocaleString("en")} ${failing === 1 ? "needs" : "need"} attention`
-    : `${all.toLocaleString("en")}, all healthy`;
-
-// Checks with their output, the failing ones first.
-export function Checks({ checks }) {
-  const sorted = [...(checks || [])].sort((a, b) => rank(a.Status) - rank(b.Status) || a.Name.localeCompare(b.Name));
-  if (!sorted.length) return html`<p class="soft">There are no checks. Without one, an instance counts as passing.</p>`;
-  return html`<ul class="list">${sorted.map(
-    (check) => html`<li class="row check" key=${check.CheckID}>
-    <${Status} status=${check.Status} />
-    <div><strong>${check.Name || check.CheckID}</strong>
-      <span class="soft"> ${check.ServiceID ? `of ${check.ServiceID}` : "of the node"}${
-        check.Type ? ` · ${check.Type}` : ""
-      }</span>
-      ${check.Notes && html`<div class="soft">${check.Notes}</div>`}
-      ${check.Output && html`<pre class=${`output ${check.Status}`}>${check.Output.trim()}</pre>`}</div></li>`,
-  )}</ul>`;
+// The note of a list's heading. all: how many there are, as a number or in words. filtered: the token may not read all.
+export function attention(statuses, all, filtered) {
+  const failing = statuses.filter(isFailing).length;
+  const paused = statuses.filter((status) => status === "maintenance").length;
+  const total = all.toLocaleString("en");
+  const maintenance = paused ? `, ${paused.toLocaleString("en")} in maintenance` : "";
+  const hidden = filtered ? " (as far as you may read)" : "";
+  if (!failing) return `${total}${maintenance || ", all healthy"}${hidden}`;
+  return `${failing.toLocaleString("en")} of ${total} ${failing === 1 ? "needs" : "need"} attention${maintenance}${hidden}`;
 }

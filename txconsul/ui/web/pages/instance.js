@@ -1,68 +1,92 @@
-// One instance of a service.
+// One instance of a service, with its node and its sidecar.
 import { html } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { useLive } from "../live.js";
-import { Checks, ports, worst } from "../health.js";
-import { Empty, Facts, Heading, Loaded, Pairs, Status, Tags } from "../parts.js";
+import { Since, Status } from "../health.js";
+import { addressOf, hostAndPort, isProxy, ports, useInstances } from "../instances.js";
+import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs, Tags } from "../parts.js";
 import { address, serviceAddress } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { Actions, Commands, actionsOfInstance } from "./catalog_actions.js";
+import { causesOf, useCheckTimes } from "./catalog_rows.js";
+import { Checks, Notices } from "./checks.js";
+import { ExposedPaths, Upstreams } from "./instance_proxy.js";
 
-await loadStyles("catalog");
-
-const addresses = (tagged) =>
+const taggedAddresses = (service) =>
   Object.fromEntries(
-    Object.entries(tagged || {}).map(([name, target]) => [
+    Object.entries(service.TaggedAddresses || {}).map(([name, { Address, Port }]) => [
       name,
-      target.Port ? `${target.Address}:${target.Port}` : target.Address,
+      hostAndPort(Address, Port),
     ]),
   );
 
-const Exposed = ({ paths }) =>
-  paths?.length
-    ? html`<section><h2>Exposed paths</h2>
-  <${Facts}
-    facts=${paths.map((path) => [
-      path.Path,
-      `port ${path.ListenerPort}, to port ${path.LocalPathPort} (${path.Protocol || "http"})`,
-    ])} /></section>`
-    : null;
+const Addresses = ({ instance }) =>
+  html`<${Facts} facts=${[
+    ["Address", addressOf(instance)],
+    ["Ports", ports(instance.Service)],
+    ...instance.sidecars.map((Service) => [`Sidecar ${Service.ID}`, addressOf({ Node: instance.Node, Service })]),
+  ]} />
+  <${Pairs} title="Tagged addresses" pairs=${taggedAddresses(instance.Service)} />
+  ${instance.sidecars.map(
+    (sidecar) => html`<${Pairs} title=${`Tagged addresses of ${sidecar.ID}`} pairs=${taggedAddresses(sidecar)} />`,
+  )}
+  <${Pairs} title="Addresses of the node" pairs=${instance.Node.TaggedAddresses} />`;
 
-const Upstreams = ({ proxy }) =>
-  proxy?.Upstreams?.length
-    ? html`<section><h2>Upstreams</h2>
-  <${Facts} facts=${proxy.Upstreams.map((upstream) => [
-    upstream.DestinationName,
-    `${upstream.LocalBindAddress || "127.0.0.1"}:${upstream.LocalBindPort}`,
-  ])} /></section>`
-    : null;
+function Metadata({ instance: { Service: service } }) {
+  if (!service.Tags?.length && !Object.keys(service.Meta || {}).length)
+    return html`<${Empty} title="No tags or metadata">The registration of the instance sets them.<//>`;
+  return html`${service.Tags?.length > 0 && html`<section><h2>Tags</h2><${Tags} tags=${service.Tags} /></section>`}
+    <${Pairs} title="Metadata" pairs=${service.Meta} />`;
+}
 
-export function Instance({ dc, peer, name, node, id }) {
-  const filter = `Node.Node == ${JSON.stringify(node)} and Service.ID == ${JSON.stringify(id)}`;
-  const instances = useLive(url`/v1/health/service/${name}?dc=${dc}&filter=${filter}` + (peer && url`&peer=${peer}`));
-  const trail = [
-    peer ? [peer, address(dc, "peers", peer)] : ["Services", address(dc, "services")],
-    [name, serviceAddress(peer, dc, name, "instances")],
+// [name in the address, text, component, whether it is only for an instance with a proxy]
+const TABS = [
+  ["health-checks", "Checks", Checks],
+  ["upstreams", "Upstreams", Upstreams, true],
+  ["exposed-paths", "Exposed paths", ExposedPaths, true],
+  ["addresses", "Addresses", Addresses],
+  ["metadata", "Tags and metadata", Metadata],
+];
+
+function Summary({ dc, peer, instance, timeOf }) {
+  const { Node: node, Service: service, sidecars } = instance;
+  const to = (name, ...more) => serviceAddress(peer, dc, name, "instances", ...more);
+  const destination = isProxy(service) && service.Proxy.DestinationServiceName;
+  const facts = [
+    ["Status", html`<${Status} status=${instance.status} /> <${Since} of=${timeOf(causesOf(instance.checks)[0])} />`],
+    ["Node", peer ? node.Node : html`<a href=${address(dc, "nodes", node.Node)}>${node.Node}</a>`],
+    ["Address", addressOf(instance)],
+    ["Ports", ports(service)],
+    ["Kind", service.Kind],
+    ["Proxy of", destination ? html`<a href=${to(destination)}>${destination}</a>` : ""],
+    ...sidecars.map(({ Service, ID }) => ["Sidecar", html`<a href=${to(Service, node.Node, ID)}>${ID}</a>`]),
+    ["Registered by", service.Meta?.["external-source"]],
   ];
-  return html`<${Heading} title=${id} trail=${trail} />
-    <${Loaded} of=${instances} what="The instance">${(entries) => {
-      const instance = entries?.[0];
-      if (!instance)
-        return html`<${Empty} title="This instance is gone">It is not registered any more. <a
-        href=${trail[1][1]}>See the other instances</a><//>`;
-      const { Node, Service: service, Checks: checks } = instance;
-      return html`<${Facts} facts=${[
-        ["Status", html`<${Status} status=${worst(checks)} />`],
-        ["Node", peer ? Node.Node : html`<a href=${address(dc, "nodes", Node.Node)}>${Node.Node}</a>`],
-        ["Address", `${service.Address || Node.Address}${service.Port ? `:${service.Port}` : ""}`],
-        ["Ports", ports(service)],
-        ["Kind", service.Kind],
-        ["Proxy of", service.Proxy?.DestinationServiceName],
-        ["Tags", service.Tags?.length ? html`<${Tags} tags=${service.Tags} />` : ""],
-      ]} />
-        <section><h2>Checks</h2><${Checks} checks=${checks} /></section>
-        <${Upstreams} proxy=${service.Proxy} />
-        <${Exposed} paths=${service.Proxy?.Expose?.Paths} />
-        <${Pairs} title="Tagged addresses" pairs=${addresses(service.TaggedAddresses)} />
-        <${Pairs} title="Metadata" pairs=${service.Meta} />`;
-    }}<//>`;
+  return html`<div class="summary"><${Facts} facts=${facts} /></div>`;
+}
+
+function Details({ dc, peer, name, instance, tab, timeOf }) {
+  const { Node: node, Service: service, checks } = instance;
+  const proxies = isProxy(service) ? [service] : instance.sidecars;
+  const [at, , Content] = TABS.find(([part]) => part === tab) || TABS[0];
+  const tabs = TABS.filter(([part, , , needsProxy]) => !needsProxy || proxies.length || part === at).map(
+    ([part, text]) => [part, serviceAddress(peer, dc, name, "instances", node.Node, service.ID, part), text],
+  );
+  return html`<${Notices} node=${node.Node} checks=${checks} timeOf=${timeOf} />
+    <${Summary} dc=${dc} peer=${peer} instance=${instance} timeOf=${timeOf} />
+    <${Tabs} at=${at} tabs=${tabs} />
+    <${Content} dc=${dc} instance=${instance} proxies=${proxies} checks=${checks} timeOf=${timeOf} />`;
+}
+
+export function Instance({ dc, peer, name, node, id, tab }) {
+  const result = useInstances(dc, peer, name, node);
+  const timeOf = useCheckTimes(peer ? null : dc, { node });
+  const instance = result.data?.find(({ Service: service }) => service.ID === id);
+  const actions = instance && !peer ? actionsOfInstance(dc, instance) : [];
+  const others = serviceAddress(peer, dc, name, "instances");
+  const trail = [peer ? [peer, address(dc, "peers", peer)] : ["Services", address(dc, "services")], [name, others]];
+  return html`<${Heading} title=${id} trail=${trail}><${Actions} dc=${dc} actions=${actions} /><//>
+    <${Loaded} of=${result} what="The instance">${() =>
+      instance
+        ? html`<${Details} dc=${dc} peer=${peer} name=${name} instance=${instance} tab=${tab} timeOf=${timeOf} />
+          <${Commands} actions=${actions} />`
+        : html`<${Nothing} result=${result} title="This instance is gone">It is not registered any more. <a
+          href=${others}>See the other instances</a><//>`}<//>`;
 }

@@ -2,24 +2,33 @@
 import { html } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { useLive } from "../live.js";
-import { statusOf } from "../health.js";
-import { Loaded, Nothing, Status, Tags, plural } from "../parts.js";
-import { address } from "../router.js";
+import { Loaded, Nothing } from "../parts.js";
+import { FilteredList } from "./catalog_rows.js";
+import { ServiceRow, serviceList, useHealth } from "./services.js";
+
+const NONE = [];
+const LIST = serviceList({
+  name: "instance",
+  label: "Instances",
+  options: [
+    ["", "Registered or not"],
+    ["registered", "Registered"],
+    ["not-registered", "Not registered"],
+  ],
+  test: (service, value) => value === (service.InstanceCount ? "registered" : "not-registered"),
+});
+
+const LinkedRow = ({ dc, service }) =>
+  html`<${ServiceRow} dc=${dc} service=${service}>
+    ${(service.GatewayConfig?.Addresses || []).map((place) => html`<div class="soft"><code>${place}</code></div>`)}<//>`;
 
 export function Linked({ dc, gateway }) {
-  const services = useLive(url`/v1/internal/ui/gateway-services-nodes/${gateway}?dc=${dc}`);
-  return html`<${Loaded} of=${services} what="Linked services">${(all) =>
-    all?.length
-      ? html`<ul class="list">${all.map(
-          (service) => html`<li key=${service.Name}>
-      <a class="row service" href=${address(dc, "services", service.Name, "instances")}>
-        <${Status} status=${statusOf(service)} /><div class="name"><strong>${service.Name}</strong>
-          <div class="soft">${plural(service.InstanceCount || 0, "instance")}</div></div>
-        <div>${(service.GatewayConfig?.Addresses || []).map(
-          (place) => html`<div class="soft"><code>${place}</code>
-          </div>`,
-        )}<${Tags} tags=${service.Tags} /></div></a></li>`,
-        )}</ul>`
-      : html`<${Nothing} result=${services}
-      title="No linked services">A configuration entry of the gateway links them.<//>`}<//>`;
+  const result = useLive(url`/v1/internal/ui/gateway-services-nodes/${gateway}?dc=${dc}`, { polls: true });
+  const services = useHealth(dc, result.data === null ? NONE : result.data);
+  return html`<${Loaded} of=${{ ...result, data: services }} what="Linked services">${() =>
+    services.length
+      ? html`<${FilteredList} items=${services} list=${LIST} what="service" placeholder="Name, tag or node"
+        row=${(service) => html`<${LinkedRow} key=${service.Name} dc=${dc} service=${service} />`} />`
+      : html`<${Nothing} result=${result}
+        title="No linked services">A configuration entry of the gateway links them.<//>`}<//>`;
 }

@@ -1,64 +1,72 @@
 // One node: checks, services, lock sessions, round-trip times, metadata.
-import { html } from "../vendor/preact-htm.js";
+import { html, useMemo } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
+import { ServiceHealth, Since, Status } from "../health.js";
+import { agentState, instancesOfNode, ownChecks, proportions, statusOfNode } from "../instances.js";
 import { useLive } from "../live.js";
 import { options } from "../options.js";
-import { Checks, worst } from "../health.js";
-import { Empty, Facts, Heading, Loaded, Status, Tabs, Tags } from "../parts.js";
+import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs } from "../parts.js";
 import { address } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { Actions, Commands, actionsOfNode } from "./catalog_actions.js";
+import { InstanceList, causesOf, useCheckTimes } from "./catalog_rows.js";
+import { Checks, Notices } from "./checks.js";
 import { RoundTrips } from "./round_trips.js";
 import { Sessions } from "./sessions.js";
 
-await loadStyles("catalog");
+const AGENTS = { alive: "alive", failed: "does not respond", none: "none: an external node" };
+
+const Services = ({ dc, result, instances, timeOf }) =>
+  instances.length
+    ? html`<${InstanceList} dc=${dc} instances=${instances} timeOf=${timeOf} onNode />`
+    : html`<${Nothing} result=${result} title="No services">Nothing is registered on this node.<//>`;
+
+const Metadata = ({ node }) =>
+  html`${
+    Object.keys(node.Meta || {}).length
+      ? html`<${Facts} facts=${Object.entries(node.Meta).sort()} />`
+      : html`<${Empty} title="No metadata">The configuration of the node's agent sets it: <code>node_meta</code>.<//>`
+  }<${Pairs} title="Tagged addresses" pairs=${node.TaggedAddresses} />`;
 
 const TABS = [
-  ["health-checks", "Checks"],
-  ["service-instances", "Services"],
-  ["lock-sessions", "Lock sessions"],
-  ["round-trip-time", "Round-trip times"],
-  ["metadata", "Metadata"],
+  ["health-checks", "Checks", ({ node, timeOf }) => html`<${Checks} checks=${node.Checks || []} timeOf=${timeOf} />`],
+  ["service-instances", "Services", Services],
+  ["lock-sessions", "Lock sessions", ({ dc, node }) => html`<${Sessions} dc=${dc} node=${node.Node} />`],
+  ["round-trip-time", "Round-trip times", ({ dc, node }) => html`<${RoundTrips} dc=${dc} node=${node.Node} />`],
+  ["metadata", "Metadata", Metadata],
 ];
 
-function Services({ dc, node }) {
-  if (!node.Services?.length) return html`<${Empty} title="No services">Nothing is registered on this node.<//>`;
-  const checks = (id) => (node.Checks || []).filter((check) => !check.ServiceID || check.ServiceID === id);
-  return html`<ul class="list">${node.Services.map(
-    (service) => html`<li key=${service.ID}>
-    <a class="row service" href=${address(
-      dc,
-      "services",
-      service.Service,
-      "instances",
-      node.Node,
-      service.ID,
-      "health-checks",
-    )}>
-      <${Status} status=${worst(checks(service.ID))} /><div class="name"><strong>${service.Service}</strong>
-        <div class="soft">${service.ID}${service.Port ? ` · port ${service.Port}` : ""}</div></div>
-      <div><${Tags} tags=${service.Tags} /></div></a></li>`,
-  )}</ul>`;
+function Summary({ node, instances, timeOf }) {
+  const checks = ownChecks(node);
+  const facts = [
+    ["Status", html`<${Status} status=${statusOfNode(node)} /> <${Since} of=${timeOf(causesOf(checks)[0])} />`],
+    ["Instances", instances.length ? html`<${ServiceHealth} service=${proportions(instances)} />` : ""],
+    ["Address", node.Address],
+    ["Agent", AGENTS[agentState(checks)]],
+    ["Consul version", node.Meta?.["consul-version"]],
+  ];
+  return html`<div class="summary"><${Facts} facts=${facts} /></div>`;
 }
 
-export function Node({ dc, name, tab = "health-checks" }) {
-  const result = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}`);
+function Details({ dc, result, tab }) {
   const node = result.data;
-  const tabs = TABS.map(([part, text]) => [part, address(dc, "nodes", name, part), text]);
-  const parts = {
-    "service-instances": () => html`<${Services} dc=${dc} node=${node} />`,
-    "lock-sessions": () => html`<${Sessions} dc=${dc} node=${name} />`,
-    "round-trip-time": () => html`<${RoundTrips} dc=${dc} node=${name} />`,
-    metadata: () =>
-      Object.keys(node.Meta || {}).length
-        ? html`<${Facts} facts=${Object.entries(node.Meta).sort()} />`
-        : html`<${Empty} title="No metadata">The configuration of the node's agent sets it: <code>node_meta</code>.<//>`,
-  };
-  return html`<${Heading} title=${name} note=${node?.Address} trail=${[["Nodes", address(dc, "nodes")]]} />
-    <${Loaded} of=${result} what="The node">${() =>
+  const timeOf = useCheckTimes(dc, { node: node.Node });
+  const instances = useMemo(() => instancesOfNode(node), [node]);
+  const page = { dc, result, node, instances, timeOf };
+  const [at, , Content] = TABS.find(([part]) => part === tab) || TABS[0];
+  return html`<${Notices} node=${node.Node} checks=${ownChecks(node)} timeOf=${timeOf} /><${Summary} ...${page} />
+    <${Tabs} at=${at} tabs=${TABS.map(([part, text]) => [part, address(dc, "nodes", node.Node, part), text])} />
+    <${Content} ...${page} />`;
+}
+
+export function Node({ dc, name, tab }) {
+  const result = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}`);
+  const actions = result.data ? actionsOfNode(dc, result.data) : [];
+  return html`<${Heading} title=${name} trail=${[["Nodes", address(dc, "nodes")]]}>
+      <${Actions} dc=${dc} actions=${actions} /><//>
+    <${Loaded} of=${result} what="The node">${(node) =>
       node
-        ? html`<${Tabs} tabs=${tabs} at=${tab} />${(parts[tab] || (() => html`<${Checks} checks=${node.Checks} />`))()}`
+        ? html`<${Details} dc=${dc} result=${result} tab=${tab} /><${Commands} actions=${actions} />`
         : html`<${Empty} title="There is no such node">It may have left ${dc}${
             options.accessControl ? ", or you have no permission to read it" : ""
-          }. <a
-        href=${address(dc, "nodes")}>See all nodes</a><//>`}<//>`;
+          }. <a href=${address(dc, "nodes")}>See all nodes</a><//>`}<//>`;
 }

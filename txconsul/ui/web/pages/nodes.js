@@ -1,90 +1,98 @@
 // All nodes, unhealthy ones first.
 import { html, useMemo } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
-import { Filters, List, matches } from "../list.js";
+import { Status, attention, rank, statusOfCheck, useFailing, worst } from "../health.js";
+import { agentState, isProxy, ownChecks, statusOfNode } from "../instances.js";
+import { byText } from "../list.js";
 import { useLive } from "../live.js";
-import { attention, rank, worst } from "../health.js";
-import { Heading, Loaded, Nothing, Status, plural } from "../parts.js";
+import { Heading, Loaded, Nothing, plural } from "../parts.js";
 import { address, useRoute } from "../router.js";
-import { loadStyles } from "../styles.js";
+import {
+  FilteredList,
+  ROWS_MAX,
+  Reasons,
+  Row,
+  byStatus,
+  causesOf,
+  sortChoice,
+  statusChoice,
+  valueChoices,
+} from "./catalog_rows.js";
 
-await loadStyles("catalog");
+const versionOf = (node) => node.Meta?.["consul-version"] || "";
+const minorVersions = (node) => versionOf(node).match(/^\d+\.\d+/) || [];
 
-const CHOICES = [
-  {
-    name: "status",
-    label: "Status",
-    options: [
-      ["", "Any status"],
-      ["critical", "Critical"],
-      ["warning", "Warning"],
-      ["passing", "Passing"],
-    ],
-  },
-  {
-    name: "sort",
-    label: "Sort by",
-    options: [
-      ["Status:asc", "Unhealthy first"],
-      ["Node:asc", "Name, A to Z"],
-      ["Node:desc", "Name, Z to A"],
-    ],
-  },
-];
+// As in Consul, a filter also finds the nodes whose services have a status.
+function hasStatus(node, status) {
+  if (status === "empty") return !node.Checks?.length;
+  if (status === "passing") return node.status === status && node.ofServices === status;
+  return node.ofServices === status || (node.status === "failed" ? "critical" : node.status) === status;
+}
 
-const byName = (a, b) => a.Node.localeCompare(b.Node);
+const STATUS = statusChoice(hasStatus);
+const SORT = sortChoice("Node", ["Version:asc", "Oldest version"], ["Version:desc", "Newest version"]);
+const SEARCH = {
+  Node: (node) => node.Node,
+  Address: (node) => node.Address,
+  PeerName: (node) => node.PeerName,
+  Meta: (node) => Object.entries(node.Meta || {}).flat(),
+};
 const ORDERS = {
-  "Status:asc": (a, b) => rank(worst(a.Checks)) - rank(worst(b.Checks)) || byName(a, b),
-  "Node:asc": byName,
-  "Node:desc": (a, b) => byName(b, a),
+  Status: (a, b) => byStatus(a, b) || rank(a.ofServices) - rank(b.ofServices),
+  Node: byText((node) => node.Node),
+  Version: byText(versionOf),
 };
 
-function Row({ dc, node, leader }) {
-  const failing = (node.Checks || [])
-    .filter((check) => check.Status !== "passing")
-    .sort((a, b) => rank(a.Status) - rank(b.Status));
-  return html`<li><a class="row service" href=${address(dc, "nodes", node.Node)}>
-    <${Status} status=${worst(node.Checks)} />
-    <div class="name"><strong>${node.Node}</strong>${leader && html` <span class="tag">leader</span>`}
-      <div class="soft">${node.Address} · ${plural((node.Services || []).length, "service")}</div></div>
-    <div>${failing.slice(0, 2).map(
-      (check) => html`<div class="reason" key=${check.CheckID}>
-        <span class="soft">${check.ServiceName ? `${check.ServiceName} · ` : ""}<strong>${
-          check.Name || check.CheckID
-        }</strong></span>
-        <div class=${`output short ${check.Status}`}>${check.Output || "no output"}</div></div>`,
-    )}
-      ${failing.length > 2 && html`<span class="soft">and ${plural(failing.length - 2, "more failing check")}</span>`}
-      ${
-        !failing.length &&
-        html`<span class="soft">${node.Meta?.["consul-version"] ? `Consul ${node.Meta["consul-version"]}` : ""}</span>`
-      }</div></a></li>`;
+// status: that of the node itself. causes: its own, or else those of its services; ofServices: the worst of these.
+function withHealth(node) {
+  const status = statusOfNode(node);
+  const failing = (node.Checks || []).filter((check) => check.ServiceID && check.Status !== "passing");
+  const isMaintenance = (check) => statusOfCheck(check) === "maintenance";
+  const paused = new Set(failing.filter(isMaintenance).map((check) => check.ServiceID));
+  const ofServices = failing
+    .filter((check) => isMaintenance(check) || !paused.has(check.ServiceID))
+    .sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
+  const isExplained = status === "maintenance" || status === "failed";
+  const causes = isExplained ? [] : ofServices;
+  return { ...node, status, ofServices: worst(causes.slice(0, 1)), causes: [...causesOf(ownChecks(node)), ...causes] };
+}
+
+function NodeRow({ dc, node, leader, since }) {
+  const services = (node.Services || []).filter((service) => !isProxy(service));
+  const isServer = services.some((service) => service.ID === "consul");
+  const isExternal = agentState(node.Checks || []) === "none";
+  const role = isServer ? (node.Address === leader ? "leader" : "server") : isExternal && "external";
+  return html`<${Row} to=${address(dc, "nodes", node.Node)} health=${html`<${Status} status=${node.status} />`}
+    title=${node.Node} mark=${role} detail=${`${node.Address} · ${plural(services.length, "service")}`}
+    since=${node.status !== "passing" && since}>
+    <${Reasons} checks=${node.causes} whereOf=${(check) => check.ServiceName} />
+    ${!node.causes.length && versionOf(node) && html`<span class="soft">Consul ${versionOf(node)}</span>`}<//>`;
+}
+
+function headingNote(nodes, filtered) {
+  const note = attention(
+    nodes.map((node) => node.status),
+    nodes.length,
+    filtered,
+  );
+  const count = nodes.filter((node) => node.ofServices === "critical" || node.ofServices === "warning").length;
+  return count ? `${note} · ${count.toLocaleString("en")} with failing services` : note;
 }
 
 export function Nodes({ dc }) {
   const { query } = useRoute();
-  const nodes = useLive(url`/v1/internal/ui/nodes?dc=${dc}`);
-  const leader = String(useLive(url`/v1/status/leader?dc=${dc}`).data || "").replace(/:\d+$/, "");
-  const all = nodes.data || [];
-  const matching = useMemo(
-    () =>
-      all
-        .filter((node) => !query.status || worst(node.Checks) === query.status)
-        .filter((node) => matches(query.filter, node.Node, node.Address, Object.entries(node.Meta || {})))
-        .sort(ORDERS[query.sort] || ORDERS["Status:asc"]),
-    [nodes.data, query.status, query.filter, query.sort],
-  );
-  const bad = all.filter((node) => worst(node.Checks) !== "passing").length;
-  const isLeader = (node) =>
-    node.Address === leader && (node.Services || []).some((service) => service.Service === "consul");
-  return html`<${Heading} title="Nodes" note=${all.length ? attention(bad, all.length) : ""} />
-    <${Filters} placeholder="Name, address or metadata" choices=${CHOICES} />
-    <${Loaded} of=${nodes} what="Nodes">${() => {
-      if (!all.length)
-        return html`<${Nothing} result=${nodes}
-        title="No nodes">An agent that joins the cluster is shown here.<//>`;
-      if (!matching.length) return html`<${Nothing} title="No node matches">Change the search or the status.<//>`;
-      return html`<${List} items=${matching} row=${(node) => html`<${Row} key=${node.Node} dc=${dc} node=${node}
-        leader=${isLeader(node)} />`} />`;
-    }}<//>`;
+  const result = useLive(url`/v1/internal/ui/nodes?dc=${dc}`);
+  const leader = String(useLive(url`/v1/status/leader?dc=${dc}`).data || "").replace(/^\[|\]?:\d+$/g, "");
+  const failing = useFailing(dc, { limit: ROWS_MAX, polls: false }).data;
+  const times = new Map((failing?.Nodes || []).map((row) => [row.Name, row]));
+  const nodes = useMemo(() => (result.data || []).map(withHealth), [result.data]);
+  const choices = [STATUS, ...valueChoices("version", "Version", nodes, minorVersions, query), SORT];
+  const row = (node) =>
+    html`<${NodeRow} key=${node.Node} dc=${dc} node=${node} leader=${leader} since=${times.get(node.Node)} />`;
+  return html`<${Heading} title="Nodes" note=${nodes.length ? headingNote(nodes, result.filtered) : ""} />
+    <${Loaded} of=${result} what="Nodes">${() =>
+      nodes.length
+        ? html`<${FilteredList} items=${nodes} list=${{ choices, search: SEARCH, orders: ORDERS }} row=${row}
+          what="node" placeholder="Name, address or metadata" />`
+        : html`<${Nothing} result=${result} title="No nodes">An agent that joins the cluster is shown here.<//>`}<//>`;
 }

@@ -1,8 +1,10 @@
 // Estimated round-trip times from one node to the others, by their network coordinates.
 import { html } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
+import { List } from "../list.js";
 import { useLive } from "../live.js";
-import { Empty, Facts, Loaded } from "../parts.js";
+import { Loaded, Nothing } from "../parts.js";
+import { address } from "../router.js";
 
 // Seconds, as Vivaldi coordinates define them.
 function distance(a, b) {
@@ -13,21 +15,24 @@ function distance(a, b) {
 
 const shown = (seconds) => `${(seconds * 1000).toFixed(2)} ms`;
 
+function Times({ dc, times }) {
+  const [lowest, median, highest] = [0, Math.floor((times.length - 1) / 2), -1].map((at) => times.at(at)[1]);
+  const row = ([name, time]) => html`<li key=${name}><a class="row distance" href=${address(dc, "nodes", name)}>
+    <strong>${name}</strong><span><i style=${{ width: `${(100 * time) / highest}%` }}></i></span>
+    <span>${shown(time)}</span></a></li>`;
+  return html`<p class="soft below">Estimated from network coordinates. Lowest ${shown(lowest)} · Median ${shown(median)}
+    ${" "}· Highest ${shown(highest)}</p><${List} items=${times} row=${row} />`;
+}
+
 export function RoundTrips({ dc, node }) {
   const coordinates = useLive(url`/v1/coordinate/nodes?dc=${dc}`);
   return html`<${Loaded} of=${coordinates} what="Round-trip times">${(all) => {
     const own = all?.find((entry) => entry.Node === node);
     const others = own ? all.filter((entry) => entry.Node !== node && entry.Segment === own.Segment) : [];
     if (!others.length)
-      return html`<${Empty}
-      title="No round-trip times">They need two nodes that have been in the cluster for a while.<//>`;
+      return html`<${Nothing} result=${coordinates}
+      title="No round-trip times">They need two agents that have been in the cluster for a while.<//>`;
     const times = others.map((entry) => [entry.Node, distance(own.Coord, entry.Coord)]).sort((a, b) => a[1] - b[1]);
-    const median = times[Math.floor((times.length - 1) / 2)][1];
-    return html`<${Facts} facts=${[
-      ["Lowest", shown(times[0][1])],
-      ["Median", shown(median)],
-      ["Highest", shown(times.at(-1)[1])],
-    ]} />
-      <section><h2>To each node</h2><${Facts} facts=${times.map(([name, time]) => [name, shown(time)])} /></section>`;
+    return html`<${Times} dc=${dc} times=${times} />`;
   }}<//>`;
 }

@@ -1,134 +1,160 @@
 // All services, those that need attention first, with the reason beside them.
 import { html, useMemo } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
-import { Filters, List, matches } from "../list.js";
+import { ServiceHealth, attention, rank, statusOf, statusOfCheck, useFailing } from "../health.js";
+import { isProxy } from "../instances.js";
+import { byText } from "../list.js";
 import { useLive } from "../live.js";
-import { attention, rank, statusOf } from "../health.js";
-import { Heading, Loaded, Nothing, Status, Tags, plural } from "../parts.js";
-import { address, useRoute } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { Heading, Loaded, Nothing, Tags, plural } from "../parts.js";
+import { serviceAddress, useRoute } from "../router.js";
+import {
+  FilteredList,
+  ROWS_MAX,
+  Reason,
+  Row,
+  byStatus,
+  sortChoice,
+  statusChoice,
+  valueChoices,
+} from "./catalog_rows.js";
 
-await loadStyles("catalog");
-
-const SHOWN = 2; // failing checks in a row of the list
-
-const KINDS = {
-  "ingress-gateway": "ingress gateway",
-  "terminating-gateway": "terminating gateway",
-  "mesh-gateway": "mesh gateway",
+const GATEWAYS = {
   "api-gateway": "API gateway",
+  "ingress-gateway": "Ingress gateway",
+  "mesh-gateway": "Mesh gateway",
+  "terminating-gateway": "Terminating gateway",
 };
-
-const CHOICES = [
-  {
-    name: "status",
-    label: "Status",
-    options: [
-      ["", "Any status"],
-      ["critical", "Critical"],
-      ["warning", "Warning"],
-      ["passing", "Passing"],
-    ],
-  },
-  {
-    name: "kind",
-    label: "Kind",
-    options: [
-      ["", "Any kind"],
-      ["service", "Services"],
-      ["mesh", "In the mesh"],
-      ["gateway", "Gateways"],
-    ],
-  },
-  {
-    name: "sort",
-    label: "Sort by",
-    options: [
-      ["Status:asc", "Unhealthy first"],
-      ["Name:asc", "Name, A to Z"],
-      ["Name:desc", "Name, Z to A"],
-      ["Count:desc", "Most instances"],
-    ],
-  },
-];
-
-// Where services come from, such as Kubernetes or Nomad, if any come from elsewhere.
-function sourceChoice(services) {
-  const names = [...new Set(services.flatMap((service) => service.ExternalSources || []))].sort();
-  return names.length
-    ? [{ name: "source", label: "Source", options: [["", "Any source"], ...names.map((name) => [name, name])] }]
-    : [];
-}
 
 const inMesh = (service) => service.ConnectedWithProxy || service.ConnectedWithGateway || service.ConnectNative;
-const OF_KIND = { service: (service) => !service.Kind, mesh: inMesh, gateway: (service) => Boolean(service.Kind) };
-const byName = (a, b) => a.Name.localeCompare(b.Name);
-const ORDERS = {
-  "Status:asc": (a, b) => rank(statusOf(a)) - rank(statusOf(b)) || byName(a, b),
-  "Name:asc": byName,
-  "Name:desc": (a, b) => byName(b, a),
-  "Count:desc": (a, b) => b.InstanceCount - a.InstanceCount || byName(a, b),
+const OF_KIND = new Map([
+  ["service", (service) => !service.Kind],
+  ["in-mesh", inMesh],
+  ["not-in-mesh", (service) => !inMesh(service)],
+  ["mesh", inMesh], // this and the next are in the bookmarks of earlier releases
+  ["gateway", (service) => service.Kind],
+]);
+const KIND = {
+  name: "kind",
+  label: "Kind",
+  options: [
+    ["", "Any kind"],
+    ["service", "Services"],
+    ["in-mesh", "In the mesh"],
+    ["not-in-mesh", "Not in the mesh"],
+    [Object.keys(GATEWAYS).join(), "Gateways"],
+    ...Object.entries(GATEWAYS),
+  ],
+  test: (service, kind) => OF_KIND.get(kind)?.(service) || service.Kind === kind,
 };
+const STATUS = statusChoice((service, value) =>
+  value === "empty" ? service.status === "passing" && !service.ChecksPassing : service.status === value,
+);
+const SEARCH = {
+  Name: (service) => service.Name,
+  Tags: (service) => service.Tags,
+  PeerName: (service) => service.PeerName,
+  Nodes: (service) => service.Nodes,
+};
+const shareOf = ({ health }) => (health.Critical || health.Warning) / health.Instances || 0;
+const ORDERS = {
+  Status: (a, b) => byStatus(a, b) || shareOf(b) - shareOf(a),
+  Name: byText((service) => service.Name),
+  Count: (a, b) => a.InstanceCount - b.InstanceCount,
+};
+const sourcesOf = (service) => (service.ExternalSources?.length ? service.ExternalSources : ["consul"]);
 
-// Failing checks by service. A node's check fails for each service of the node.
-function reasons(checks) {
-  const checksBy = { service: new Map(), node: new Map() };
+// What the failing checks tell about a service, for servers without /v1/txconsul/health/failing.
+function healthByChecks(checks) {
+  const owned = new Map();
   for (const check of checks || []) {
-    const [map, name] = check.ServiceName ? [checksBy.service, check.ServiceName] : [checksBy.node, check.Node];
-    if (!map.has(name)) map.set(name, []);
-    map.get(name).push(check);
+    const owner = check.ServiceName ? `service ${check.ServiceName}` : `node ${check.Node}`;
+    if (!owned.has(owner)) owned.set(owner, []);
+    owned.get(owner).push(check);
   }
-  return (service) =>
-    [
-      ...(checksBy.service.get(service.Name) || []),
-      ...(service.Nodes || []).flatMap((node) => checksBy.node.get(node) || []),
-    ].sort((a, b) => rank(a.Status) - rank(b.Status));
+  return (service) => {
+    const owners = [`service ${service.Name}`, ...(service.Nodes || []).map((node) => `node ${node}`)];
+    const failing = owners.flatMap((owner) => owned.get(owner) || []);
+    const [first] = failing.sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
+    if (!first) return undefined;
+    const isComplete = failing.length === service.ChecksCritical + service.ChecksWarning; // a sidecar's are missing
+    if (statusOfCheck(first) === "maintenance") return isComplete && { Status: "maintenance", Reason: first.Notes };
+    return { Status: statusOf(service), Node: first.Node, Check: first.Name || first.CheckID, Output: first.Output };
+  };
 }
 
-function Row({ dc, service, failing }) {
-  const kind = KINDS[service.Kind] || (inMesh(service) ? "in the mesh" : "");
-  return html`<li><a class="row service" href=${address(dc, "services", service.Name, "instances")}>
-    <${Status} status=${statusOf(service)} />
-    <div class="name"><strong>${service.Name}</strong>
-      <div class="soft">${plural(service.InstanceCount, "instance")}${kind && ` · ${kind}`}</div></div>
-    <div>${failing.slice(0, SHOWN).map(
-      (check) => html`<div class="reason" key=${`${check.Node} ${check.CheckID}`}>
-        <span class="soft">${check.Node} · <strong>${check.Name || check.CheckID}</strong></span>
-        <div class=${`output short ${check.Status}`}>${check.Output || "no output"}</div></div>`,
-    )}
-      ${
-        failing.length > SHOWN &&
-        html`<span class="soft">and ${plural(failing.length - SHOWN, "more failing check")}</span>`
-      }
-      ${!failing.length && html`<${Tags} tags=${service.Tags} />`}</div></a></li>`;
+function healthByName(rows) {
+  const byName = new Map(rows.map((row) => [row.Name.toLowerCase(), row]));
+  return (service) => byName.get(service.Name.toLowerCase());
 }
+
+// Add status and health, which is like a row of useFailing, to services. Undefined until that is known.
+export function useHealth(dc, services) {
+  const failing = useFailing(dc, { limit: ROWS_MAX, polls: false });
+  const filter = 'Status != "passing"';
+  const checks = useLive(failing.data === null ? url`/v1/health/state/any?dc=${dc}&filter=${filter}` : null);
+  return useMemo(() => {
+    if (!services || (failing.data === undefined && !failing.error)) return undefined;
+    const healthOf = failing.data ? healthByName(failing.data.Services) : healthByChecks(checks.data);
+    return services.map((service) => {
+      const Status = statusOf(service);
+      const health = (Status !== "passing" && !service.PeerName && healthOf(service)) || { Status };
+      return { ...service, health, status: health.Status };
+    });
+  }, [services, failing.data, failing.error, checks.data]);
+}
+
+function Why({ health }) {
+  if (health.Status === "maintenance")
+    return html`<${Reason} status="maintenance" where=${health.Node} name="In maintenance" text=${health.Reason} />`;
+  if (!health.Check) return null;
+  const bySidecar = health.Sidecars === health.Critical + health.Warning;
+  const others = [
+    health.Critical > 0 && health.Warning > 0 && `${plural(health.Warning, "instance")} with a warning`,
+    health.Maintenance > 0 && `${plural(health.Maintenance, "instance")} in maintenance`,
+  ].filter(Boolean);
+  return html`<${Reason} status=${health.Status} where=${bySidecar ? `${health.Node} · Sidecar` : health.Node}
+      name=${health.Check} text=${health.Output || "no output"} />
+    ${others.length > 0 && html`<div class="soft">and ${others.join(", ")}</div>`}`;
+}
+
+// service: of useHealth. children: more about it.
+export function ServiceRow({ dc, service, children }) {
+  const kind = GATEWAYS[service.Kind] || (inMesh(service) && "in the mesh");
+  return html`<${Row} to=${serviceAddress(service.PeerName, dc, service.Name, "instances")} title=${service.Name}
+    health=${
+      service.InstanceCount || service.status !== "passing"
+        ? html`<${ServiceHealth} service=${service.health} />`
+        : html`<span class="state absent">no instances</span>`
+    } since=${service.health}
+    mark=${service.PeerName && `from ${service.PeerName}`}
+    detail=${[plural(service.InstanceCount || 0, "instance"), kind].filter(Boolean).join(" · ")}>
+    ${service.status === "passing" ? html`<${Tags} tags=${service.Tags} />` : html`<${Why} health=${service.health} />`}
+    ${children}<//>`;
+}
+
+// The description of a list of services; see select in list.js.
+export const serviceList = (...choices) => ({
+  choices: [STATUS, ...choices, sortChoice("Name", ["Count:desc", "Most instances"])],
+  search: SEARCH,
+  orders: ORDERS,
+});
 
 export function Services({ dc }) {
   const { query } = useRoute();
-  const services = useLive(url`/v1/internal/ui/services?dc=${dc}`);
-  const checks = useLive(url`/v1/health/state/any?dc=${dc}&filter=${'Status != "passing"'}`);
-  const why = useMemo(() => reasons(checks.data), [checks.data]);
-  const all = useMemo(
-    () => (services.data || []).filter((service) => service.Kind !== "connect-proxy"),
-    [services.data],
+  const result = useLive(url`/v1/internal/ui/services?dc=${dc}`);
+  const listed = useMemo(
+    () => (result.data === undefined ? undefined : (result.data || []).filter((service) => !isProxy(service))),
+    [result.data],
   );
-  const matching = all
-    .filter((service) => !query.status || statusOf(service) === query.status)
-    .filter(OF_KIND[query.kind] || (() => true))
-    .filter((service) => !query.source || service.ExternalSources?.includes(query.source))
-    .filter((service) => matches(query.filter, service.Name, service.Tags, service.Nodes))
-    .sort(ORDERS[query.sort] || ORDERS["Status:asc"]);
-  const bad = all.filter((service) => statusOf(service) !== "passing").length;
-  return html`<${Heading} title="Services" note=${all.length ? attention(bad, all.length) : ""} />
-    <${Filters} placeholder="Name, tag or node" choices=${[...CHOICES, ...sourceChoice(all)]} />
-    <${Loaded} of=${services} what="Services">${() => {
-      if (!all.length)
-        return html`<${Nothing} result=${services}
-        title="No services yet">Register one with <code>consul services register</code> or the API.<//>`;
-      if (!matching.length) return html`<${Nothing} title="No service matches">Change the search or the filters.<//>`;
-      return html`<${List} items=${matching} row=${(
-        service,
-      ) => html`<${Row} key=${service.Name} dc=${dc} service=${service}
-        failing=${why(service)} />`} />`;
-    }}<//>`;
+  const services = useHealth(dc, listed);
+  const statuses = (services || []).map((service) => service.status);
+  return html`<${Heading} title="Services"
+      note=${statuses.length ? attention(statuses, statuses.length, result.filtered) : ""} />
+    <${Loaded} of=${{ ...result, data: services }} what="Services">${() =>
+      services.length
+        ? html`<${FilteredList} items=${services} what="service" placeholder="Name, tag or node"
+          list=${serviceList(KIND, ...valueChoices("source", "Source", services, sourcesOf, query))}
+          row=${(service) => html`<${ServiceRow} key=${`${service.PeerName} ${service.Name}`} dc=${dc} service=${service} />`} />`
+        : html`<${Nothing} result=${result}
+          title="No services yet">Register one with <code>txconsul services register</code> or the API.<//>`}<//>`;
 }

@@ -1,0 +1,107 @@
+// Instances with their sidecars. The rules are those by which the servers count for /v1/txconsul/health/failing.
+import { useMemo } from "./vendor/preact-htm.js";
+import { url } from "./api.js";
+import { statusOfCheck, worst } from "./health.js";
+import { useLive } from "./live.js";
+
+export const isProxy = (service) => service.Kind === "connect-proxy";
+export const isGossipCheck = (check) => check.CheckID === "serfHealth";
+
+// "http 8080, metrics 9102"; empty for a service with one port.
+export const ports = ({ Ports }) => (Ports || []).map((port) => `${port.Name} ${port.Port}`).join(", ");
+
+export const hostAndPort = (host, port) => (port ? `${host.includes(":") ? `[${host}]` : host}:${port}` : host);
+export const addressOf = ({ Node, Service }) =>
+  Service.SocketPath || hostAndPort(Service.Address || Node.Address, Service.Port);
+
+const keyOf = (...names) => JSON.stringify(names).toLowerCase();
+
+function groupBy(items, key) {
+  const groups = new Map();
+  for (const item of items) {
+    const name = key(item);
+    if (!groups.has(name)) groups.set(name, []);
+    groups.get(name).push(item);
+  }
+  return groups;
+}
+
+function instanceOf({ Node, Service, Checks }, sidecars = []) {
+  const ofSidecars = sidecars.flatMap((sidecar) => sidecar.Checks || []).filter((check) => check.ServiceID);
+  const checks = [...(Checks || []), ...ofSidecars.map((check) => ({ ...check, ofSidecar: true }))];
+  return { Node, Service, checks, status: worst(checks), sidecars: sidecars.map((sidecar) => sidecar.Service) };
+}
+
+// entries, proxies: as in /v1/health/service. The result: [{Node, Service, checks, status, sidecars}].
+// A proxy that names no instance is the sidecar of all on its node. One without any is an instance itself.
+function withSidecars(entries, proxies) {
+  const byDestination = groupBy(proxies, ({ Node, Service: { Proxy: proxy } }) =>
+    keyOf(Node.Node, proxy.DestinationServiceName, proxy.DestinationServiceID || ""),
+  );
+  const alone = new Set(proxies);
+  const instances = entries.map((entry) => {
+    const { Node, Service } = entry;
+    const sidecars = [Service.ID, ""].flatMap((id) => byDestination.get(keyOf(Node.Node, Service.Service, id)) || []);
+    for (const sidecar of sidecars) alone.delete(sidecar);
+    return instanceOf(entry, sidecars);
+  });
+  return [...instances, ...[...alone].map((proxy) => instanceOf(proxy))];
+}
+
+// The instances of a service, as a result of useLive. node: only those on this node.
+export function useInstances(dc, peer, name, node) {
+  const query = url`?dc=${dc}` + (node ? url`&filter=${`Node.Node == ${JSON.stringify(node)}`}` : "");
+  const own = useLive(url`/v1/health/service/${name}` + query + (peer ? url`&peer=${peer}` : ""));
+  const mesh = useLive(peer ? null : url`/v1/health/connect/${name}` + query);
+  return useMemo(() => {
+    if (own.data === undefined) return own;
+    if (!peer && mesh.data === undefined && !mesh.error) return {};
+    const proxies = (mesh.data || []).filter(({ Service }) => isProxy(Service) && Service.Service !== name);
+    const filtered = own.filtered || mesh.filtered || Boolean(mesh.error);
+    return { ...own, filtered, data: withSidecars(own.data || [], proxies) };
+  }, [own.data, own.error, own.filtered, mesh.data, mesh.error, mesh.filtered]);
+}
+
+// node: as in /v1/internal/ui/node.
+export const ownChecks = (node) => (node.Checks || []).filter((check) => !check.ServiceID);
+
+export function instancesOfNode(node) {
+  const checks = groupBy(node.Checks || [], (check) => keyOf(check.ServiceID || ""));
+  const entries = (node.Services || []).map((Service) => ({
+    Node: node,
+    Service,
+    Checks: ["", Service.ID].flatMap((id) => checks.get(keyOf(id)) || []),
+  }));
+  return withSidecars(
+    entries.filter((entry) => !isProxy(entry.Service)),
+    entries.filter((entry) => isProxy(entry.Service)),
+  );
+}
+
+// What runs a node, by its checks: an agent that is "alive" or has "failed", or "none" for an external node.
+export function agentState(checks) {
+  const gossip = checks.find(isGossipCheck);
+  if (!gossip) return "none";
+  return gossip.Status === "critical" ? "failed" : "alive";
+}
+
+// The status of a node follows from its own checks, not from those of its services.
+export function statusOfNode(node) {
+  const checks = ownChecks(node);
+  const status = worst(checks);
+  return status === "critical" && agentState(checks) === "failed" ? "failed" : status;
+}
+
+export const maintenanceOf = (checks) => checks.find((check) => statusOfCheck(check) === "maintenance");
+
+// The numbers of some instances, for ServiceHealth.
+export function proportions(instances) {
+  const count = (status) => instances.filter((instance) => instance.status === status).length;
+  return {
+    Status: ["critical", "warning", "maintenance"].find(count) || "passing",
+    Instances: instances.length,
+    Critical: count("critical"),
+    Warning: count("warning"),
+    Maintenance: count("maintenance"),
+  };
+}

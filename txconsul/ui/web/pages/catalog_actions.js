@@ -1,0 +1,224 @@
+// Maintenance, deregistration and force-leave.
+//
+// An agent owns the services and checks of its node, and undoes other changes of them in the catalog within minutes.
+// So the catalog is written only for a node without a running agent. For another agent's node, the page has a command.
+//
+// An action: {label, needs, orNeeds, question, asksReason, run, done}, or {label, unavailable, command}.
+import { html, useState } from "../vendor/preact-htm.js";
+import { Action } from "../action.js";
+import { url, write } from "../api.js";
+import { Modal } from "../dialog.js";
+import { agentState, maintenanceOf, ownChecks } from "../instances.js";
+import { options } from "../options.js";
+import { usePermissions } from "../permission_checks.js";
+import { address, go } from "../router.js";
+
+const servesPage = (dc, node) => options.agent.dc === dc && options.agent.node === node;
+
+// A word for a shell.
+const quoted = (word) => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+// A change at the agent that serves the page. Behind a load balancer, another one refuses it.
+const writeToAgent = (path, parameters = "") =>
+  write("PUT", path + url`?expect-agent=${`${options.agent.node}.${options.agent.dc}`}` + parameters);
+
+// Unlike /v1/catalog/register, a transaction does not bring back a node that is gone.
+async function writeCheck(dc, Verb, Check) {
+  try {
+    await write("PUT", url`/v1/txn?dc=${dc}`, [{ Check: { Verb, Check } }]);
+  } catch (error) {
+    if (error.status === 409) error.message = JSON.parse(error.message).Errors[0].What;
+    throw error;
+  }
+}
+
+// service: null for the node. checks: with those of the node.
+function maintenance(dc, node, service, checks) {
+  const id = service?.ID || "";
+  const isOn = Boolean(maintenanceOf(checks.filter((check) => (check.ServiceID || "") === id)));
+  const label = isOn ? "End maintenance" : "Start maintenance…";
+  const isLocal = servesPage(dc, node);
+  const agent = agentState(checks);
+  if (!isLocal && agent !== "none") {
+    const flags = [isOn ? "-disable" : "-enable", id && `-service=${quoted(id)}`, !isOn && "-reason='…'"];
+    const when = agent === "failed" ? ", once it runs again" : "";
+    const command = `txconsul maint ${flags.filter(Boolean).join(" ")}`;
+    return { label, command, unavailable: `Only the agent on ${node} can change its maintenance${when}.` };
+  }
+  const check = {
+    Node: node,
+    CheckID: service ? `_service_maintenance:${id}` : "_node_maintenance",
+    Name: `${service ? "Service" : "Node"} Maintenance Mode`,
+    ServiceID: id,
+    Status: "critical",
+    Type: "maintenance",
+  };
+  const path = service ? url`/v1/agent/service/maintenance/${id}` : "/v1/agent/maintenance";
+  const [subject, affected] = service ? [id, "The instance gets"] : [node, "Its instances get"];
+  return {
+    label,
+    needs: [service ? ["service", "write", service.Service] : ["node", "write", node]],
+    asksReason: !isOn,
+    question: isOn
+      ? [`End the maintenance of ${subject}?`, `${affected} requests again if the checks pass.`, "End the maintenance"]
+      : [`Start the maintenance of ${subject}?`, `${affected} no requests until it ends.`, "Start the maintenance"],
+    run: (reason = "") =>
+      isLocal
+        ? writeToAgent(path, url`&enable=${!isOn}&reason=${reason}`)
+        : writeCheck(dc, isOn ? "delete" : "set", { ...check, Notes: reason }),
+    done: isOn ? "The maintenance has ended." : "The maintenance has started.",
+  };
+}
+
+function whenItReturns(isLocal, agent, source) {
+  if (isLocal) return "If a configuration file of the agent defines it, it returns with the next reload.";
+  if (agent === "failed") return "If the node's agent runs again, it registers it again.";
+  return source ? `It comes from ${source}, which may register it again.` : "";
+}
+
+function deregisterInstance(dc, { Node: { Node: node }, Service: service, checks, sidecars }) {
+  const label = "Deregister";
+  const isLocal = servesPage(dc, node);
+  const agent = agentState(checks);
+  if (!isLocal && agent === "alive") {
+    const command = `txconsul services deregister -id=${quoted(service.ID)}`;
+    return { label, command, unavailable: `The agent on ${node} would register it again.` };
+  }
+  // An agent removes the sidecar that was registered with a service. Do the same in the catalog.
+  const isOwnSidecar = (sidecar) =>
+    isLocal ? sidecar.ID === `${service.ID}-sidecar-proxy` : sidecar.Proxy.DestinationServiceID;
+  const removed = [...sidecars.filter(isOwnSidecar), service];
+  const returns = whenItReturns(isLocal, agent, service.Meta?.["external-source"]);
+  return {
+    label,
+    needs: removed.map(({ Service: name }) => ["service", "write", name]),
+    orNeeds: isLocal ? undefined : [["node", "write", node]],
+    question: [
+      `Deregister ${service.ID}?`,
+      `It is removed with its checks${removed.length > 1 ? " and its sidecar" : ""}. ${returns}`,
+      "Deregister the instance",
+    ],
+    run: async () => {
+      if (isLocal) await writeToAgent(url`/v1/agent/service/deregister/${service.ID}`);
+      else
+        for (const { ID } of removed)
+          await write("PUT", url`/v1/catalog/deregister?dc=${dc}`, { Node: node, ServiceID: ID });
+      go(address(dc, "services", service.Service, "instances"));
+    },
+    done: `${service.ID} is deregistered.`,
+  };
+}
+
+function deregisterNode(dc, node, agent) {
+  const label = "Deregister";
+  if (agent === "alive" || servesPage(dc, node))
+    return {
+      label,
+      command: "txconsul leave",
+      unavailable: `The agent on ${node} would register it again, unless it leaves.`,
+    };
+  return {
+    label,
+    needs: [["node", "write", node]],
+    question: [
+      `Deregister ${node}?`,
+      `It is removed with its instances, checks and sessions. ${whenItReturns(false, agent)}`,
+      "Deregister the node",
+    ],
+    run: async () => {
+      await write("PUT", url`/v1/catalog/deregister?dc=${dc}`, { Node: node });
+      go(address(dc, "nodes"));
+    },
+    done: `${node} is deregistered.`,
+  };
+}
+
+function forceLeave(dc, node, isServer) {
+  const label = "Force leave";
+  if (dc !== options.agent.dc)
+    return {
+      label,
+      command: `txconsul force-leave -- ${quoted(node)}`,
+      where: `an agent in ${dc}`,
+      unavailable: `Only the agents in ${dc} gossip with it.`,
+    };
+  const server = isServer ? " It is a server, so it also loses its vote." : "";
+  return {
+    label,
+    needs: [["operator", "write"]],
+    question: [
+      `Force ${node} to leave?`,
+      `The other agents stop trying to reach it, and it is deregistered with its instances.${server} It can join again.`,
+      "Force it to leave",
+    ],
+    run: async () => {
+      await write("PUT", url`/v1/agent/force-leave/${node}`);
+      go(address(dc, "nodes"));
+    },
+    done: `${node} has left.`,
+  };
+}
+
+const onNode = (node, actions) => actions.map((action) => ({ where: node, ...action }));
+const isServersService = (service) => service.ID === "consul"; // the leader registers it for each server
+
+export function actionsOfInstance(dc, instance) {
+  const { Node: node, Service: service, checks } = instance;
+  if (isServersService(service)) return [];
+  return onNode(node.Node, [maintenance(dc, node.Node, service, checks), deregisterInstance(dc, instance)]);
+}
+
+export function actionsOfNode(dc, node) {
+  const checks = ownChecks(node);
+  const agent = agentState(checks);
+  return onNode(node.Node, [
+    maintenance(dc, node.Node, null, checks),
+    ...(agent === "failed" ? [forceLeave(dc, node.Node, (node.Services || []).some(isServersService))] : []),
+    deregisterNode(dc, node.Node, agent),
+  ]);
+}
+
+// end: gets the reason, or null if the user cancels.
+function ReasonQuestion({ question: [title, text, verb], end }) {
+  const submit = (event) => {
+    event.preventDefault();
+    end(event.target.elements.reason.value);
+  };
+  return html`<${Modal} label=${title} onClose=${() => end(null)}><form method="post" onSubmit=${submit}>
+    <h2>${title}</h2><p>${text}</p>
+    <label class="field">Reason<input name="reason" required autofocus maxlength="300" /></label>
+    <div class="actions"><button type="button" onClick=${() => end(null)}>Cancel</button>
+      <button class="main">${verb}</button></div></form><//>`;
+}
+
+function Button({ dc, action }) {
+  const { label, needs = [], orNeeds, question, asksReason, run, done, unavailable, command, where } = action;
+  const [asking, setAsking] = useState(null);
+  const [first, second] = [usePermissions(dc, needs), usePermissions(dc, orNeeds || [])];
+  const missing = orNeeds && second.all ? "" : first.missing;
+  const askAndRun = async () => {
+    const reason = await new Promise((end) => setAsking({ end }));
+    setAsking(null);
+    return reason !== null && (await run(reason));
+  };
+  return html`<${Action} dc=${dc} kind=${label.includes("maintenance") ? "" : "danger"} done=${done}
+      unavailable=${unavailable ? `${unavailable} Run on ${where}: ${command}` : missing}
+      question=${asksReason ? undefined : question} run=${asksReason ? askAndRun : run}>${label}<//>
+    ${asking && html`<${ReasonQuestion} question=${question} end=${asking.end} />`}`;
+}
+
+export const Actions = ({ dc, actions }) =>
+  actions.map(
+    (action, position) => html`<${Button} key=${`${actions.length} ${position}`} dc=${dc} action=${action} />`,
+  );
+
+// The commands for what the page cannot do, where they can be copied.
+export function Commands({ actions }) {
+  const elsewhere = actions.filter((action) => action.command);
+  if (!elsewhere.length) return null;
+  return html`<section class="commands"><h2>On the command line</h2><ul class="list">${elsewhere.map(
+    ({ label, unavailable, where, command }) => html`<li class="row" key=${label}>
+      <div><strong>${label.replace("…", "")}</strong><div class="soft">${unavailable} Run on ${where}:</div></div>
+      <code>${command}</code></li>`,
+  )}</ul></section>`;
+}

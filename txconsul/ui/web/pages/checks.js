@@ -1,0 +1,75 @@
+// The checks of an instance or a node, with their output.
+import { html } from "../vendor/preact-htm.js";
+import { Since, Status, rank, statusOfCheck } from "../health.js";
+import { agentState, isGossipCheck, maintenanceOf } from "../instances.js";
+import { byText } from "../list.js";
+import { Empty } from "../parts.js";
+import { useRoute } from "../router.js";
+import { FilteredList, sortChoice, statusChoice, valueChoices } from "./catalog_rows.js";
+
+const nameOf = (check) => check.Name || check.CheckID;
+const kindOf = (check) => (check.ServiceID ? "service" : "node");
+const typeOf = (check) => (isGossipCheck(check) ? "serf" : check.Type);
+
+const status = statusChoice((check, value) => statusOfCheck(check) === value);
+const STATUS = { ...status, options: status.options.filter(([value]) => value !== "empty") };
+const SEARCH = {
+  Name: nameOf,
+  CheckID: (check) => check.CheckID,
+  Node: (check) => check.Node,
+  Service: (check) => check.ServiceName,
+  Notes: (check) => check.Notes,
+  Output: (check) => check.Output,
+  ServiceTags: (check) => check.ServiceTags,
+};
+const ORDERS = {
+  Status: (a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)),
+  Name: byText(nameOf),
+  Kind: (a, b) => kindOf(b).localeCompare(kindOf(a)), // as in Consul, services are first
+};
+
+function ownerOf(check) {
+  if (check.ofSidecar) return `of the sidecar ${check.ServiceID}`;
+  return check.ServiceID ? `of ${check.ServiceID}` : "of the node";
+}
+
+function Check({ check, since }) {
+  const status = statusOfCheck(check);
+  const facts = [ownerOf(check), typeOf(check), check.Interval && `every ${check.Interval}`].filter(Boolean);
+  return html`<li class="row check"><div><${Status} status=${status} /></div>
+    <div><strong>${nameOf(check)}</strong> <span class="soft">${facts.join(" · ")}</span>
+      ${check.Notes && html`<div class="soft">${check.Notes}</div>`}
+      ${check.Output && html`<pre class=${`output ${status}`} tabindex="0">${check.Output.trim()}</pre>`}</div>
+    <div class="when"><${Since} of=${since} /></div></li>`;
+}
+
+// timeOf: see useCheckTimes.
+export function Checks({ checks, timeOf }) {
+  const { query } = useRoute();
+  if (!checks.length) return html`<${Empty} title="No checks">Without a check, the status is passing.<//>`;
+  const choices = [
+    STATUS,
+    ...valueChoices("kind", "Kind", checks, (check) => [kindOf(check)], query),
+    ...valueChoices("check", "Type", checks, (check) => (typeOf(check) ? [typeOf(check)] : []), query),
+    sortChoice("Name", ["Kind:asc", "Services first"], ["Kind:desc", "Node first"]),
+  ];
+  return html`<${FilteredList} items=${checks} list=${{ choices, search: SEARCH, orders: ORDERS }} what="check"
+    placeholder="Name, notes or output"
+    row=${(check) => html`<${Check} key=${check.CheckID} check=${check} since=${timeOf(check)} />`} />`;
+}
+
+// What explains everything else on the page of an instance or a node: maintenance, and an agent that has failed.
+export function Notices({ node, checks, timeOf }) {
+  const maintenance = maintenanceOf(checks);
+  return html`${
+    maintenance &&
+    html`<div class="note maintenance"><span>
+      <strong>${maintenance.ServiceID || `Node ${node}`} is in maintenance</strong>${" "}
+      <${Since} of=${timeOf(maintenance)} /><br />${maintenance.Notes}</span></div>`
+  }${
+    agentState(checks) === "failed" &&
+    html`<div class="note critical"><span><strong>The agent on ${node} does not respond</strong>${" "}
+      <${Since} of=${timeOf(checks.find(isGossipCheck))} /><br />
+      Its instances get no requests. Its other checks show what it reported last.</span></div>`
+  }`;
+}
