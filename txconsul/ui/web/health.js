@@ -32,10 +32,10 @@ export const statusOf = (service) =>
   service.ChecksCritical ? "critical" : service.ChecksWarning ? "warning" : "passing";
 
 // The services and nodes that are not passing: see "Failing services and nodes" in docs/http.md. data is null if the
-// servers cannot tell. With a service or a node, it has the times of their checks.
-export function useFailing(dc, { limit = 100, service = "", node = "", polls = true } = {}) {
+// servers cannot tell. With a service or a node, it has the times of their checks. options: those of useLive.
+export function useFailing(dc, { limit = 100, service = "", node = "", ...options } = {}) {
   const only = service ? url`&service=${service}` : node ? url`&node=${node}` : "";
-  return useLive(dc && url`/v1/txconsul/health/failing?dc=${dc}&limit=${limit}` + only, { polls });
+  return useLive(dc && url`/v1/txconsul/health/failing?dc=${dc}&limit=${limit}` + only, { polls: true, ...options });
 }
 
 // "for 5 min" or "for at least 5 min". of: a row of useFailing. Nothing where the time is not known.
