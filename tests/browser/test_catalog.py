@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.browser.browser import BrowserTestCase
+from tests.browser.browser import BrowserTestCase, task
 
 EVIL = "<img src=x onerror=document.title='bad'>"
 
@@ -13,17 +13,27 @@ window.pauses = [];
 window.setTimeout = (end, pause) => { pauses.push(pause); return timeout(end, pause / 1000); };
 window.fetch = async () => new Response('limit reached', {status: 429});
 """
+#: The servers run Consul, or an older txconsul.
+OLD_SERVERS = """
+const ask = fetch;
+window.fetch = async (path, options) =>
+  String(path).includes('/health/failing') ? new Response('', {status: 404}) : ask(path, options);
+"""
 
 
 class CatalogTests(BrowserTestCase):
     """Without access control."""
 
+    @task("see services with their health")
+    @task("search services by name")
+    @task("filter by status, kind or source")
+    @task("sort a list")
     def test_services(self) -> None:
         """What fails comes first, with its reason. The list can be searched, filtered and sorted."""
         self.register("api")
         self.register("shop", "critical", f"503 {EVIL}")
         self.register("mail", "warning", "slow", node="n2")
-        self.open("")
+        self.open("dc1/services")
         self.sees(f"503 {EVIL}", "2 of 4 need attention")
         self.assertEqual(self.names()[:3], ["shop", "mail", "api"])
         self.choose("Sort by", "Name, Z to A")
@@ -35,6 +45,32 @@ class CatalogTests(BrowserTestCase):
         self.until(lambda _: self.names() == ["mail"])
         self.assertIn("filter=n2", self.browser.current_url)
         self.assertNotEqual(self.browser.title, "bad")
+        self.add("n3", "edge", Kind="mesh-gateway", Meta={"external-source": "nomad"})
+        for query, names in {
+            "status=critical,warning&sort=Status:desc": ["mail", "shop"],
+            "status=empty": ["consul", "edge"],
+            "kind=api-gateway,mesh-gateway": ["edge"],
+            "source=nomad,kubernetes": ["edge"],
+            "filter=a&searchproperty=Name": ["mail", "api"],
+            "filter=n2&searchproperty=Name,Tags": [],
+        }.items():
+            self.open(f"dc1/services?{query}")
+            self.sees("2 of 5 need attention")
+            self.assertEqual(self.names(), names, query)
+        self.click("Only in Name, Tags ×")
+        self.until(lambda _: self.names() == ["mail"])
+
+    def add(self, node: str, name: str, status: str = "", **fields: object) -> None:
+        """Register an instance; with a status, it has a check."""
+        body = {"Node": node, "Address": "10.0.0.1", "Service": {"Service": name, "Port": 81, **fields}}
+        check = {
+            "CheckID": name,
+            "Name": f"{name} listens",
+            "ServiceID": name,
+            "Status": status,
+            "Output": f"{status}!",
+        }
+        self.api("PUT", "/v1/catalog/register", {**body, "Check": check} if status else body)
 
     def names(self) -> list[str]:
         """The names of the listed services."""
@@ -42,6 +78,7 @@ class CatalogTests(BrowserTestCase):
             "return [...document.querySelectorAll('.row .name strong')].map((one) => one.textContent)"
         )
 
+    @task("follow changes without reloading")
     def test_live(self) -> None:
         """A change is shown without a reload."""
         self.open("dc1/services/web/instances")
@@ -66,16 +103,58 @@ class CatalogTests(BrowserTestCase):
         self.until(lambda _: self.names() == ["shop"])
         self.until(lambda page: page.switch_to.active_element.get_attribute("class") == "row service")
 
-    def test_instance(self) -> None:
-        """An instance has its checks, addresses and metadata."""
-        service = {"Service": "web", "ID": "web-1", "Port": 81, "Meta": {"version": "7"}}
-        service["TaggedAddresses"] = {"wan": {"Address": "192.0.2.1", "Port": 82}}
-        check = {"CheckID": "c", "Name": "disk", "Status": "critical", "Output": "full"}
-        self.api(
-            "PUT", "/v1/catalog/register", {"Node": "n", "Address": "10.0.0.1", "Service": service, "Check": check}
-        )
-        self.open("dc1/services/web/instances/n/web-1/health-checks")
-        self.sees("disk", "full", "10.0.0.1:81", "192.0.2.1:82", "version")
+    @task("see a service's instances, addresses, tags")
+    @task("see an instance's checks with their output")
+    @task("see an instance's metadata, tagged addresses, exposed paths")
+    def test_failingSidecar(self) -> None:
+        """The list, the service and the instance agree. The instance has what its sidecar does for it."""
+        wan = {"wan": {"Address": "192.0.2.1", "Port": 82}}
+        proxy = {
+            "DestinationServiceName": "web",
+            "DestinationServiceID": "web",
+            "Upstreams": [{"DestinationName": "db", "LocalBindPort": 9191}],
+            "Expose": {"Paths": [{"Path": "/metrics", "ListenerPort": 21500, "LocalPathPort": 81}]},
+        }
+        for node, status in (("a", "passing"), ("b", "critical"), ("c", "passing")):
+            self.add(node, "web", "passing", Tags=["blue"], Meta={"version": "7.1"}, TaggedAddresses=wan)
+            self.add(node, "web-proxy", status, Kind="connect-proxy", Port=21000, Proxy=proxy)
+        disk = {"CheckID": "disk", "Name": "disk", "Status": "passing", "Output": "half full"}
+        self.api("PUT", "/v1/catalog/register", {"Node": "b", "Address": "10.0.0.1", "Check": disk})
+        self.open("dc1/services")
+        self.sees("1 of 3 critical", "b · Sidecar · web-proxy listens")
+        self.click("web")
+        self.sees("1 of 3 instances needs attention", "Sidecar · web-proxy listens", "a · 10.0.0.1:81", "blue")
+        self.click_at(".row.service")
+        self.sees("on b", "of the sidecar web-proxy", "critical!", "web listens", "half full")
+        self.until(lambda page: page.find_elements("css selector", ".row.check .since time"), "the time")
+        for tab, *texts in (
+            ("Upstreams", "db", "127.0.0.1:9191"),
+            ("Exposed paths", "/metrics", "10.0.0.1:21500"),
+            ("Addresses", "192.0.2.1:82", "10.0.0.1:21000"),
+            ("Tags and metadata", "blue", "7.1"),
+        ):
+            self.click(tab)
+            self.sees(*texts)
+        for node in "ac":
+            self.add(node, "web", "critical")
+        self.click("Services")
+        self.sees("all 3 critical")
+        self.run_first(OLD_SERVERS)
+        self.open("dc1/services")
+        self.sees("web listens", "start not known")
+
+    @task("see what a gateway leads to")
+    def test_gateway(self) -> None:
+        """A gateway has the services of its config entry, also those without instances."""
+        self.add("a", "edge", Kind="terminating-gateway")
+        self.add("a", "db", "warning")
+        entry = {"Kind": "terminating-gateway", "Name": "edge", "Services": [{"Name": "db"}, {"Name": "billing"}]}
+        self.api("PUT", "/v1/config", entry)
+        self.open("dc1/services/edge")
+        self.click("Linked services")
+        self.sees("db listens", "billing", "no instances")
+        self.choose("Registration", "Not registered")
+        self.until(lambda _: self.names() == ["billing"])
 
     def test_namedPorts(self) -> None:
         """Several ports of a service are shown with their names, which can be searched."""
@@ -90,11 +169,26 @@ class CatalogTests(BrowserTestCase):
         self.click("web-2")
         self.sees("10.0.0.1:81", "http 81, metrics 9102")
 
+    @task("see nodes with their health")
+    @task("see a node's checks with their output")
+    @task("see a node's services")
+    @task("see round trip times")
+    @task("see and end a node's lock sessions")
     def test_node(self) -> None:
         """A node has its checks and services, and its sessions can be ended."""
         self.register("api", "warning", "slow")
         self.open("dc1/nodes")
-        self.sees("n1", "slow")
+        self.sees("slow", "1 with failing services")
+        self.click("n1")
+        self.sees("check of api", "slow", "an external node")
+        self.click_at(".tabs a:nth-child(2)")
+        self.until(lambda _: self.names() == ["api"])
+        self.register("api", node="n2")
+        for node, seconds in (("n1", 0), ("n2", 0.25)):
+            position = {"Vec": [seconds] + [0] * 7, "Error": 1, "Adjustment": 0, "Height": 0}
+            self.api("PUT", "/v1/coordinate/update", {"Node": node, "Coord": position})
+        self.click("Round-trip times")
+        self.sees("n2", "250.00 ms")
         session = self.api("PUT", "/v1/session/create", {"Node": "one", "Name": "deploy"})["ID"]
         self.open("dc1/nodes/one/lock-sessions")
         self.sees("deploy", session)
@@ -106,7 +200,7 @@ class CatalogTests(BrowserTestCase):
     def test_tooManyRequests(self) -> None:
         """An agent that limits requests does not take away what is shown. It is asked more and more rarely."""
         self.register("api")
-        self.open("")
+        self.open("dc1/services")
         self.sees("api")
         self.browser.execute_script(REFUSED)
         self.register("web")  # ends the request that waits for a change
@@ -118,7 +212,7 @@ class CatalogTests(BrowserTestCase):
     def test_lostConnection(self) -> None:
         """The page says that it shows old data."""
         self.register("api")
-        self.open("")
+        self.open("dc1/services")
         self.sees("api")
         self.process.kill()
         self.sees("The agent cannot be reached", "api")

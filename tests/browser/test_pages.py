@@ -21,6 +21,8 @@ PAGES = {
     "dc1/services/web": "refused",
     "dc1/services/web/instances": "refused",
     "dc1/services/web/instances/n1/web/health-checks": "refused",
+    "dc1/services/web/instances/n1/web/upstreams": "No upstreams",
+    "dc1/services/web/instances/n1/web/addresses": "Addresses",
     "dc1/services/web/intentions": "→",
     "dc1/services/web/topology": "Upstreams",
     "dc1/services/web/routing": "Protocol",

@@ -38,17 +38,21 @@ export function useFailing(dc, { limit = 100, service = "", node = "", ...option
   return useLive(dc && url`/v1/txconsul/health/failing?dc=${dc}&limit=${limit}` + only, { polls: true, ...options });
 }
 
-// "for 5 min" or "for at least 5 min". of: a row of useFailing. Nothing where the time is not known.
-export const Since = ({ of: row }) =>
-  dateOf(row?.Since)
-    ? html`<span class="since">for ${row.AtLeast ? "at least " : ""}<${Elapsed} time=${row.Since} /></span>`
-    : null;
+// "for 5 min" or "for at least 5 min". of: a row of useFailing, if something is failing.
+export function Since({ of: row }) {
+  if (!row) return null;
+  if (!dateOf(row.Since)) return html`<span class="since">start not known</span>`;
+  return html`<span class="since">for ${row.AtLeast ? "at least " : ""}<${Elapsed} time=${row.Since} /></span>`;
+}
+
+// The name of the check by which the leader reports whether an agent responds to gossip.
+export const GOSSIP_CHECK = "Serf Health Status";
 
 // Why a service or a node of useFailing is not passing, in a few words.
 export function cause(row) {
   if (row.Status === "maintenance") return row.Reason;
   if (row.Status === "failed") return "Its agent does not respond";
-  if (row.Check === "Serf Health Status") return `Node ${row.Node} has failed`;
+  if (row.Check === GOSSIP_CHECK) return `Node ${row.Node} has failed`;
   return row.Sidecars === row.Critical + row.Warning ? `Sidecar: ${row.Check}` : row.Check;
 }
 

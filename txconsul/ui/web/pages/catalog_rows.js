@@ -49,10 +49,12 @@ export const sortChoice = (name, ...more) => ({
 export const byStatus = (a, b) => rank(a.status) - rank(b.status);
 
 // Filters, and the rows that they select. list: see select in list.js. what: one item, in words.
-export function FilteredList({ items, list, placeholder, what, row }) {
+// few: up to so many items need no filters.
+export function FilteredList({ items, list, placeholder, what, row, few = 0 }) {
   const { query } = useRoute();
   const selected = select(items, query, list);
-  return html`<${Filters} placeholder=${placeholder} ...${list} />
+  const hasFilters = items.length > few || Object.keys(query).length > 0;
+  return html`${hasFilters && html`<${Filters} placeholder=${placeholder} ...${list} />`}
     ${
       selected.length
         ? html`<div class="catalog"><${List} items=${selected} row=${row} /></div>`
@@ -103,7 +105,8 @@ export function useCheckTimes(dc, only) {
   return useMemo(() => {
     const key = (check) => JSON.stringify([check.Node, check.CheckID]);
     const times = new Map((data?.Checks || []).map((check) => [key(check), check]));
-    return (check) => check && check.Status !== "passing" && times.get(key(check));
+    const unknown = data === null && {}; // the servers cannot tell
+    return (check) => check && check.Status !== "passing" && (times.get(key(check)) || unknown);
   }, [data]);
 }
 

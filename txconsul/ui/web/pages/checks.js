@@ -54,7 +54,7 @@ export function Checks({ checks, timeOf }) {
     sortChoice("Name", ["Kind:asc", "Services first"], ["Kind:desc", "Node first"]),
   ];
   return html`<${FilteredList} items=${checks} list=${{ choices, search: SEARCH, orders: ORDERS }} what="check"
-    placeholder="Name, notes or output"
+    placeholder="Name, notes or output" few=${5}
     row=${(check) => html`<${Check} key=${check.CheckID} check=${check} since=${timeOf(check)} />`} />`;
 }
 

@@ -82,7 +82,7 @@ export function Instance({ dc, peer, name, node, id, tab }) {
   const actions = instance && !peer ? actionsOfInstance(dc, instance) : [];
   const others = serviceAddress(peer, dc, name, "instances");
   const trail = [peer ? [peer, address(dc, "peers", peer)] : ["Services", address(dc, "services")], [name, others]];
-  return html`<${Heading} title=${id} trail=${trail}><${Actions} dc=${dc} actions=${actions} /><//>
+  return html`<${Heading} title=${id} note=${`on ${node}`} trail=${trail}><${Actions} dc=${dc} actions=${actions} /><//>
     <${Loaded} of=${result} what="The instance">${() =>
       instance
         ? html`<${Details} dc=${dc} peer=${peer} name=${name} instance=${instance} tab=${tab} timeOf=${timeOf} />

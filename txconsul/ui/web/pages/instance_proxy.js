@@ -56,7 +56,7 @@ export function Upstreams({ dc, proxies }) {
   if (!upstreams.length)
     return html`<${Empty} title="No upstreams are declared">${more || "The registration of a sidecar lists them."}<//>`;
   return html`<${FilteredList} items=${upstreams} list=${UPSTREAMS} what="upstream" placeholder="Name, address or port"
-      row=${(upstream) => html`<${Upstream} dc=${dc} upstream=${upstream} />`} />
+      few=${5} row=${(upstream) => html`<${Upstream} dc=${dc} upstream=${upstream} />`} />
     ${more && html`<p class="soft below">${more}</p>`}`;
 }
 

@@ -9,7 +9,7 @@ import { ServiceRow, serviceList, useHealth } from "./services.js";
 const NONE = [];
 const LIST = serviceList({
   name: "instance",
-  label: "Instances",
+  label: "Registration",
   options: [
     ["", "Registered or not"],
     ["registered", "Registered"],

@@ -1,7 +1,7 @@
 // All nodes, unhealthy ones first.
 import { html, useMemo } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
-import { Status, attention, rank, statusOfCheck, useFailing, worst } from "../health.js";
+import { Status, attention, isFailing, rank, statusOfCheck, useFailing, worst } from "../health.js";
 import { agentState, isProxy, ownChecks, statusOfNode } from "../instances.js";
 import { byText } from "../list.js";
 import { useLive } from "../live.js";
@@ -62,7 +62,9 @@ function NodeRow({ dc, node, leader, since }) {
   const isServer = services.some((service) => service.ID === "consul");
   const isExternal = agentState(node.Checks || []) === "none";
   const role = isServer ? (node.Address === leader ? "leader" : "server") : isExternal && "external";
-  return html`<${Row} to=${address(dc, "nodes", node.Node)} health=${html`<${Status} status=${node.status} />`}
+  const health = html`<${Status} status=${node.status} />
+    ${isFailing(node.ofServices) && html`<div class=${`of-services ${node.ofServices}`}>services fail</div>`}`;
+  return html`<${Row} to=${address(dc, "nodes", node.Node)} health=${health}
     title=${node.Node} mark=${role} detail=${`${node.Address} · ${plural(services.length, "service")}`}
     since=${node.status !== "passing" && since}>
     <${Reasons} checks=${node.causes} whereOf=${(check) => check.ServiceName} />
@@ -75,7 +77,7 @@ function headingNote(nodes, filtered) {
     nodes.length,
     filtered,
   );
-  const count = nodes.filter((node) => node.ofServices === "critical" || node.ofServices === "warning").length;
+  const count = nodes.filter((node) => isFailing(node.ofServices)).length;
   return count ? `${note} · ${count.toLocaleString("en")} with failing services` : note;
 }
 
@@ -88,7 +90,7 @@ export function Nodes({ dc }) {
   const nodes = useMemo(() => (result.data || []).map(withHealth), [result.data]);
   const choices = [STATUS, ...valueChoices("version", "Version", nodes, minorVersions, query), SORT];
   const row = (node) =>
-    html`<${NodeRow} key=${node.Node} dc=${dc} node=${node} leader=${leader} since=${times.get(node.Node)} />`;
+    html`<${NodeRow} key=${node.Node} dc=${dc} node=${node} leader=${leader} since=${times.get(node.Node) || (failing === null && {})} />`;
   return html`<${Heading} title="Nodes" note=${nodes.length ? headingNote(nodes, result.filtered) : ""} />
     <${Loaded} of=${result} what="Nodes">${() =>
       nodes.length

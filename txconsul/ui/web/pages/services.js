@@ -1,7 +1,7 @@
 // All services, those that need attention first, with the reason beside them.
 import { html, useMemo } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
-import { ServiceHealth, attention, rank, statusOf, statusOfCheck, useFailing } from "../health.js";
+import { GOSSIP_CHECK, ServiceHealth, attention, rank, statusOf, statusOfCheck, useFailing } from "../health.js";
 import { isProxy } from "../instances.js";
 import { byText } from "../list.js";
 import { useLive } from "../live.js";
@@ -113,7 +113,8 @@ function Why({ health }) {
     health.Maintenance > 0 && `${plural(health.Maintenance, "instance")} in maintenance`,
   ].filter(Boolean);
   return html`<${Reason} status=${health.Status} where=${bySidecar ? `${health.Node} · Sidecar` : health.Node}
-      name=${health.Check} text=${health.Output || "no output"} />
+      name=${health.Check === GOSSIP_CHECK ? "The node's agent does not respond" : health.Check}
+      text=${health.Output || "no output"} />
     ${others.length > 0 && html`<div class="soft">and ${others.join(", ")}</div>`}`;
 }
 
@@ -125,7 +126,7 @@ export function ServiceRow({ dc, service, children }) {
       service.InstanceCount || service.status !== "passing"
         ? html`<${ServiceHealth} service=${service.health} />`
         : html`<span class="state absent">no instances</span>`
-    } since=${service.health}
+    } since=${service.status !== "passing" && service.health}
     mark=${service.PeerName && `from ${service.PeerName}`}
     detail=${[plural(service.InstanceCount || 0, "instance"), kind].filter(Boolean).join(" · ")}>
     ${service.status === "passing" ? html`<${Tags} tags=${service.Tags} />` : html`<${Why} health=${service.health} />`}
