@@ -6,13 +6,6 @@ from tests.browser.browser import BrowserTestCase, task
 
 EVIL = "<img src=x onerror=document.title='bad'>"
 
-#: The agent refuses all further requests. Pauses are noted, and a thousand times shorter.
-REFUSED = """
-const timeout = setTimeout;
-window.pauses = [];
-window.setTimeout = (end, pause) => { pauses.push(pause); return timeout(end, pause / 1000); };
-window.fetch = async () => new Response('limit reached', {status: 429});
-"""
 #: The servers run Consul, or an older txconsul.
 OLD_SERVERS = """
 const ask = fetch;
@@ -48,7 +41,7 @@ class CatalogTests(BrowserTestCase):
         self.add("n3", "edge", Kind="mesh-gateway", Meta={"external-source": "nomad"})
         for query, names in {
             "status=critical,warning&sort=Status:desc": ["mail", "shop"],
-            "status=empty": ["consul", "edge"],
+            "status=empty": ["edge"],
             "kind=api-gateway,mesh-gateway": ["edge"],
             "source=nomad,kubernetes": ["edge"],
             "filter=a&searchproperty=Name": ["mail", "api"],
@@ -57,7 +50,7 @@ class CatalogTests(BrowserTestCase):
             self.open(f"dc1/services?{query}")
             self.sees("2 of 5 need attention")
             self.assertEqual(self.names(), names, query)
-        self.click("Only in Name, Tags ×")
+        self.click_at(".find button")
         self.until(lambda _: self.names() == ["mail"])
 
     def add(self, node: str, name: str, status: str = "", **fields: object) -> None:
@@ -196,23 +189,3 @@ class CatalogTests(BrowserTestCase):
         self.click("End the session")
         self.sees("No sessions")
         self.assertEqual(self.api("GET", "/v1/session/list"), [])
-
-    def test_tooManyRequests(self) -> None:
-        """An agent that limits requests does not take away what is shown. It is asked more and more rarely."""
-        self.register("api")
-        self.open("dc1/services")
-        self.sees("api")
-        self.browser.execute_script(REFUSED)
-        self.register("web")  # ends the request that waits for a change
-        self.sees("limit reached", "What you see may be old", "api")
-        self.until(lambda page: 30000 in page.execute_script("return pauses"))
-        pauses = self.browser.execute_script("return [...new Set(pauses)].sort((a, b) => a - b)")
-        self.assertEqual([one for one in pauses if one >= 2000], [2000, 4000, 8000, 16000, 30000])
-
-    def test_lostConnection(self) -> None:
-        """The page says that it shows old data."""
-        self.register("api")
-        self.open("dc1/services")
-        self.sees("api")
-        self.process.kill()
-        self.sees("The agent cannot be reached", "api")

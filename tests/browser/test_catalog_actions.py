@@ -18,7 +18,7 @@ class ActionTests(BrowserTestCase):
     def at_client(self, method: str, path: str, value: object = None) -> tuple[int, bytes]:
         """The status and the body of a response of the client agent."""
         host, port = self.site.removeprefix("http://").split(":")
-        answer = fetch((host, int(port)), method, path, json.dumps(value), headers={"X-Consul-Token": MANAGER})
+        answer = fetch(host, int(port), method, path, json.dumps(value), headers={"X-Consul-Token": MANAGER})
         return answer.status, answer.body
 
     def reasons(self, node: str) -> list[str]:

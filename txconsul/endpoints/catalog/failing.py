@@ -209,14 +209,15 @@ class _Search:
             at_least=cause.at_least,
         )
 
-    def owners(self, name: str) -> Steps[set[Pair]]:
+    def owners(self, name: str) -> Steps[dict[Pair, None]]:
         """The keys in L{causes} that concern a service: of its instances, their nodes and their sidecars."""
         instances, sidecars = yield from self.members(name)
-        owners: set[Pair] = set()
+        owners: dict[Pair, None] = {}
         for keys in in_steps(instances):
-            owners.update([one for key in keys for one in (key, (key[0], ""), *sidecars.get(key, ()))])
+            related = [one for key in keys for one in (key, (key[0], ""), *sidecars.get(key, ()))]
+            owners.update([(one, None) for one in related if one in self.causes])
             yield
-        return owners & self.causes.keys()
+        return owners
 
     def total_services(self) -> Steps[int]:
         """The number of services, without proxies."""
@@ -241,15 +242,20 @@ def _worst_first(rows: list[R]) -> Steps[list[R]]:
     return long_reads.sort_rows(rows, order)
 
 
-def _check_row(cause: _Cause) -> FailingCheck:
-    check = cause.check
-    return FailingCheck(node=check.node, check_id=check.check_id, since=cause.since, at_least=cause.at_least)
+def _check_rows(causes: list[_Cause], limit: int) -> Steps[list[FailingCheck]]:
+    def row(cause: _Cause) -> FailingCheck:
+        check = cause.check
+        return FailingCheck(node=check.node, check_id=check.check_id, since=cause.since, at_least=cause.at_least)
+
+    ordered = yield from long_reads.sort_rows(causes, lambda cause: cause.key)
+    return (yield from long_reads.map_rows(row, ordered[:limit]))
 
 
 @read(
     "Health.Failing",
     FailingRequest,
     lambda request: (table("nodes"), table("services"), table("checks")),
+    view_index=lambda store, request: store.catalog.everything_index(),
     reply=Row("Failing", Failing),
 )
 def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> long_reads.Rows[Failing]:
@@ -263,20 +269,23 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
     for name in [only] if only else (yield from search.affected_services()):
         if service := (yield from search.service(name)):
             services.append(service)
-    owners = [*((yield from search.owners(only)) if only else search.causes)]
-    for node in [node for node, id in owners if not id]:
-        nodes.append((yield from search.node(node)))
+    causes: list[_Cause] = []
+    for owners in in_steps((yield from search.owners(only)) if only else search.causes):
+        for node, id in owners:
+            if not id:
+                nodes.append((yield from search.node(node)))
+            if only or request.node:
+                causes += search.causes[node, id]
         yield
-    causes = [cause for owner in owners for cause in search.causes[owner]] if only or request.node else []
     paused_services, paused_nodes = ([row.status for row in rows].count(MAINTENANCE) for rows in (services, nodes))
     return index, Failing(
         services=tuple((yield from _worst_first(services))[:limit]),
         nodes=tuple((yield from _worst_first(nodes))[:limit]),
-        checks=tuple(map(_check_row, (yield from long_reads.sort_rows(causes, lambda cause: cause.key))[:limit])),
+        checks=tuple((yield from _check_rows(causes, limit))),
         failing_services=len(services) - paused_services,
         failing_nodes=len(nodes) - paused_nodes,
         services_in_maintenance=paused_services,
         nodes_in_maintenance=paused_nodes,
         total_services=(yield from search.total_services()) if authorizer.reads_catalog else None,
-        total_nodes=len(store.tables.nodes) if authorizer.reads_every("node") else None,
+        total_nodes=len(store.tables.nodes) if authorizer.reads_catalog else None,
     )

@@ -82,7 +82,7 @@ class Failing(Record, frozen=True):
     What is not passing in a datacenter, the worst first. The numbers do not depend on the limit.
 
     @ivar checks: only if the request names a service or a node.
-    @ivar total_services: without proxies; None if the token may not read all. C{total_nodes} likewise.
+    @ivar total_services: without proxies; None if the token may not read the whole catalog. C{total_nodes} likewise.
     """
 
     services: tuple[FailingService, ...] = ()
@@ -94,3 +94,7 @@ class Failing(Record, frozen=True):
     nodes_in_maintenance: int = 0
     total_services: int | None = None
     total_nodes: int | None = None
+
+    def __len__(self) -> int:
+        """Its size in rows, for the cache of responses."""
+        return 1 + len(self.services) + len(self.nodes) + len(self.checks)

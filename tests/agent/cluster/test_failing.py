@@ -1,0 +1,192 @@
+"""C{/v1/txconsul/health/failing} at a client agent of three servers with access control."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.testing import MemoryAgent, MemoryCluster, Response
+
+ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
+ROUTE = "txconsul/health/failing"
+
+
+def ask(agent: MemoryAgent, method: str, path: str, body: Any = b"", secret: str = ROOT) -> Response:
+    """A request with a token."""
+    return agent.ask(method, f"/v1/{path}", body, {"X-Consul-Token": secret})
+
+
+def seconds(row: dict[str, Any]) -> float:
+    """The time of a row."""
+    return datetime.fromisoformat(row["Since"]).timestamp()
+
+
+def columns(rows: list[dict[str, Any]], *names: str) -> list[tuple[Any, ...]]:
+    """Some fields of each row."""
+    return [tuple([row[name] for name in names]) for row in rows]
+
+
+class FailingTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
+        configuration = {"acl": acl, "performance": {"raft_multiplier": 1}}
+        self.cluster = MemoryCluster(servers=3, clients=1, configuration=configuration).start()
+        self.addCleanup(self.cluster.stop)
+        self.client = self.cluster.clients[0]
+        self.cluster.advance(10)
+
+    def put(self, path: str, body: Any = b"") -> Any:
+        """Write through the client agent."""
+        response = ask(self.client, "PUT", path, body)
+        self.assertEqual(response.status, 200, response.text)
+        return response.json() if response.body else None
+
+    def register(self, node: str, name: str, status: str = "passing", **service: Any) -> None:
+        """Put an instance with one check into the catalog."""
+        check = {"CheckID": name, "Name": f"{name} responds", "ServiceID": name, "Status": status, "Output": status}
+        instance = {"Service": name, "Port": 80, **service}
+        self.put("catalog/register", {"Node": node, "Address": "10.9.0.1", "Service": instance, "Check": check})
+
+    def sidecar(self, node: str, name: str, status: str, id: str | None = None) -> None:
+        """Register a proxy of a service."""
+        proxy = {"DestinationServiceName": name, "DestinationServiceID": name if id is None else id}
+        self.register(node, f"{name}-proxy", status, Kind="connect-proxy", Proxy=proxy)
+
+    def node_check(self, node: str, id: str, status: str = "critical", **fields: Any) -> None:
+        """Register a check of a node."""
+        check = {"CheckID": id, "Name": id, "Status": status, **fields}
+        self.put("catalog/register", {"Node": node, "Address": "10.9.0.1", "Check": check})
+
+    def failing(self, query: str = "", agent: MemoryAgent | None = None, secret: str = ROOT) -> Any:
+        """The summary."""
+        response = ask(agent or self.client, "GET", f"{ROUTE}?{query}", secret=secret)
+        self.assertEqual(response.status, 200, response.text)
+        return response.json()
+
+    def test_proportions(self) -> None:
+        """Each instance counts once, with its node and its sidecar; maintenance is no failure; the worst is first."""
+        healthy = self.failing()
+        self.assertEqual((healthy["Services"], healthy["Nodes"], healthy["TotalNodes"]), ([], [], 4))
+        for node in "abc":
+            for name in ("web", "db", "mail"):
+                self.register(node, name, "critical" if name == "db" else "passing")
+            self.sidecar(node, "web", "critical" if node == "a" else "passing")
+        self.sidecar("b", "mail", "warning", id="")
+        self.sidecar("c", "remote", "critical")
+        for node, name in (("dead", "mail"), ("paused", "batch"), ("paused", "mail")):
+            self.register(node, name)
+        self.node_check("dead", "serfHealth")
+        self.node_check("paused", "serfHealth")
+        self.node_check("paused", "_node_maintenance", Notes="New disks")
+        found = self.failing()
+        self.assertEqual(
+            columns(found["Services"], "Name", "Status", "Instances", "Critical", "Warning", "Maintenance", "Sidecars"),
+            [
+                ("db", "critical", 3, 3, 0, 0, 0),
+                ("remote", "critical", 1, 1, 0, 0, 0),
+                ("web", "critical", 3, 1, 0, 0, 1),
+                ("mail", "critical", 5, 1, 1, 1, 1),
+                ("batch", "maintenance", 1, 0, 0, 1, 0),
+            ],
+        )
+        self.assertEqual(
+            columns(found["Services"][2:], "Node", "Check", "Reason"),
+            [
+                ("a", "web-proxy responds", ""),
+                ("dead", "serfHealth", "New disks"),
+                ("paused", "_node_maintenance", "New disks"),
+            ],
+        )
+        self.assertEqual(
+            columns(found["Nodes"], "Name", "Status", "Instances", "Reason"),
+            [("dead", "failed", 1, ""), ("paused", "maintenance", 2, "New disks")],
+        )
+        counts = "FailingServices", "ServicesInMaintenance", "TotalServices", "FailingNodes", "NodesInMaintenance"
+        self.assertEqual(columns([self.failing("limit=1")], *counts), [(4, 1, 6, 1, 1)])
+        self.assertEqual(columns(self.failing("limit=1")["Services"], "Name"), [("db",)])
+        self.assertEqual(found["Checks"], [])
+        self.assertEqual(columns(self.failing("service=WEB")["Checks"], "Node", "CheckID"), [("a", "web-proxy")])
+        self.assertEqual(columns(self.failing("node=a")["Checks"], "CheckID"), [("db",), ("web-proxy",)])
+        self.assertEqual(ask(self.client, "GET", f"{ROUTE}?limit=1001").status, 400)
+
+    def test_permissions(self) -> None:
+        """Neither names nor numbers show what the token may not read."""
+        for node in ("open", "secret"):
+            self.register(node, "web", "warning")
+            self.register(node, "vault", "critical")
+        self.sidecar("open", "web", "critical")
+        self.node_check("secret", "disk")
+        self.put(
+            "acl/policy", {"Name": "web", "Rules": 'node "open" { policy = "read" } service "web" { policy = "read" }'}
+        )
+        secret = self.put("acl/token", {"Policies": [{"Name": "web"}]})["SecretID"]
+        self.assertEqual(self.failing()["FailingServices"], 2)  # this response is cached now
+        found = self.failing(secret=secret)
+        self.assertEqual(columns(found["Services"], "Name", "Status", "Instances"), [("web", "warning", 1)])
+        self.assertEqual(
+            columns([found], "Nodes", "FailingNodes", "TotalServices", "TotalNodes"), [([], 0, None, None)]
+        )
+        for query in ("service=vault", "node=secret"):
+            self.assertEqual(columns([self.failing(query, secret=secret)], "Services", "Checks"), [([], [])])
+        self.assertEqual(self.failing(secret="")["Services"], [])
+
+    def test_since(self) -> None:
+        """The time is that of the first failure, until the check passes. A refused write does not change it."""
+        self.register("a", "first", "critical")
+        start = seconds(self.failing()["Services"][0])
+        self.register("a", "web")
+        self.cluster.advance(60)
+        self.register("a", "web", "warning")
+        self.cluster.advance(60)
+        self.register("a", "web", "critical")
+        passing = {"Check": {"Verb": "set", "Check": {"Node": "a", "CheckID": "web", "Status": "passing"}}}
+        refused = {"KV": {"Verb": "check-index", "Key": "none", "Index": 1}}
+        self.assertEqual(ask(self.client, "PUT", "txn", [passing, refused]).status, 409)
+        [check] = self.failing("service=web")["Checks"]
+        self.assertApproximates(seconds(check) - start, 60, 1)
+        self.assertFalse(check["AtLeast"])
+        self.register("a", "web")
+        self.register("a", "web", "critical")
+        self.assertApproximates(seconds(self.failing("service=web")["Checks"][0]) - start, 120, 1)
+
+    def test_serversAgree(self) -> None:
+        """A server that was down has the same time, also without a leader."""
+        late = next(server for server in self.cluster.servers if not server.leads)
+        late.kill()
+        self.cluster.advance(2)
+        self.register("a", "web", "critical")
+        expected = self.failing("service=web")["Checks"]
+        self.cluster.advance(5)
+        late.start()
+        self.cluster.advance(15)
+        for server in self.cluster.servers:
+            if server is not late:
+                server.kill()
+        self.cluster.advance(20)
+        self.assertIsNone(self.cluster.leader())
+        for agent in (late, self.client):
+            self.assertEqual(self.failing("stale&service=web", agent)["Checks"], expected)
+
+    def test_restored(self) -> None:
+        """Of a check in a snapshot, it is known that it has been failing at least since the restore."""
+        self.register("a", "web", "critical")
+        start = seconds(self.failing()["Services"][0])
+        archive = ask(self.client, "GET", "snapshot").body
+        self.cluster.advance(60)
+        self.put("snapshot", archive)
+        self.cluster.advance(30)
+        [service] = self.failing()["Services"]
+        self.assertTrue(service["AtLeast"])
+        self.assertApproximates(seconds(service) - start, 60, 5)
+
+    def test_blocks(self) -> None:
+        """A blocking query returns when a check fails."""
+        self.register("a", "web")
+        index = ask(self.client, "GET", ROUTE).headers["x-consul-index"]
+        waiting = self.client.request("GET", f"/v1/{ROUTE}?index={index}", b"", {"X-Consul-Token": ROOT})
+        self.cluster.advance(2)
+        self.assertNoResult(waiting)
+        self.register("a", "web", "critical")
+        self.assertEqual(self.cluster.result(waiting, 2).json()["FailingServices"], 1)
