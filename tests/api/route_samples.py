@@ -161,6 +161,7 @@ SAMPLES = [
     *_reads("txconsul/kv?prefix=&limit=1", "txconsul/kv?prefix=shop/&values&reverse&after=shop/b"),
     *_reads("txconsul/kv/replication", "txconsul/kv/events?prefix=shop/&from=1&wait=1s"),
     *_reads("txconsul/kv?limit=100000", status=400),
+    *_reads("txconsul/health/failing", "txconsul/health/failing?service=web&limit=5"),
     *_reads("txconsul/kv/events?prefix=shop/&from=99999999&wait=1s", status=410),
     Sample("PUT", "txconsul/kv/shop/t?ttl=0s", "x", 400),
     Sample("PUT", "txconsul/kv/shop/t?ttl=-1s", "x", 400),

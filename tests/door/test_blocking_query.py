@@ -38,6 +38,7 @@ from txconsul.records.acl.requests import (
 )
 from txconsul.records.base import Record
 from txconsul.records.catalog.dns_lookups import NameSuffixRequest, ReverseLookupRequest
+from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuerySpecificRequest
 from txconsul.records.catalog.requests import (
     ChecksInStateRequest,
@@ -79,6 +80,7 @@ REQUESTS: dict[type[Record], list[Any]] = {
     ],
     ChecksInStateRequest: [ChecksInStateRequest(state=state) for state in ("any", "passing", "critical")],
     DiscoveryChainRequest: [DiscoveryChainRequest(datacenter="dc1", name="web")],
+    FailingRequest: [FailingRequest(), FailingRequest(service="web")],
     ReverseLookupRequest: [ReverseLookupRequest(address=address) for address in ("10.0.0.1", "10.0.0.2")],
     NameSuffixRequest: [NameSuffixRequest(kind=kind, suffix="example") for kind in ("node", "query")],
     FederationStateOf: [FederationStateOf()],
