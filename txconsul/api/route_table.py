@@ -8,7 +8,7 @@ from txconsul.api.agent import control, events, pools, services
 from txconsul.api.catalog import coordinates, failing, nodes_and_services, prepared_queries
 from txconsul.api.kv import browsing, extensions, keys, sessions
 from txconsul.api.kv import events as kv_events
-from txconsul.api.mesh import ca, config_entries, discovery_chain, federation, intentions
+from txconsul.api.mesh import ca, config_entries, config_validation, discovery_chain, federation, intentions
 from txconsul.api.operator import cluster, diagnosis, keyring, snapshot
 
 _ALWAYS = [
@@ -20,6 +20,7 @@ _ALWAYS = [
     *nodes_and_services.ROUTES,
     *discovery_chain.ROUTES,
     *config_entries.ROUTES,
+    *config_validation.ROUTES,
     *ca.ROUTES,
     *coordinates.ROUTES,
     *events.ROUTES,

@@ -110,6 +110,7 @@ METHODS = (
     _row(gateways.virtual_ip_for_service, replies.READ_STRING),
     _row(config_entries.apply, replies.DONE, config_entry_bodies.CHANGE),
     _row(config_entries.delete, RecordReply(ConfigEntryDeleteResponse), config_entry_bodies.CHANGE),
+    _row(config_entries.validate, replies.STRING, config_entry_bodies.CHANGE),
     _row(config_entries.get, config_entry_bodies.ENTRY),
     _row(config_entries.list_, config_entry_bodies.ENTRIES),
     _row(config_entries.list_all, config_entry_bodies.ALL_ENTRIES),

@@ -63,13 +63,13 @@ def _with_cas_index(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, st
 
 
 def _serve_put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    entry = api.do_long(_decode_entry(request.body))
+    entry = api.do_long(decode_entry(request.body))
     if isinstance(entry, Deferred):
         return entry.addCallback(lambda read: _write_entry(api, call, read))
     return _write_entry(api, call, entry)
 
 
-def _decode_entry(body: bytes) -> Steps[ConfigEntry]:
+def decode_entry(body: bytes) -> Steps[ConfigEntry]:
     """Decode the config entry in a body, in steps: it may have a hundred thousand parts."""
     try:
         parsed = json.parse(body)

@@ -11,13 +11,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
+from twisted.internet.defer import Deferred
 
 from txconsul.codec.gohash import hash_in_steps
 from txconsul.connect.certificate_parsing import BadCertificate
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import NoCommit, Rule, read, write
+from txconsul.door.method_registry import NoCommit, Rule, read, server, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.endpoints.mesh.required_release import require_upgraded_servers
@@ -41,6 +42,7 @@ from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
+    from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
 
 #: Only the API gateway controller writes these.
@@ -68,9 +70,21 @@ def apply(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> Steps[ConfigEntryRequest | NoCommit]:
     """Write an entry. Returns false if C{?cas} prevented that. An entry that is there already is not written again."""
+    entry = yield from _entry_to_store(store, request.entry, authorizer, leader)
+    if entry is None:
+        return NoCommit(True)
+    log_unused_fields(request.entry)
+    op = "upsert-cas" if request.op == "upsert-cas" else "upsert"
+    return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
+
+
+def _entry_to_store(
+    store: Store, entry: ConfigEntry, authorizer: Authorizer, leader: LeaderContext
+) -> Steps[ConfigEntry | None]:
+    """Normalize, validate and authorize an entry. Returns None if it is stored already."""
     from txconsul.connect.envoy_validation import validate_entry  # loaded by servers at their start
 
-    entry = request.entry.normalize()
+    entry = entry.normalize()
     yield
     yield from entry.validate_in_steps()
     _validate_certificate(entry)
@@ -84,11 +98,9 @@ def apply(
     if existing is not None:
         indexes = {"create_index": existing.create_index, "modify_index": existing.modify_index}
         if replace(entry, **indexes) == existing:
-            return NoCommit(True)
+            return None
     require_upgraded_servers(entry, leader)
-    log_unused_fields(request.entry)
-    op = "upsert-cas" if request.op == "upsert-cas" else "upsert"
-    return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
+    return entry
 
 
 def _validate_certificate(entry: ConfigEntry) -> None:
@@ -117,6 +129,26 @@ def delete(
         return NoCommit(ConfigEntryDeleteResponse(deleted=True))
     op = "delete-cas" if request.op == "delete-cas" else "delete"
     return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
+
+
+@server("ConfigEntry.Validate", ConfigEntryRequest, Rule.PRIMARY)
+def validate(server: ServerContext, request: ConfigEntryRequest, authorizer: Authorizer) -> str | Deferred[str]:
+    """
+    Refuse what L{apply} or L{delete} would refuse now, without changing anything. Consul has no such method.
+
+    @return: the primary datacenter. Check-and-set needs its indexes: those of the copies in others differ.
+    """
+    return server.slices.result(_validate_in_steps(server, request, authorizer))
+
+
+def _validate_in_steps(server: ServerContext, request: ConfigEntryRequest, authorizer: Authorizer) -> Steps[str]:
+    store = server.store
+    if request.op == "delete":
+        if not isinstance(delete(store, request, authorizer, server.leader), NoCommit):
+            store.config_entries.check(request.entry.normalize(), deleted=True)
+    elif entry := (yield from _entry_to_store(store, request.entry, authorizer, server.leader)):
+        store.config_entries.check(entry, deleted=False)
+    return server.status.datacenter
 
 
 def _require_write(entry: ConfigEntry, authorizer: Authorizer) -> None:

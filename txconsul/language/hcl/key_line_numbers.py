@@ -41,6 +41,14 @@ class KeyLines:
             return 0
 
 
+def line_prefix(text: str, message: str) -> str:
+    """A prefix for an error message, such as C{line 3: }, with the lines of the keys that the message names."""
+    keys = re.findall(r"""(?:key "|error decoding '|parse '|\* ')([^'"]+)""", message)
+    lines = KeyLines(text)
+    numbers = sorted({lines.line(key) for key in keys[:KEYS_MAX]} - {0})
+    return f"line {', '.join(map(str, numbers))}: " if numbers else ""
+
+
 def _hcl_line(items: list[Item], steps: list[tuple[str, int]]) -> int:
     line = 0
     for name, index in steps:

@@ -51,6 +51,10 @@ class ConfigEntries:
         """The index of the last change of any entry, which all responses have."""
         return self._tables.index(INDEX)
 
+    def check(self, entry: ConfigEntry, *, deleted: bool) -> None:
+        """@raise InvalidRequest: writing or deleting this entry would conflict with other entries."""
+        check_change(Change(self._tables, entry, deleted=deleted))
+
     # ---- writing ----
 
     def change(self, index: int, request: ConfigEntryRequest) -> object:

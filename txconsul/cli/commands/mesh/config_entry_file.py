@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import BinaryIO
 
 from txconsul.cli.command_call import Failed, failing
 from txconsul.cli.input_data import decode_json, load_text
 from txconsul.codec.config_entry import entry_from
-from txconsul.language.hcl.key_line_numbers import KEYS_MAX, KeyLines
+from txconsul.language.hcl.key_line_numbers import line_prefix
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse
 from txconsul.records.config_entry.base import ConfigEntry
@@ -33,15 +32,8 @@ def load_entry(name: str, stdin: BinaryIO, warn: Callable[[str], object] | None 
         return entry_from(_parse(text, name, warn))
     except (BadValue, Failed, HCLError) as error:
         place = "" if name == "-" else f"{name}: "
-        lines = _line_numbers(text, str(error)) if isinstance(error, BadValue) else ""
+        lines = line_prefix(text, str(error)) if isinstance(error, BadValue) else ""
         raise Failed(f"Failed to decode config entry input: {place}{lines}{error}") from None
-
-
-def _line_numbers(text: str, message: str) -> str:
-    """A prefix for an error message, such as C{line 3: }, with the lines of the keys that the message names."""
-    keys = re.findall(r"""(?:key "|error decoding '|parse '|\* ')([^'"]+)""", message)
-    numbers = sorted({KeyLines(text).line(key) for key in keys[:KEYS_MAX]} - {0})
-    return f"line {', '.join(map(str, numbers))}: " if numbers else ""
 
 
 def _parse(text: str, name: str, warn: Callable[[str], object] | None) -> object:
