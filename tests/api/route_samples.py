@@ -233,6 +233,8 @@ SAMPLES = [
     Sample("PUT", "config?cas=1", _config("service-defaults", "web", Protocol="tcp")[2]),
     Sample("DELETE", "config/service-defaults/web-old", before=_config("service-defaults", "web-old")),
     Sample("DELETE", "config/service-defaults/web?cas=1"),
+    Sample("POST", "txconsul/config/validate", _config("service-defaults", "web-new", Protocol="grpc")[2]),
+    Sample("POST", "txconsul/config/validate", _config("service-router", "web", Routes=[{}])[2], 500),
     Sample("POST", "discovery-chain/web", {"OverrideProtocol": "http", "OverrideConnectTimeout": "3s"}),
     *_reads("connect/ca/roots", "connect/ca/roots?pem=true", "connect/ca/configuration"),
     Sample("PUT", "connect/ca/configuration", {"Provider": "consul", "Config": {"LeafCertTTL": "72h"}}),

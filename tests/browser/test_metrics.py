@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
-from tests.browser.browser import BrowserTestCase
+from tests.browser.browser import BrowserTestCase, task
 from tests.real.process import own_address
 
 
@@ -50,6 +50,7 @@ class MetricsTests(BrowserTestCase):
         }
         super().setUp()
 
+    @task("see metrics and dashboards of a service")
     def test_service(self) -> None:
         """A service has its graphs, and a link to its dashboard."""
         self.register("web")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 
 from txconsul.api.mesh.config_entries import decode_entry
 from txconsul.api.request_dispatch import API
@@ -49,7 +49,8 @@ def _decode(body: bytes) -> Steps[ConfigEntry]:
 
 
 async def _validate(api: API, call: Call, body: bytes) -> Response:
-    entry: ConfigEntry = await maybeDeferred(api.do_long, _decode(body))
+    decoded = api.do_long(_decode(body))
+    entry = await decoded if isinstance(decoded, Deferred) else decoded
     op = "delete" if call.target.has("delete") else "upsert"
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=op, entry=entry)
     try:

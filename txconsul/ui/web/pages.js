@@ -16,6 +16,10 @@ const PAGES = [
 
   ["intentions", "intentions", "Intentions"],
   ["intentions/:id", "intention", "Intention"],
+  ["routing-config/:name", "routing", "RoutingConfig"],
+  ["config", "config_entries", "ConfigEntries"],
+  ["config/create", "config_entry", "ConfigEntry"],
+  ["config/:kind/:name", "config_entry", "ConfigEntry"],
 
   ["acls", "access/tokens", "Tokens"],
   ["acls/tokens", "access/tokens", "Tokens"],

@@ -1,23 +1,25 @@
 // Create, edit and delete one intention.
-import { html } from "../vendor/preact-htm.js";
-import { url, write } from "../api.js";
-import { attempt, askToConfirm, notify } from "../dialog.js";
+import { html, useMemo, useState } from "../vendor/preact-htm.js";
+import { Action } from "../action.js";
+import { url } from "../api.js";
+import { attempt, notify } from "../dialog.js";
 import { Restored, useFields } from "../draft.js";
 import { useLive } from "../live.js";
-import { Heading, Loaded } from "../parts.js";
+import { Conditions } from "../mesh/conditions.js";
+import { ConflictNote } from "../mesh/conflict.js";
+import { Conflict } from "../mesh/entry_requests.js";
+import { changeIntention, ruleOf, sameRule } from "../mesh/intention_requests.js";
+import { Empty, Heading, Loaded } from "../parts.js";
 import { Missing, usePermissions } from "../permission_checks.js";
-import { address, go } from "../router.js";
-import { loadStyles } from "../styles.js";
-import { accessOf, nameOf } from "./intentions.js";
+import { address, go, useRoute } from "../router.js";
+import { Access, PermissionList, accessOf, nameOf, sourceOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";
 
-await loadStyles("mesh");
-
-const NEW = { SourceName: "", DestinationName: "", Action: "allow", Description: "" };
+const NEW = { Action: "allow", Permissions: [], Description: "" };
 const ACCESSES = [
   ["allow", "Allow", "The source may connect to the destination."],
   ["deny", "Deny", "It may not."],
-  ["app-aware", "By request", "It may send those HTTP requests that the permissions allow."],
+  ["", "By request", "It may send those HTTP requests that the permissions allow."],
 ];
 
 // "[peer:NAME:]partition:namespace:source:partition:namespace:destination"
@@ -27,86 +29,122 @@ function endsOf(id) {
   return { peer, source: parts.at(-4), destination: parts.at(-1) };
 }
 
-const exact = (dc, { peer, source, destination }) =>
-  url`/v1/connect/intentions/exact?dc=${dc}&source=${
-    peer ? `peer:${peer}/default/${source}` : source
-  }&destination=${destination}`;
+function exactPath(dc, { peer, source, destination }) {
+  const from = peer ? `peer:${peer}/default/${source}` : source;
+  return url`/v1/connect/intentions/exact?dc=${dc}&source=${from}&destination=${destination}`;
+}
 
+function Ends({ dc, fields, onChange }) {
+  const services = useLive(url`/v1/catalog/services?dc=${dc}`).data;
+  const options = useMemo(() => Object.keys(services || {}).map((name) => html`<option value=${name} />`), [services]);
+  const field = (label, name, more) => html`<label class="field">${label}<input name=${name} value=${fields[name]}
+    ...${more} onInput=${(event) => onChange({ [name]: event.target.value.trim() })} /></label>`;
+  const service = { list: "services", required: true };
+  return html`<datalist id="services"><option value="*">all services</option>${options}</datalist>
+    <div class="intention-ends">${field("Source", "source", service)}${field("Destination", "destination", service)}
+      ${field("Peer of the source", "peer", { placeholder: "This cluster" })}</div>
+    <p class="soft below">* stands for all services.</p>`;
+}
+
+function Rule({ fields, onChange }) {
+  const option = ([value, name, text]) => html`<label class="option">
+    <input type="radio" name="access" checked=${fields.Action === value} onChange=${() => onChange({ Action: value })} />
+    <span><strong>${name}</strong><span class="soft"> ${text}</span></span></label>`;
+  const permissions = html`<${Permissions} permissions=${fields.Permissions}
+    onChange=${(Permissions) => onChange({ Permissions })} />`;
+  return html`<fieldset><legend>Access</legend>${ACCESSES.map(option)}</fieldset>${!fields.Action && permissions}
+    <label class="field">Description<input name="description" value=${fields.Description}
+      onInput=${(event) => onChange({ Description: event.target.value })} /></label>`;
+}
+
+const Theirs = ({ rule }) => html`<div class="theirs"><${Access} access=${accessOf(rule)} />
+  <div>${rule.Description}<${PermissionList} permissions=${rule.Permissions} /></div></div>`;
+
+// What the form keeps and cannot change.
+function Kept({ dc, stored, destination }) {
+  const entry = html`<a href=${address(dc, "config", "service-intentions", destination)}>its config entry</a>`;
+  const manager = stored?.Meta?.["external-source"];
+  return html`${stored?.JWT && html`<div class="below">Each request also <${Conditions} jwt=${stored.JWT} /></div>`}
+    ${manager && html`<p class="note warning">This intention is managed by ${manager}, which may undo your changes.</p>`}
+    ${stored && html`<p class="soft">Metadata and JWT requirements stay as they are. Change them in ${entry}.</p>`}`;
+}
+
+// stored: the intention now, or null. ends: null for a new one. The draft has the changed fields, and as "seen" the rule
+// that they are based on.
 function Form({ dc, stored, ends }) {
-  const draft = useFields(`${dc} intention ${ends ? `${ends.peer} ${ends.source} ${ends.destination}` : ""}`, {
-    ...stored,
-    access: accessOf(stored),
-  });
-  const { fields: edited, set } = draft;
-  const { access } = edited;
-  const names = useLive(ends ? "" : url`/v1/catalog/services?dc=${dc}`).data || {};
-  const may = usePermissions(dc, edited.DestinationName ? [["intention", "write", edited.DestinationName]] : []);
+  const { query } = useRoute();
+  const start = ends || { peer: "", source: "", destination: query.destination || "" };
+  const draft = useFields(`${dc} intention ${JSON.stringify(start)}`, { ...start, seen: ruleOf(stored) });
+  const { seen, peer, source, destination } = draft.fields;
+  const fields = { ...NEW, ...(ends && seen), ...draft.fields };
+  const [saving, setSaving] = useState(false);
+  const [refusal, setRefusal] = useState(null); // {theirs}, until the page follows the change itself
+  const theirs = refusal && refusal.stored === stored ? refusal.theirs : ends ? ruleOf(stored) : seen;
+  const conflicts = !saving && !sameRule(theirs, seen);
+  const needs = destination ? [["intention", "write", destination]] : [];
+  const may = usePermissions(dc, needs);
+  const change = async (rule, message) => {
+    setSaving(true);
+    try {
+      if (!(await changeIntention(dc, { peer, source, destination }, seen, rule))) return;
+      draft.done();
+      notify(message);
+      go(address(dc, "intentions"));
+    } catch (error) {
+      if (!(error instanceof Conflict)) throw error;
+      draft.set({ seen });
+      setRefusal({ theirs: error.theirs, stored });
+    } finally {
+      setSaving(false);
+    }
+  };
   const save = (event) => {
     event.preventDefault();
-    return attempt(async () => {
-      const where = ends || { source: edited.SourceName, destination: edited.DestinationName };
-      const rule = access === "app-aware" ? { Permissions: edited.Permissions || [] } : { Action: access };
-      await write("PUT", exact(dc, where), { Description: edited.Description, Meta: edited.Meta, ...rule });
-      draft.done();
-      notify("The intention is saved.");
-      go(address(dc, "intentions"));
-    });
+    if (!fields.Action && !fields.Permissions.length) return notify("Add at least one permission.", "critical");
+    const rule = { ...ruleOf(fields), ...(fields.Action && { Permissions: [] }) };
+    return attempt(() => change(rule, "The intention is saved."));
   };
-  const remove = async () => {
-    const text =
-      `Connections from ${nameOf(ends.source)} to ${nameOf(ends.destination)} are then decided by the` +
-      " next intention that fits, or by the default policy.";
-    if (!(await askToConfirm("Delete this intention?", text, "Delete"))) return;
-    await attempt(async () => {
-      await write("DELETE", exact(dc, ends));
-      notify("The intention is deleted.");
-      go(address(dc, "intentions"));
-    });
+  const rename = (names) => {
+    setRefusal(null);
+    draft.set({ ...names, seen: null });
   };
-  const service = (label, field) => html`<label class="field">${label}<input list="services" required
-    disabled=${Boolean(ends)} name=${field}
-    value=${edited[field]} onInput=${(event) => set({ [field]: event.target.value.trim() })} /></label>`;
-  return html`<form class="card" onSubmit=${save}><${Restored} draft=${draft} />
-    <datalist id="services"><option value="*">all services</option>${Object.keys(names).map(
-      (name) => html`<option
-      value=${name} />`,
-    )}</datalist>
-    <div class="pair">${service("Source", "SourceName")}${service("Destination", "DestinationName")}</div>
-    ${!ends && html`<p class="soft below">* stands for all services.</p>`}
-    <fieldset><legend>Access</legend>${ACCESSES.map(
-      ([value, name, text]) => html`<label class="option">
-      <input type="radio" name="access" value=${value} checked=${access === value}
-        onChange=${() => set({ access: value })} />
-      <span><strong>${name}</strong><span class="soft"> ${text}</span></span></label>`,
-    )}</fieldset>
-    ${
-      access === "app-aware" &&
-      html`<${Permissions} permissions=${edited.Permissions || []}
-      onChange=${(Permissions) => set({ Permissions })} />`
-    }
-    <label class="field">Description<input name="description" value=${edited.Description || ""}
-      onInput=${(event) => set({ Description: event.target.value })} /></label>
-    <${Missing} permission=${may} />
-    <div class="actions">${
-      ends &&
-      html`<button type="button" class="quiet danger" disabled=${!may.all}
-      onClick=${remove}>Delete</button>`
-    }<i class="space"></i>
+  const discard = () => {
+    setRefusal(null);
+    draft.done();
+  };
+  if (ends && !seen && !theirs && !("Action" in draft.fields))
+    return html`<${Empty} title="There is no such intention">It may have been deleted.<//>`;
+  const title = !theirs
+    ? "Somebody has deleted this intention"
+    : seen
+      ? "Somebody has changed this intention"
+      : "This intention exists already";
+  const question = [
+    "Delete this intention?",
+    `Connections from ${nameOf(source)} to ${nameOf(destination)} are then decided` +
+      ` by the next intention that fits, or by the default policy.`,
+    "Delete",
+  ];
+  const conflict = html`<${ConflictNote} title=${title} keep=${seen ? "Keep my changes" : "Replace it when I save"}
+    onKeep=${() => draft.set({ ...(!theirs && ruleOf(fields)), seen: theirs })} onDiscard=${discard}>
+    ${theirs && html`<${Theirs} rule=${theirs} />`}<//>`;
+  const remove = html`<${Action} dc=${dc} needs=${needs} kind="quiet danger" question=${question}
+    run=${() => change(null, "The intention is deleted.")}>Delete<//>`;
+  return html`<form class="card" onSubmit=${save}>${conflicts ? conflict : html`<${Restored} draft=${draft} />`}
+    ${!ends && html`<${Ends} dc=${dc} fields=${fields} onChange=${rename} />`}
+    <${Rule} fields=${fields} onChange=${(more) => draft.set({ ...more, seen })} />
+    ${!ends && seen && html`<p class="note warning">Saving replaces the existing intention.</p>`}
+    <${Kept} dc=${dc} stored=${stored} destination=${destination} /><${Missing} permission=${may} />
+    <div class="actions">${stored && remove}<i class="space"></i>
       <a class="button" href=${address(dc, "intentions")} onClick=${draft.done}>Cancel</a>
-        <button class="main" disabled=${!may.all}>Save</button></div></form>`;
+      <button class="main" disabled=${!may.all || conflicts || saving}>Save</button></div></form>`;
 }
 
 export function Intention({ dc, id }) {
   const ends = id === "create" ? null : endsOf(id);
-  const result = useLive(ends && exact(dc, ends));
-  const title = ends ? `${nameOf(ends.source)} → ${nameOf(ends.destination)}` : "New intention";
+  const result = useLive(ends && exactPath(dc, ends));
+  const title = ends ? `${sourceOf(ends.source, ends.peer)} → ${nameOf(ends.destination)}` : "New intention";
+  const form = (stored) => html`<${Form} dc=${dc} stored=${stored} ends=${ends} />`;
   return html`<${Heading} title=${title} trail=${[["Intentions", address(dc, "intentions")]]} />
-    ${
-      ends
-        ? html`<${Loaded} of=${result} what="The intention">${(stored) =>
-            stored
-              ? html`<${Form} dc=${dc} stored=${stored} ends=${ends} />`
-              : html`<p>There is no such intention any more.</p>`}<//>`
-        : html`<${Form} dc=${dc} stored=${NEW} />`
-    }`;
+    ${ends ? html`<${Loaded} of=${result} what="The intention">${form}<//>` : form(null)}`;
 }

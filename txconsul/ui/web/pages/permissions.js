@@ -1,59 +1,93 @@
 // The permissions of an intention that looks at HTTP requests. The first that fits a request decides.
-import { html } from "../vendor/preact-htm.js";
-import { plural } from "../parts.js";
+import { html, useState } from "../vendor/preact-htm.js";
+import { COMPARISONS, Conditions, PATHS, comparisonOf } from "../mesh/conditions.js";
 
-const PATHS = [
-  ["", "Any path"],
-  ["PathPrefix", "Path begins with"],
-  ["PathExact", "Path is"],
-  ["PathRegex", "Path matches"],
-];
-const kindOf = (http) => PATHS.find(([name]) => name && http[name])?.[0] || "";
+const without = (object, names) => Object.fromEntries(Object.entries(object).filter(([name]) => !names.includes(name)));
+const fieldsOf = (table) => table.map(([field]) => field);
+const valueOf = (handle) => (event) => handle(event.target.value);
+const hasCase = (field) => field !== "Present" && field !== "Regex";
 
-// The permission with another path; what this page does not edit, such as headers, stays.
-function withPath(permission, kind, path) {
-  const http = Object.fromEntries(Object.entries(permission.HTTP || {}).filter(([name]) => !name.startsWith("Path")));
-  return { ...permission, HTTP: kind ? { ...http, [kind]: path } : http };
+const methodsIn = (text) => text.toUpperCase().match(/[^\s,]+/g) || [];
+
+// The text stays as it was typed while it means these methods.
+function Methods({ methods, onChange }) {
+  const [typed, setTyped] = useState("");
+  const type = (text) => {
+    setTyped(text);
+    onChange(methodsIn(text));
+  };
+  return html`<input aria-label="Methods" placeholder="All methods" onInput=${valueOf(type)}
+    value=${`${methodsIn(typed)}` === `${methods}` ? typed : methods.join(", ")} />`;
+}
+
+function Header({ header, onChange, onRemove }) {
+  const [field] = comparisonOf(header);
+  const compare = (choice) => {
+    const [next, inverted] = choice.split(" ");
+    const rest = without(header, [...fieldsOf(COMPARISONS), "Invert", ...(hasCase(next) ? [] : ["IgnoreCase"])]);
+    const value = next === "Present" || (field === "Present" ? "" : header[field]);
+    onChange({ ...rest, [next]: value, ...(inverted && { Invert: true }) });
+  };
+  const options = COMPARISONS.map(
+    ([name, words, inverted]) =>
+      html`<option value=${name}>${words}</option><option value=${`${name} not`}>${inverted}</option>`,
+  );
+  const text = html`<input aria-label="Header value" required value=${header[field]}
+    onInput=${valueOf((value) => onChange({ ...header, [field]: value }))} />`;
+  const anyCase = html`<label class="option"><input type="checkbox" checked=${Boolean(header.IgnoreCase)}
+    onChange=${(event) => onChange({ ...header, IgnoreCase: event.target.checked })} />Any case</label>`;
+  return html`<div class="permission-fields">
+    <input aria-label="Header name" placeholder="Header" required value=${header.Name}
+      onInput=${valueOf((Name) => onChange({ ...header, Name }))} />
+    <select aria-label="Header condition" value=${header.Invert ? `${field} not` : field}
+      onChange=${valueOf(compare)}>${options}</select>
+    ${field !== "Present" && text}${hasCase(field) && anyCase}
+    <button type="button" class="quiet" aria-label="Remove this header" onClick=${onRemove}>×</button></div>`;
+}
+
+// What this form does not edit, such as the JWT requirement, stays.
+function Permission({ permission, number, onChange, onRemove, onMoveUp }) {
+  const http = permission.HTTP || {};
+  const headers = http.Header || [];
+  const kind = fieldsOf(PATHS).find((field) => field in http) || "";
+  const set = (more) => onChange({ ...permission, HTTP: { ...http, ...more } });
+  const setKind = (next) =>
+    onChange({
+      ...permission,
+      HTTP: { ...without(http, fieldsOf(PATHS)), ...(next && { [next]: http[kind] || "/" }) },
+    });
+  const addHeader = () => set({ Header: [...headers, { Name: "", Exact: "" }] });
+  const path = html`<input aria-label="Path text" required value=${http[kind]}
+    onInput=${valueOf((text) => set({ [kind]: text }))} />`;
+  return html`<div class="permission" role="group" aria-label=${`Permission ${number}`}>
+    <div class="permission-head"><span class="soft">${number}</span>
+      <select aria-label="Decision" value=${permission.Action}
+        onChange=${valueOf((Action) => onChange({ ...permission, Action }))}>
+        <option value="allow">Allow</option><option value="deny">Deny</option></select>
+      <${Conditions} http=${http} jwt=${permission.JWT} /></div>
+    <div class="permission-fields">
+      <select aria-label="Path" value=${kind} onChange=${valueOf(setKind)}><option value="">Any path</option>
+        ${PATHS.map(([field, words]) => html`<option value=${field}>Path ${words}</option>`)}</select>
+      ${kind && path}
+      <${Methods} methods=${http.Methods || []} onChange=${(Methods) => set({ Methods })} /></div>
+    ${headers.map(
+      (header, i) => html`<${Header} header=${header} onChange=${(next) => set({ Header: headers.with(i, next) })}
+        onRemove=${() => set({ Header: headers.toSpliced(i, 1) })} />`,
+    )}
+    <div class="actions">
+      <button type="button" class="quiet" onClick=${addHeader}>Add a header</button>
+      ${number > 1 && html`<button type="button" class="quiet" onClick=${onMoveUp}>Move up</button>`}
+      <button type="button" class="quiet danger" onClick=${onRemove}>Remove</button></div></div>`;
 }
 
 export function Permissions({ permissions, onChange }) {
-  const replace = (at, next) => onChange(permissions.map((permission, i) => (i === at ? next : permission)));
+  const add = () => onChange([...permissions, { Action: "allow", HTTP: { PathPrefix: "/" } }]);
   return html`<fieldset><legend>Permissions</legend>
-    ${permissions.map((permission, at) => {
-      const http = permission.HTTP || {};
-      const kind = kindOf(http);
-      const methods = (text) =>
-        replace(at, {
-          ...permission,
-          HTTP: {
-            ...http,
-            Methods: text
-              .toUpperCase()
-              .split(/[\s,]+/)
-              .filter(Boolean),
-          },
-        });
-      return html`<div class="permission" key=${at}>
-        <select aria-label="Access" value=${permission.Action}
-          onChange=${(event) => replace(at, { ...permission, Action: event.target.value })}>
-          <option value="allow">Allow</option><option value="deny">Deny</option></select>
-        <select aria-label="Path" value=${kind} onChange=${(event) =>
-          replace(at, withPath(permission, event.target.value, http[kind] || "/"))}>
-          ${PATHS.map(([value, text]) => html`<option value=${value}>${text}</option>`)}</select>
-        ${
-          kind &&
-          html`<input aria-label="Path text" required value=${http[kind]}
-          onInput=${(event) => replace(at, withPath(permission, kind, event.target.value))} />`
-        }
-        <input aria-label="Methods" placeholder="All methods" value=${(http.Methods || []).join(", ")}
-          onChange=${(event) => methods(event.target.value)} />
-        <button type="button" class="quiet danger" onClick=${() =>
-          onChange(permissions.filter((_, i) => i !== at))}>Remove</button>
-        ${
-          http.Header?.length &&
-          html`<span class="soft">and ${plural(http.Header.length, "condition")} on headers</span>`
-        }</div>`;
-    })}
-    <button type="button" onClick=${() =>
-      onChange([...permissions, { Action: "allow", HTTP: { PathPrefix: "/" } }])}>Add a permission</button></fieldset>`;
+    <p class="soft">The first one that fits a request decides. If none fits, the default policy does.</p>
+    ${permissions.map(
+      (permission, i) => html`<${Permission} permission=${permission} number=${i + 1}
+        onChange=${(next) => onChange(permissions.with(i, next))} onRemove=${() => onChange(permissions.toSpliced(i, 1))}
+        onMoveUp=${() => onChange(permissions.toSpliced(i - 1, 2, permission, permissions[i - 1]))} />`,
+    )}
+    <button type="button" onClick=${add}>Add a permission</button></fieldset>`;
 }

@@ -1,54 +1,178 @@
-// How requests to a service are routed: its compiled discovery chain.
+// How requests to a service are routed: its compiled discovery chain, as a graph.
 import { html } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { useLive } from "../live.js";
-import { Facts, Loaded } from "../parts.js";
+import { columnsOf, graphOf } from "../mesh/chain.js";
+import { Conditions, Value } from "../mesh/conditions.js";
+import { Graph, Legend } from "../mesh/graph.js";
+import { outlineOf, rowsOf } from "../mesh/layout.js";
+import { TargetHealth, useTargetHealth } from "../mesh/target_health.js";
+import { Heading, Loaded, plural } from "../parts.js";
+import { address, serviceAddress } from "../router.js";
 import { loadStyles } from "../styles.js";
 
 await loadStyles("mesh");
 
-// What a route looks at, in words.
-function condition({ Match: match }) {
-  const http = match?.HTTP || {};
-  const parts = [
-    http.PathExact && `path is ${http.PathExact}`,
-    http.PathPrefix && `path starts with ${http.PathPrefix}`,
-    http.PathRegex && `path matches ${http.PathRegex}`,
-    http.Methods?.length && http.Methods.join(" or "),
-    ...(http.Header || []).map((header) => `header ${header.Name}`),
-    ...(http.QueryParam || []).map((parameter) => `parameter ${parameter.Name}`),
-  ].filter(Boolean);
-  return parts.every((part) => part === "path starts with /") ? "all other requests" : parts.join(", ");
+const LEGEND = [
+  ["open", "requests"],
+  ["standby", "failover, not in use"],
+  ["partial", "requests fail over"],
+  ["failing", "no healthy instance"],
+];
+
+const placeOf = (target, dc) =>
+  target.Peer ? `of ${target.Peer}` : target.Datacenter !== dc && `in ${target.Datacenter}`;
+const nameOfTarget = (target, dc) =>
+  [target.Service, target.ServiceSubset && `subset ${target.ServiceSubset}`, placeOf(target, dc)]
+    .filter(Boolean)
+    .join(" ");
+
+const Details = ({ details }) => details.filter(Boolean).map((detail) => html`<div class="soft">${detail}</div>`);
+
+// The small line above a box: what it is, as a link to its config entry if it has one.
+const Kind = ({ dc, text, kind, name }) =>
+  html`<div class="box-kind">${name ? html`<a href=${address(dc, "config", kind, name)}>${text}</a>` : text}</div>`;
+
+function headerChanges(what, { Add, Set: set, Remove } = {}) {
+  const pairs = (verb, headers) =>
+    Object.entries(headers || {}).map(
+      ([name, value]) => html`${verb} ${what} header <${Value} text=${`${name}: ${value}`} />`,
+    );
+  const removed = (Remove || []).map((name) => html`removes ${what} header <${Value} text=${name} />`);
+  return [...pairs("adds", Add), ...pairs("sets", set), ...removed];
 }
 
-function Step({ chain, name }) {
-  const node = chain.Nodes[name];
-  if (!node) return null;
-  if (node.Type === "router") {
-    return html`<ol class="chain">${node.Routes.map(
-      (route) => html`<li>
-      <span class="soft">${condition(route.Definition || {})}</span><${Step} chain=${chain} name=${route.NextNode} />
-      </li>`,
-    )}</ol>`;
+const bothHeaders = (to) => [
+  ...headerChanges("request", to.RequestHeaders),
+  ...headerChanges("response", to.ResponseHeaders),
+];
+
+function Route({ dc, chain, step: { number, route, isDefault } }) {
+  const to = route.Destination || {};
+  const retried = [
+    to.RetryOnConnectFailure && "connect-failure",
+    ...(to.RetryOn || []),
+    ...(to.RetryOnStatusCodes || []),
+  ];
+  const reasons = retried.filter(Boolean).join(", ");
+  const details = [
+    to.PrefixRewrite && html`rewrites the prefix to <${Value} text=${to.PrefixRewrite} />`,
+    to.RequestTimeout && `request timeout ${to.RequestTimeout}`,
+    to.IdleTimeout && `idle timeout ${to.IdleTimeout}`,
+    (to.NumRetries || reasons) && `${plural(to.NumRetries || 1, "retry", "retries")}${reasons && ` on ${reasons}`}`,
+    ...bothHeaders(to),
+  ];
+  return html`<${Kind} dc=${dc} text=${`Route ${number}`} kind="service-router" name=${chain.ServiceName} />
+    ${isDefault ? "All other requests" : html`<${Conditions} http=${route.Match?.HTTP} />`}
+    <${Details} details=${details} />`;
+}
+
+function Splitter({ dc, chain, step: { node, service } }) {
+  const share = ({ Weight: weight = 0, NextNode: next, Definition: split = {} }) => {
+    const target = chain.Targets[chain.Nodes[next].Resolver.Target];
+    return html`<div class="share"><span>${weight}% <span class="soft">${nameOfTarget(target, dc)}</span></span>
+      <i style=${{ width: `${weight}%` }}></i></div><${Details} details=${bothHeaders(split)} />`;
+  };
+  return html`<${Kind} dc=${dc} text="Splitter" kind="service-splitter" name=${service} />
+    <strong>${service}</strong>${(node.Splits || []).map(share)}`;
+}
+
+function Target({ dc, chain, step, health, redirects }) {
+  const target = chain.Targets[step.target];
+  const { Service: name, ServiceSubset: subset, Subset: rule = {} } = target;
+  const resolver = step.node?.Resolver;
+  const details = [
+    ...redirects.map(
+      (from) => html`redirected from <a href=${address(dc, "config", "service-resolver", from)}>${from}</a>`,
+    ),
+    rule.Filter && html`<${Value} text=${rule.Filter} />`,
+    rule.OnlyPassing && "only passing instances",
+    target.External && `outside the mesh, as ${target.SNI}`,
+    target.MeshGateway?.Mode &&
+      target.MeshGateway.Mode !== "none" &&
+      placeOf(target, dc) &&
+      `through the ${target.MeshGateway.Mode} mesh gateway`,
+    step.node?.LoadBalancer?.Policy && `balanced by ${step.node.LoadBalancer.Policy}`,
+    resolver?.ConnectTimeout && resolver.ConnectTimeout !== "5s" && `connect timeout ${resolver.ConnectTimeout}`,
+    resolver?.RequestTimeout && `request timeout ${resolver.RequestTimeout / 1e9}s`,
+  ];
+  return html`<${Kind} dc=${dc} text=${resolver ? "Resolver" : `Failover ${step.number}`} kind="service-resolver"
+      name=${resolver && !resolver.Default && name} />
+    <a href=${serviceAddress(target.Peer, target.Datacenter || dc, name, "instances")}><strong>${name}</strong></a>
+    ${subset && html` <span class="tag">subset ${subset}</span>`} <span class="soft box-place">${placeOf(target, dc)}</span>
+    <${TargetHealth} health=${health} optional=${chain.Default} /><${Details} details=${details} />`;
+}
+
+const Start = ({ chain }) => html`<${Kind} text="All requests to" /><strong>${chain.ServiceName}</strong>`;
+const CONTENTS = { start: Start, route: Route, splitter: Splitter, resolver: Target, failover: Target };
+
+// What the health of its target means for an edge: [kind, words].
+function stateOf(step, healthOf) {
+  const isDown = (target) => healthOf(target).healthy === 0;
+  if (step.type === "failover") {
+    if (!step.before.every(isDown)) return ["standby", "failover"];
+    return isDown(step.target) ? ["failing", "failing"] : ["open", "in use"];
   }
-  if (node.Type === "splitter") {
-    return html`<ul class="chain">${node.Splits.map(
-      (split) => html`<li><span class="soft">${split.Weight}% of them</span>
-      <${Step} chain=${chain} name=${split.NextNode} /></li>`,
-    )}</ul>`;
-  }
-  const target = chain.Targets[node.Resolver.Target] || {};
-  const failover = node.Resolver.Failover?.Targets || [];
-  return html`<div><strong>${target.Service}</strong>${
-    target.ServiceSubset && ` · subset ${target.ServiceSubset}`
-  }<span class="soft"> in ${target.Datacenter}</span>
-    ${failover.length > 0 && html`<div class="soft">fails over to ${failover.join(", ")}</div>`}</div>`;
+  if (step.type !== "resolver" || !isDown(step.target)) return ["open"];
+  return step.failovers.every(isDown) ? ["failing", "failing"] : ["partial", "fails over"];
+}
+
+function Picture({ dc, chain }) {
+  const { roots, steps, edges: plain } = graphOf(chain);
+  const targetOf = ({ Service: service, Datacenter, Peer: peer, Subset: subset, External: withoutProxy }) => ({
+    withoutProxy,
+    service,
+    dc: Datacenter || dc,
+    peer,
+    filter: subset?.Filter,
+    onlyPassing: subset?.OnlyPassing,
+  });
+  // Another datacenter may be slow to respond, so it is asked last.
+  const targets = Object.entries(chain.Targets).sort(([, a], [, b]) => (b.Datacenter === dc) - (a.Datacenter === dc));
+  const healthOf = useTargetHealth(Object.fromEntries(targets.map(([id, target]) => [id, targetOf(target)])));
+  const edges = plain.map((edge) => {
+    const step = steps.get(edge.to);
+    const isOutsideMesh = chain.Default && healthOf(step.target).all === 0;
+    const [kind, state] = isOutsideMesh ? ["open"] : stateOf(step, healthOf);
+    const words = [edge.weight !== undefined && `${edge.weight}%`, edge.redirected && "redirect", state];
+    return { ...edge, kind, label: words.filter(Boolean).join(", ") };
+  });
+  const boxOf = (id) => {
+    const step = steps.get(id);
+    const redirects = [...new Set(edges.filter((edge) => edge.to === id).map((edge) => edge.redirected))];
+    const content = html`<${CONTENTS[step.type]} dc=${dc} chain=${chain} step=${step} health=${healthOf(step.target)}
+      redirects=${redirects.filter((from) => typeof from === "string")} />`;
+    const name = step.target ? nameOfTarget(chain.Targets[step.target], dc) : `the splitter of ${step.service}`;
+    const column = columns.indexOf(step.type);
+    const next = steps.get(edges.find((edge) => edge.from === id)?.to);
+    const width = step.type === "route" ? columns.indexOf(next.type) - column : 1; // it fills the columns that it skips
+    return { id, name, style: "box", content, column, width };
+  };
+  const columns = columnsOf(steps);
+  const arrange = (narrow) => {
+    if (!narrow) return { boxes: [...rowsOf(roots, edges)].map(([id, place]) => ({ ...boxOf(id), ...place })), edges };
+    const boxes = outlineOf(roots, edges).map(({ id, path, depth, edge }) => ({ ...boxOf(id), id: path, depth, edge }));
+    return { boxes, edges: boxes.map((box) => box.edge).filter(Boolean) };
+  };
+  const note = chain.Default
+    ? "No router, splitter or resolver applies."
+    : roots.length > 1 && "The first route that fits a request counts.";
+  return html`<p class="soft graph-note">Protocol <strong>${chain.Protocol}</strong>. ${note}
+      ${" "}<a href=${address(dc, "config") + url`?filter=${chain.ServiceName}`}>Config entries</a></p>
+    <div class="canvas"><${Graph} label=${`Routing of ${chain.ServiceName}`} columns=${columns.length} gap=${92}
+      arrange=${arrange} /><${Legend} entries=${LEGEND} /></div>`;
 }
 
 export function Routing({ dc, name }) {
   const result = useLive(url`/v1/discovery-chain/${name}?dc=${dc}`);
-  return html`<${Loaded} of=${result} what="The routing">${({ Chain: chain }) => html`
-    <${Facts} facts=${[["Protocol", chain.Protocol]]} />
-    <section><h2>Where requests go</h2><div class="card"><${Step} chain=${chain} name=${chain.StartNode} /></div>
-      </section>`}<//>`;
+  return html`<${Loaded} of=${result} what="The routing">${(found) =>
+    found
+      ? html`<${Picture} dc=${dc} chain=${found.Chain} />`
+      : html`<p>The routing of ${name} is not known.</p>`}<//>`;
 }
+
+// The page of its own, which a name without instances needs.
+export const RoutingConfig = ({ dc, name }) => html`<${Heading} title=${name} note="Routing"
+    trail=${[["Services", address(dc, "services")]]}>
+    <a class="button" href=${address(dc, "services", name, "instances")}>Show the service</a><//>
+  <${Routing} dc=${dc} name=${name} />`;

@@ -1,44 +1,145 @@
 // Which services call this one, and which it calls.
-import { html } from "../vendor/preact-htm.js";
+import { html, useState } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
+import { Filters, matches } from "../list.js";
 import { useLive } from "../live.js";
-import { statusOf } from "../health.js";
-import { Loaded, Status } from "../parts.js";
-import { address } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { Graph, Legend } from "../mesh/graph.js";
+import { TargetHealth, useTargetHealth } from "../mesh/target_health.js";
+import { Loaded } from "../parts.js";
+import { address, serviceAddress, useRoute } from "../router.js";
+import { idOf } from "./intentions.js";
 
-await loadStyles("mesh");
+const SHOWN = 8; // neighbours on each side, at first
+const STEP = 50;
+const LEGEND = [
+  ["open", "allowed"],
+  ["partial", "allowed for some requests"],
+  ["denied", "denied by intentions"],
+  ["failing", "no healthy instance"],
+  ["unknown", "not known"],
+];
+const SIDES = [
+  { title: "Downstreams", column: 0 },
+  { title: "Upstreams", column: 2 },
+];
 
-function Allowed({ intention }) {
-  if (intention?.HasPermissions) return html`<div class="soft">allowed for some requests</div>`;
-  return intention?.Allowed
-    ? html`<div class="soft">allowed</div>`
-    : html`<div class="soft denied">denied by intentions</div>`;
+// health: of the destination.
+function edgeOf(intention, health) {
+  const partial = intention?.HasPermissions;
+  if (intention && !intention.Allowed && !partial) return { kind: "denied", label: "denied" };
+  if (health.healthy === 0 && !health.routed)
+    return { kind: "failing", label: partial ? "failing, partly allowed" : "failing" };
+  if (!intention) return { kind: "unknown", label: "not known" };
+  return partial ? { kind: "partial", label: "partly allowed" } : { kind: "open", label: "allowed", quiet: true };
 }
 
-const Column = ({ dc, title, note, services, none }) => html`<section><h2>${title} <span class="soft">${note}</span>
-  </h2>
-  ${
-    services?.length
-      ? html`<ul class="list">${services.map(
-          (service) => html`<li key=${service.Name}>
-      <a class="row neighbour" href=${address(service.Datacenter || dc, "services", service.Name, "topology")}>
-        <${Status} status=${statusOf(service)} /><div><strong>${service.Name}</strong>
-          <${Allowed} intention=${service.Intention} /></div></a></li>`,
-        )}</ul>`
-      : html`<p class="soft">${none}</p>`
-  }</section>`;
+function urgencyOf({ Intention: intention, ChecksCritical, ChecksWarning }) {
+  if (intention && !intention.Allowed && !intention.HasPermissions) return 3;
+  return ChecksCritical || !intention ? 2 : ChecksWarning || intention.HasPermissions ? 1 : 0;
+}
+
+const keyOf = (service) => JSON.stringify([service.Name.toLowerCase(), service.Datacenter, service.Peer || ""]);
+
+// The topology leaves out upstreams without instances here. The registrations of the proxies name them.
+function withRegistered(services, upstreams, dc) {
+  const all = new Map(services.map((service) => [keyOf(service), service]));
+  for (const { DestinationType: type, DestinationName: Name, DestinationPeer: Peer, Datacenter } of upstreams) {
+    const service = { Name, Peer, Datacenter: Datacenter || dc };
+    if (type !== "prepared_query" && Name && Name !== "*" && !all.has(keyOf(service))) all.set(keyOf(service), service);
+  }
+  return [...all.values()];
+}
+
+const targetOf = ({ Name, Datacenter, Peer, Kind }) => ({
+  service: Name,
+  dc: Datacenter,
+  peer: Peer,
+  withoutProxy: Boolean(Kind),
+  mayBeRouted: !Peer && !Kind,
+});
+
+// A link to the intention that decides. If that is a wildcard or the default policy, to all of the destination.
+function Reason({ dc, intention, source, destination }) {
+  const to = intention.HasExact
+    ? address(dc, "intentions", idOf({ SourceName: source, DestinationName: destination }))
+    : address(dc, "services", destination, "intentions");
+  const text = intention.HasExact ? "Intention" : "Intentions";
+  return html`<a href=${to} aria-label=${`${text} from ${source} to ${destination}`}>${text}</a>`;
+}
+
+function Neighbour({ dc, service, health, ends }) {
+  const { Name: name, Datacenter: itsDatacenter, Peer: peer, Intention: intention } = service;
+  const place = peer ? `of ${peer}` : itsDatacenter !== dc ? `in ${itsDatacenter}` : service.Kind;
+  const to = serviceAddress(peer, itsDatacenter, name, peer ? "instances" : "topology");
+  return html`<div class="box-line"><span><a href=${to}><strong>${name}</strong></a> <span class="soft">${place}</span></span>
+      <span class="soft">${intention && html`<${Reason} dc=${dc} intention=${intention} ...${ends} />`}
+        ${health.routed && html` <a href=${address(itsDatacenter, "routing-config", name)}>Routing</a>`}</span></div>
+    <${TargetHealth} health=${health} />`;
+}
+
+// The boxes and edges of one side. A box takes two rows, so that the shorter side can be centred.
+function sideOf({ title, column, all, shown, more, none }, { dc, name, rows, healthOf, own }) {
+  const row = 1 + Math.max(rows - Math.max(shown.length, 1), 0);
+  const neighbours = shown.map((service, i) => {
+    const [id, health] = [`${title} ${keyOf(service)}`, healthOf(keyOf(service))];
+    const [source, destination] = column ? [name, service.Name] : [service.Name, name];
+    const ends = column ? { from: "self", to: id, labelAt: "to" } : { from: id, to: "self", labelAt: "from" };
+    const edge = { ...ends, ...edgeOf(service.Intention, column ? health : own) };
+    const content = html`<${Neighbour} dc=${dc} service=${service} health=${health} ends=${{ source, destination }} />`;
+    return { id, name: service.Name, style: "box", content, edge, row: row + 2 * i, span: 2 };
+  });
+  const hidden = all.length - shown.length;
+  const button = html`<button onClick=${more}>Show ${Math.min(hidden, STEP)} more of ${hidden}</button>`;
+  const heading = html`<h2>${title} <span class="soft">${all.length || ""}</span></h2>`;
+  return [
+    { id: title, style: "graph-title", content: heading, row: 0 },
+    ...neighbours,
+    !all.length && { id: `${title} none`, style: "box none", content: none, row, span: 2 },
+    hidden > 0 && { id: `${title} more`, content: button, row: row + 2 * shown.length },
+  ]
+    .filter(Boolean)
+    .map((box) => ({ ...box, column, depth: 1 }));
+}
+
+function Picture({ dc, name, kind, topology, filtered }) {
+  const { query } = useRoute();
+  const [counts, setCounts] = useState([SHOWN, SHOWN]);
+  const own = useTargetHealth({ self: targetOf({ Name: name, Datacenter: dc, Kind: kind }) })("self");
+  const local = (services) => (services || []).map((service) => ({ ...service, Datacenter: service.Datacenter || dc }));
+  const lists = [local(topology.Downstreams), withRegistered(local(topology.Upstreams), own.upstreams || [], dc)];
+  const sides = SIDES.map((side, i) => {
+    const all = lists[i]
+      .filter((service) => matches(query.filter, service.Name))
+      .sort((a, b) => urgencyOf(b) - urgencyOf(a) || a.Name.localeCompare(b.Name));
+    const none = lists[i].length ? "None matches." : filtered ? "None that you may read." : "None is known.";
+    return {
+      ...side,
+      all,
+      none,
+      shown: all.slice(0, counts[i]),
+      more: () => setCounts(counts.with(i, counts[i] + STEP)),
+    };
+  });
+  const shown = [...sides[1].shown, ...sides[0].shown];
+  const healthOf = useTargetHealth(Object.fromEntries(shown.map((service) => [keyOf(service), targetOf(service)])));
+  const rows = Math.min(Math.max(1, ...sides.map((side) => side.shown.length)), SHOWN);
+  const [left, right] = sides.map((side) => sideOf(side, { dc, name, rows, healthOf, own }));
+  const facts = [kind, topology.Protocol, topology.TransparentProxy && "transparent proxy"].filter(Boolean);
+  const content = html`<strong>${name}</strong><${TargetHealth} health=${own} optional=${!lists[0].length} />
+    <div class="soft">${facts.join(" · ")}</div>`;
+  const self = { id: "self", name, style: "box self", content, column: 1, row: 1, span: 2 * rows };
+  const boxes = [...left, self, ...right];
+  const arrange = () => ({ boxes, edges: boxes.map((box) => box.edge).filter(Boolean) });
+  const searchable = query.filter || lists.some((list) => list.length > SHOWN);
+  return html`${searchable && html`<${Filters} placeholder="Name of a service" />`}
+    ${filtered && html`<p class="soft below">Services that your token may not read are left out.</p>`}
+    <div class="canvas"><${Graph} label=${`Topology of ${name}`} columns=${3} gap=${164} arrange=${arrange} />
+      <${Legend} entries=${LEGEND} /></div>`;
+}
 
 export function Topology({ dc, name, kind }) {
-  const topology = useLive(
-    url`/v1/internal/ui/service-topology/${name}?dc=${dc}&kind=${
-      kind === "ingress-gateway" || kind === "api-gateway" ? kind : ""
-    }`,
-  );
-  return html`<${Loaded} of=${topology} what="The topology">${(neighbours) => html`<div class="topology">
-    <${Column} dc=${dc} title="Downstreams" note="They call this service." services=${neighbours?.Downstreams}
-      none="None is known." />
-    <div class="middle"><strong>${name}</strong></div>
-    <${Column} dc=${dc} title="Upstreams" note="This service calls them." services=${neighbours?.Upstreams}
-      none="None is known." /></div>`}<//>`;
+  const asked = kind === "ingress-gateway" || kind === "api-gateway" ? kind : "";
+  const result = useLive(url`/v1/internal/ui/service-topology/${name}?dc=${dc}&kind=${asked}`);
+  return html`<${Loaded} of=${result} what="The topology">${(topology) => html`<${Picture} dc=${dc} name=${name}
+    kind=${kind} topology=${topology || {}} filtered=${result.filtered} />`}<//>`;
 }

@@ -1,0 +1,262 @@
+"""Topology, routing, intentions and config entries in a browser."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from tests.browser.browser import task
+from tests.browser.meshes import MeshBrowserTestCase
+from tests.browser.test_pages import AXE, FAULTS
+from tests.mesh.harness.agent import certificate_files
+from txconsul.records.config_entry.kinds import KINDS
+
+#: The kinds of the lines that are drawn.
+EDGES = "return [...document.querySelectorAll('.graph .edge')].map((edge) => edge.classList[1]).sort()"
+#: Replaces the editor's text, as pasting does.
+PASTE = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"
+EXAMPLES = """
+import("/ui/mesh/entry_kinds.js").then(({KINDS}) => arguments[0](Object.fromEntries(KINDS)))
+"""
+
+
+class GraphTests(MeshBrowserTestCase):
+    """The pictures."""
+
+    def draws(self, *kinds: str) -> None:
+        """Wait for exactly these edges."""
+        self.until(lambda page: page.execute_script(EDGES) == sorted(kinds), f"edges {kinds}")
+
+    def says(self, *texts: str) -> None:
+        """Wait for texts, with any white space."""
+        for text in texts:
+            self.until(lambda _, text=text: text in " ".join(self.text().split()), repr(text))
+
+    def is_accessible(self) -> None:
+        """The page is not too wide, and axe-core finds nothing serious, if it is installed."""
+        self.assertLessEqual(self.browser.execute_script("return document.documentElement.scrollWidth - innerWidth"), 0)
+        if AXE.is_file():
+            self.browser.execute_script(AXE.read_text("utf-8"))
+            self.assertEqual(self.browser.execute_async_script(FAULTS), [])
+
+    @task("see a service's topology")
+    @task("see how a service is routed")
+    def test_graphs(self) -> None:
+        """Edges show intentions and health, conditions are spelled out, and unreadable health is not known."""
+        self.shop()
+        self.open("dc1/services/api/topology")
+        self.draws("denied", "open", "failing", "failing", "partial", "open")
+        self.says("Leads to api: denied.", "Leads to cache: failing.", "Leads to payments: partly allowed.")
+        self.says("1 of 2 healthy", "search No instance in the mesh")
+        self.is_accessible()
+        self.click("Intention from batch to api")
+        self.sees("batch → api")
+
+        self.open("dc1/routing-config/api")
+        self.says(
+            "path starts with /admin, in any letter case and header x-staff is yes",
+            "method is PUT or POST and header x-staff is not yes",
+            "header x-beta is absent and query parameter debug is present",
+            "redirected from backoffice",
+            "Leads to api subset v1: 90%.",
+            "Leads to api subset v2: 10%, fails over.",
+            "Leads to api subset v1: in use.",
+            "in dc2 Health is not known.",
+        )
+        edges = (*["open"] * 5, "failing", "partial", "standby")
+        self.draws(*edges)
+        self.resize(390)
+        self.until(lambda page: page.find_elements("css selector", ".graph.narrow"))
+        self.draws(*edges)
+        self.is_accessible()
+        self.resize(1280)
+
+        for number in range(9):
+            self.instance(f"worker{number}", "db")
+        self.open("dc1/services/db/topology")
+        self.draws(*["denied"] * 8)
+        self.click("Show 2 more of 2")
+        self.draws(*["denied"] * 9, "open")
+        self.fill("Name of a service", "api")
+        self.draws("open")
+
+        self.open("dc1/services/cache/routing")
+        self.draws("failing")
+        self.become_reader()  # who may read no nodes
+        self.says("Health is not known. Your token may not read all instances.")
+        self.draws("open")
+
+
+class IntentionTests(MeshBrowserTestCase):
+    """The list and the form."""
+
+    def sources(self) -> dict[str, Any]:
+        """The sources of the destination db, by peer and name."""
+        return {one.get("Peer", "") + one["Name"]: one for one in self.entry("service-intentions", "db")["Sources"]}
+
+    def save(self) -> None:
+        """Save, and wait for the list."""
+        self.click("Save")
+        self.named("New intention")
+
+    def edit(self, source: str, destination: str = "db", peer: str = "") -> None:
+        """Open the form of an intention."""
+        start = f"peer:{peer}" if peer else "default"
+        self.open(f"dc1/intentions/{start}:default:{source}:default:default:{destination}")
+
+    @task("see intentions")
+    @task("create, change, delete intentions")
+    def test_changes(self) -> None:
+        """Nothing is overwritten unseen, and what the form does not show stays."""
+        self.write("jwt-provider", "login", JSONWebKeySet={"Local": {"Filename": "/keys"}})
+        jwt = {"Providers": [{"Name": "login", "VerifyClaims": [{"Path": ["role"], "Value": "admin"}]}]}
+        header = {"Name": "x-a", "Contains": "b", "Invert": True, "IgnoreCase": True}
+        permission = {"Action": "allow", "HTTP": {"PathPrefix": "/a", "Header": [header]}, "JWT": jwt}
+        imported = {"Name": "web", "Peer": "east", "Permissions": [permission]}
+        rest = {"Meta": {"team": "data"}, "JWT": {"Providers": [{"Name": "login"}]}}
+        self.write("service-intentions", "db", Sources=[imported, {"Name": "web", "Action": "deny"}], **rest)
+        self.sees("web of east", "header x-a does not contain b, in any letter case", "login with role = admin")
+
+        self.click("New intention")
+        self.fill("Source", "web")
+        self.fill("Destination", "db")
+        self.fill("Description", "typed")
+        self.click("Save")
+        self.sees("This intention exists already")
+        self.assertEqual(self.sources()["web"]["Action"], "deny")
+        self.click("Replace it when I save")
+        others = [imported, {"Name": "web", "Action": "deny"}, {"Name": "cron", "Action": "deny"}]
+        self.write_before_the_page("service-intentions", "db", Sources=others, **rest)
+        self.save()
+        self.assertEqual([self.sources()["web"][name] for name in ("Action", "Description")], ["allow", "typed"])
+        self.assertEqual(self.sources()["cron"]["Action"], "deny")
+
+        self.edit("web", peer="east")
+        self.fill("Path text", "/b")
+        self.choose("Header condition", "does not end with")
+        self.fill("Methods", "get, put")
+        self.save()
+        suffix = {"Name": "x-a", "Suffix": "b", "Invert": True, "IgnoreCase": True}
+        changed = {**permission, "HTTP": {"PathPrefix": "/b", "Header": [suffix], "Methods": ["GET", "PUT"]}}
+        self.assertEqual(self.sources()["eastweb"]["Permissions"], [changed])
+        self.assertEqual({name: self.entry("service-intentions", "db")[name] for name in rest}, rest)
+
+        self.edit("web")
+        self.fill("Description", "mine")
+        self.write_before_the_page("service-intentions", "db", Sources=[{"Name": "web", "Action": "deny"}])
+        self.click("Save")
+        self.sees("Somebody has changed this intention")
+        self.click("Keep my changes")
+        self.save()
+        self.assertEqual([self.sources()["web"][name] for name in ("Action", "Description")], ["deny", "mine"])
+
+        self.edit("web")
+        self.click("Delete")
+        self.click_at("dialog .danger")
+        self.sees("The intention is deleted")
+        self.assertIsNone(self.entry("service-intentions", "db"))
+
+        legacy = {"SourceName": "web", "DestinationName": "old", "Action": "allow", "Meta": {"by": "tool"}}
+        path = "/v1/connect/intentions/" + self.api("POST", "/v1/connect/intentions", legacy)["ID"]
+        self.edit("web", "old")
+        self.click("Deny")
+        self.save()
+        self.assertEqual([self.api("GET", path)[name] for name in ("Action", "Meta")], ["deny", {"by": "tool"}])
+
+        self.become_reader()
+        self.edit("web", "old")
+        self.sees('Your token lacks the permission intention:write for "old".')
+        self.assertFalse(self.named("Save").is_enabled())
+        self.until(lambda _: self.named("Delete").get_dom_attribute("aria-disabled") == "true")
+
+
+class ConfigEntryTests(MeshBrowserTestCase):
+    """The list and the editor."""
+
+    def typed(self) -> str:
+        """The editor's text."""
+        return str(self.named("Entry").get_attribute("value"))
+
+    def paste(self, text: str) -> None:
+        """Replace the editor's text."""
+        self.browser.execute_script(PASTE, self.named("Entry"), text)
+
+    def save(self, *differences: str) -> None:
+        """Review, see these texts, and agree."""
+        self.click("Review and save")
+        self.sees("As it will be stored", *differences)
+        self.click_at("dialog button.main")
+
+    def test_editor(self) -> None:
+        """An entry is validated, created, changed and deleted, and nothing is overwritten unseen."""
+        self.open("dc1/config/create")
+        self.paste('{\n"Kind": "service-defaults"\n"Name": "web"}')
+        self.sees("line 3: expected a comma or }")
+        self.paste('{"Kind": "mesh",\n"Kind": "mesh"}')
+        self.sees('line 2: "Kind" is set twice')
+        self.paste('Kind = "service-defaults"\nName = "web"\nProtokol = "tcp"')
+        self.sees('line 3: invalid config key "Protokol"')
+        self.paste('Kind = "service-defaults"\nName = "web"\nProtocol = "tcp"')
+        self.sees("Valid, also together with the other entries.")
+        self.write_before_the_page("service-defaults", "web", Protocol="grpc")
+        self.save('"Protocol": "tcp"')
+        self.sees("This entry exists already", '"grpc"')
+        self.assertEqual(self.entry("service-defaults", "web")["Protocol"], "grpc")
+        self.click("Keep my text")
+        self.save()
+        self.sees("The entry is saved", "protocol tcp")
+
+        self.click("New entry")
+        self.choose("Template", "service-router")
+        self.sees("uses inconsistent protocols")
+
+        config = {"protocol": "http", "Flags": 5, "large": 2**62, "unknown": {"empty": []}}
+        self.write("proxy-defaults", "global", Config=config)
+        stored = self.entry("proxy-defaults", "global")["Config"]
+        self.open("dc1/config/proxy-defaults/global")
+        self.paste(self.typed().replace('"http"', '"http2"'))
+        self.save()
+        self.sees("The entry is saved")
+        self.assertEqual(self.entry("proxy-defaults", "global")["Config"], {**stored, "protocol": "http2"})
+
+        self.click("web")
+        self.click("Delete")
+        self.write_before_the_page("service-defaults", "web", Protocol="http")
+        self.click_at("dialog .danger")
+        self.sees("Somebody has changed this entry")
+        self.click("Discard my changes")
+        self.until(lambda _: '"http"' in self.typed())
+        self.click("Delete")
+        self.click_at("dialog .danger")
+        self.sees("The entry is deleted")
+        self.assertIsNone(self.entry("service-defaults", "web"))
+
+        self.become_reader()
+        self.click("global")
+        self.sees("Your token lacks the permission mesh:write.")
+        self.until(lambda _: self.named("Delete").get_dom_attribute("aria-disabled") == "true")
+
+    def test_secretAndTemplates(self) -> None:
+        """A private key is neither shown, nor stored in the browser, nor lost. The templates are valid."""
+        files = certificate_files("shop.example.com")
+        certificate, key = (Path(files[name]).read_text() for name in ("cert_file", "key_file"))
+        self.write("inline-certificate", "site", Certificate=certificate, PrivateKey=key)
+        self.open("dc1/config/inline-certificate/site")
+        self.paste(json.dumps({**json.loads(self.typed()), "Meta": {"a": "b"}}))
+        self.click("Review and save")
+        self.sees("As it will be stored")
+        everything = self.typed() + self.text() + self.browser.execute_script("return JSON.stringify(sessionStorage)")
+        self.assertNotIn(key.splitlines()[1], everything)
+        self.click_at("dialog button.main")
+        self.sees("The entry is saved")
+        stored = self.entry("inline-certificate", "site")
+        self.assertEqual((stored["PrivateKey"], stored["Meta"]), (key, {"a": "b"}))
+
+        kinds = self.browser.execute_async_script(EXAMPLES)
+        self.assertEqual(kinds.keys(), KINDS.keys() - {"sameness-group"})  # which only Consul Enterprise accepts
+        self.write("service-resolver", "web", **kinds["service-resolver"]["example"])
+        self.write("service-defaults", "db", Protocol="tcp")
+        for name in sorted(kinds.keys() - {"bound-api-gateway", "inline-certificate"}):
+            self.assertEqual(kinds[name]["resource"], KINDS[name].WRITE)
+            self.api("POST", "/v1/txconsul/config/validate", {"Kind": name, **kinds[name]["example"]})

@@ -1,0 +1,63 @@
+// Reads, checks and writes config entries. Every write uses check-and-set.
+import { send, url, write } from "../api.js";
+import { formatExactly, parseExactly } from "./exact_json.js";
+
+const ATTEMPTS = 3;
+const SET_BY_SERVERS = ["CreateIndex", "ModifyIndex", "Hash", "Status"];
+
+// Somebody else has changed the entry. theirs: what is stored now; null if it was deleted.
+export class Conflict extends Error {
+  constructor(theirs) {
+    super("Somebody else has changed this meanwhile. Nothing was saved.");
+    this.theirs = theirs;
+  }
+}
+
+export const entryPath = (dc, kind, name) => url`/v1/config/${kind}/${name}?dc=${dc}`;
+
+// The entry, with exact numbers; null if there is none.
+export async function readEntry(dc, kind, name, { stale = false } = {}) {
+  try {
+    return parseExactly(await (await send(entryPath(dc, kind, name) + (stale ? "&stale" : ""))).text());
+  } catch (error) {
+    if (error.status === 404) return null;
+    throw error;
+  }
+}
+
+// The fields that users set, as JSON. Empty for no entry.
+export function textOf(entry) {
+  if (!entry) return "";
+  const fields = Object.entries(entry).filter(([name]) => !SET_BY_SERVERS.includes(name));
+  return `${formatExactly({ Kind: entry.Kind, Name: entry.Name, ...Object.fromEntries(fields) })}\n`;
+}
+
+// Let the servers check a text in JSON or HCL, or the deletion of its entry. Nothing is written.
+// Resolves to {Entry, Checked, PrimaryDatacenter}, or fails with what is wrong.
+export async function validate(dc, body, { deletes = false, signal } = {}) {
+  const path = url`/v1/txconsul/config/validate?dc=${dc}` + (deletes ? "&delete" : "");
+  return parseExactly(await (await send(path, { method: "POST", body, signal, changes: false })).text());
+}
+
+// Entries are written in the primary datacenter, and only its indexes count for check-and-set.
+export async function primaryFor(dc, body, options) {
+  return (await validate(dc, body, options)).PrimaryDatacenter || dc;
+}
+
+// change: gets the stored entry or null, and returns the text of the new one, or null to delete it. It may throw a
+// Conflict. It is called again if the entry changes before the write.
+export async function changeEntry(primary, kind, name, change) {
+  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+    const stored = await readEntry(primary, kind, name);
+    const text = await change(stored);
+    const cas = url`&cas=${stored?.ModifyIndex ?? 0}`;
+    const done = await (text === null
+      ? write("DELETE", entryPath(primary, kind, name) + cas)
+      : write("PUT", url`/v1/config?dc=${primary}` + cas, text));
+    if (done) return;
+  }
+  throw new Error(
+    `Nothing was saved: check-and-set failed ${ATTEMPTS} times.` +
+      ` If ${primary} is a secondary datacenter, choose the primary one.`,
+  );
+}

@@ -1,0 +1,68 @@
+// Changes one intention. It is a source in the service-intentions entry of its destination, whose other parts stay.
+import { url, write } from "../api.js";
+import { askToConfirm } from "../dialog.js";
+import { Conflict, changeEntry, primaryFor, readEntry, textOf } from "./entry_requests.js";
+
+const KIND = "service-intentions";
+
+// What the form edits of an intention or of a source; null for none.
+export const ruleOf = (source) =>
+  source
+    ? { Action: source.Action || "", Permissions: source.Permissions || [], Description: source.Description || "" }
+    : null;
+
+export const sameRule = (a, b) => JSON.stringify(a) === JSON.stringify(b);
+
+// The source for these ends, if the entry has one. It must still be what the user has seen.
+function unchangedSource(entry, ends, seen) {
+  const source = entry?.Sources?.find((one) => one.Name === ends.source && (one.Peer || "") === ends.peer);
+  if (!sameRule(ruleOf(source), seen)) throw new Conflict(ruleOf(source));
+  return source;
+}
+
+const withoutLegacy = (source) =>
+  Object.fromEntries(Object.entries(source).filter(([name]) => !name.startsWith("Legacy")));
+
+// The text of the entry after the change; null if it has no source left.
+function changedEntry(entry, ends, seen, rule) {
+  const old = unchangedSource(entry, ends, seen);
+  const changed = rule && { Name: ends.source, Peer: ends.peer, ...old, ...rule };
+  const sources = old
+    ? entry.Sources.map((one) => (one === old ? changed : one))
+    : [...(entry?.Sources || []), changed];
+  const Sources = sources.filter(Boolean).map(withoutLegacy);
+  return Sources.length ? textOf({ Kind: KIND, Name: ends.destination, ...entry, Sources }) : null;
+}
+
+// Intentions of the legacy API have IDs and metadata, which tools rely on. Only that API keeps them, and it has no
+// check-and-set.
+function changeById(dc, old, ends, rule) {
+  const path = old ? url`/v1/connect/intentions/${old.LegacyID}?dc=${dc}` : url`/v1/connect/intentions?dc=${dc}`;
+  if (!rule) return write("DELETE", path);
+  const names = { SourceName: ends.source, DestinationName: ends.destination, SourceType: "consul" };
+  return write(old ? "PUT" : "POST", path, { ...names, ...rule, Permissions: undefined, Meta: old?.LegacyMeta });
+}
+
+const askToConvert = (destination) =>
+  askToConfirm(
+    "Convert the legacy intentions?",
+    `The intentions for ${destination} were made with the legacy API, which has no permissions. They all lose their IDs` +
+      " and their metadata, and tools can no longer change them by ID.",
+    "Convert and save",
+  );
+
+// ends: {peer, source, destination}. seen: the rule that the user has seen, or null. rule: the new one, or null to
+// delete it. Resolves to false if the user cancels; throws a Conflict with the stored rule.
+export async function changeIntention(dc, ends, seen, rule) {
+  const sample = { Kind: KIND, Name: ends.destination };
+  const primary = await primaryFor(dc, JSON.stringify(sample), { deletes: true }); // any entry of this kind may be deleted
+  const entry = await readEntry(primary, KIND, ends.destination);
+  const old = unchangedSource(entry, ends, seen);
+  if (entry?.Sources?.some((source) => source.LegacyID)) {
+    if (!rule?.Permissions.length)
+      return changeById(primary, old, { ...ends, destination: entry.Name }, rule).then(() => true);
+    if (!(await askToConvert(entry.Name))) return false;
+  }
+  await changeEntry(primary, KIND, ends.destination, (stored) => changedEntry(stored, ends, seen, rule));
+  return true;
+}

@@ -1,0 +1,80 @@
+// The config entries of all kinds.
+import { html } from "../vendor/preact-htm.js";
+import { url } from "../api.js";
+import { Filters, List, matches } from "../list.js";
+import { useLive } from "../live.js";
+import { KINDS, nameOfEntry } from "../mesh/entry_kinds.js";
+import { Heading, Loaded, Nothing, plural } from "../parts.js";
+import { address, useRoute } from "../router.js";
+import { loadStyles } from "../styles.js";
+
+await loadStyles("mesh");
+
+const counted = (items, singular) => {
+  const count = Object.keys(items || {}).length;
+  return count > 0 && plural(count, singular);
+};
+
+// The main facts of an entry, of whichever kind.
+function summaryOf(entry) {
+  const protocol = entry.Protocol || entry.Config?.protocol;
+  const redirect = entry.Redirect && Object.values(entry.Redirect).join(", ");
+  return [
+    protocol && `protocol ${protocol}`,
+    counted(entry.Routes, "route"),
+    entry.Splits?.map((split) => `${split.Weight}% ${split.ServiceSubset || split.Service || entry.Name}`).join(", "),
+    counted(entry.Subsets, "subset"),
+    redirect && `redirects to ${redirect}`,
+    entry.Failover && "failover",
+    counted(entry.Sources, "source"),
+    counted(entry.Listeners, "listener"),
+    counted(entry.Rules, "rule"),
+    counted(entry.Services, "service"),
+    entry.Issuer,
+  ]
+    .filter(Boolean)
+    .join(" · ");
+}
+
+// The servers say whether a gateway has accepted its routes and certificates.
+const problemOf = (entry) =>
+  entry.Status?.Conditions?.find(({ Type, Status }) =>
+    Type === "Conflicted" ? Status === "True" : Status === "False",
+  );
+
+function Row({ dc, entry }) {
+  const problem = problemOf(entry);
+  return html`<li><a class="row config-entry" href=${address(dc, "config", entry.Kind, nameOfEntry(entry))}>
+    <strong>${nameOfEntry(entry)}</strong><span><span class="tag">${entry.Kind}</span></span>
+    <span class="soft">${summaryOf(entry)}
+      ${problem && html`<span class="target-health critical">${problem.Message || problem.Reason}</span>`}</span></a></li>`;
+}
+
+function Entries({ dc, all, result }) {
+  const { query } = useRoute();
+  const order = [...KINDS.keys()];
+  const matching = all
+    .filter((entry) => (!query.kind || entry.Kind === query.kind) && matches(query.filter, entry.Kind, entry.Name))
+    .sort((a, b) => nameOfEntry(a).localeCompare(nameOfEntry(b)) || order.indexOf(a.Kind) - order.indexOf(b.Kind));
+  if (!all.length)
+    return html`<${Nothing} result=${result} title="No config entries">They set the protocols, routes, intentions and
+      ${" "}gateways of the service mesh.<//>`;
+  if (!matching.length)
+    return html`<${Nothing} result=${result} title="No entry matches">Change the search or the kind.<//>`;
+  const row = (entry) => html`<${Row} key=${`${entry.Kind} ${entry.Name}`} dc=${dc} entry=${entry} />`;
+  return html`<${List} items=${matching} row=${row} />
+    ${result.filtered && html`<p class="soft below">Entries that you may not read are left out.</p>`}`;
+}
+
+export function ConfigEntries({ dc }) {
+  const { query } = useRoute();
+  const result = useLive(url`/v1/config/?dc=${dc}`); // all kinds in one blocking query
+  const options = [["", "Any kind"], ...[...KINDS.keys()].map((kind) => [kind, kind])];
+  const create = address(dc, "config", "create") + (query.kind ? url`?kind=${query.kind}` : "");
+  const count = result.data?.length > 0 && plural(result.data.length, "entry", "entries");
+  const entries = (all) => html`<${Entries} dc=${dc} all=${all || []} result=${result} />`;
+  return html`<${Heading} title="Config entries" note=${count}>
+      <a class="button main" href=${create}>New entry</a><//>
+    <${Filters} placeholder="Name or kind" choices=${[{ name: "kind", label: "Kind", options }]} />
+    <${Loaded} of=${result} what="Config entries">${entries}<//>`;
+}
