@@ -12,10 +12,9 @@ Everything that touches the machine is an argument: the data directory, the netw
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from cryptography.x509 import Certificate
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -27,11 +26,13 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.mesh_roots import MeshRoots
 from txconsul.agent.client_delegate import ClientDelegate
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.doctor.examiner import Examiner
+from txconsul.agent.doctor.port_probes import PortProbes
+from txconsul.agent.doctor.reporter import Reporter
 from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import Introspection, agent_info, agent_stats
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
-from txconsul.agent.introspection.operator_doctor import Examiner
 from txconsul.agent.introspection.profiles import Profiles
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.links import Links, make_links, transports_in_use
@@ -346,27 +347,22 @@ class AgentParts(ReportingMultiService, ABC):
         )
 
     def _make_examiner(self) -> Examiner:
-        return Examiner(
+        wall_ns = self._environment.wall_ns
+        reporter = Reporter(
             self._configuration,
-            self._links.lan,
-            self._dialer,
             self.pools,
-            self.routing,
             self.context,
-            self._environment.wall_ns,
-            consensus=self.server.consensus if self._configuration.server else None,
-            certificates=self._own_certificates,
+            wall_ns,
+            probes=PortProbes(self._links.lan, self._dialer),
+            tls=self.tls,
+            listener_certificates=lambda: self.listeners.configured_certificates(),
             refused=self.catalog.anti_entropy.refused,
             syncs=self.server.consensus.recent_syncs if self._configuration.server else lambda seconds: (),
             disk_usage=self._disk_usage,
             unencrypted_wan=self._wan_encryption.unencrypted,
+            jobs=self.job_registry.statuses,
         )
-
-    def _own_certificates(self) -> Iterator[tuple[str, Certificate]]:
-        """The certificates that an operator must replace, with their purposes."""
-        if self.tls.certificate is not None and not self._configuration.tls.automatic:
-            yield "certificate for other agents", self.tls.certificate
-        yield from self.listeners.configured_certificates()
+        return Examiner(reporter, self.pools, self.routing, self.context, wall_ns)
 
     def _make_api(self) -> API:
         configuration = self._configuration

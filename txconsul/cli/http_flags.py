@@ -42,8 +42,9 @@ CLIENT_FLAGS = (
     ),
 )
 
+DATACENTER_FLAG = Flag("datacenter", OPTIONAL_STRING, "Datacenter to ask, instead of the agent's own.")
 SERVER_FLAGS = (
-    Flag("datacenter", OPTIONAL_STRING, "Datacenter to ask, instead of the agent's own."),
+    DATACENTER_FLAG,
     Flag(
         "stale",
         OPTIONAL_BOOL,

@@ -23,7 +23,7 @@ from txconsul.records.catalog.services import NodeService, ServiceDefinition
 from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.certificate_requests import IssuedCert
-from txconsul.records.operator.doctor import AgentReport, Examination, RequestCounts
+from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts
 from txconsul.serf.keyring_queries import KeyResults
 
 
@@ -256,17 +256,23 @@ class Leaves(Protocol):
 
 
 class Examiner(Protocol):
-    """Collects reports for a diagnosis; L{txconsul.agent.introspection.operator_doctor.Examiner} implements it."""
+    """For C{operator doctor}; L{txconsul.agent.doctor.examiner.Examiner} implements it."""
 
-    def report(self) -> Deferred[AgentReport]:
-        """This agent's state and that of its connections, for C{operator doctor}."""
+    def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
+        """This agent's state and that of its connections, with the names that a token may read."""
 
-    def examine(self, token: str) -> Deferred[Examination]:
+    async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
         """
-        The reports of this agent and of all servers.
+        What is wrong in a datacenter. If no server can check the token, only what needs no permission.
 
-        @param token: for the requests to them.
+        @raise PermissionDenied: the token lacks C{operator:read}, or does not exist.
         """
+
+    def dismiss(self, node: str) -> str:
+        """Stop reporting a failed server here, and return its ID; empty if it was not reported."""
+
+    async def dismiss_everywhere(self, node: str, token: str) -> bool:
+        """Do that on all servers that respond, and return whether any has reported it."""
 
 
 class Introduction(msgspec.Struct, frozen=True):

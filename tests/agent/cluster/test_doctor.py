@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome, answer, invoke
 from tests.net.tls.test_contexts import CA, SERVER, certificate_pem, key_pem
+from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.cli.api_client import Client, Request
 from txconsul.net.http.agent_settings import Settings
 from txconsul.testing import MemoryAgent, MemoryCluster
@@ -67,6 +68,8 @@ class DoctorTests(SynchronousTestCase):
             self.assertIn(b"Nothing is wrong. Examined: " + agent.name.encode(), outcome.out)
             for server in cluster.servers:
                 self.assertIn(server.name.encode(), outcome.out)
+            self.assertIn(b"Checked:\n- quorum, leader and 3 servers\n- failed client agents\n", outcome.out)
+            self.assertIn(b"Not checked:\n- backups: the leader has no snapshot_agent", outcome.out)
 
     def test_slowDisk(self) -> None:
         """The syncs of one server take 400 ms."""
@@ -137,7 +140,7 @@ class DoctorTests(SynchronousTestCase):
         for port, purpose in ((8300, "server RPC"), (8301, "gossip")):
             cluster = self.start()
             cluster.wire.block("server1", "server2", "TCP", port)
-            text = f"server1 cannot connect to server2 at TCP 10.0.0.2:{port} ({purpose}): no answer within 3 s"
+            text = f"server1 cannot connect to server2 at TCP 10.0.0.2:{port} ({purpose}): no answer within 2 s"
             self.assertFinds(cluster["client1"], ("closed-port", text))
 
     def test_certificates(self) -> None:
@@ -159,6 +162,7 @@ class DoctorTests(SynchronousTestCase):
 
         def let(seconds: float) -> None:
             """Set all clocks to so many seconds before the end."""
+            cluster.advance(SHARED_SECONDS)
             for agent in cluster.agents.values():
                 agent.wall_offset = end - seconds - BEGAN_UTC - cluster.clock.now
 
@@ -168,9 +172,8 @@ class DoctorTests(SynchronousTestCase):
         found = cluster["client1"].ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
         self.assertEqual({one["Problem"] for one in found}, {"expiring-certificate"})
         causes = {one["Cause"] for one in found}
-        for name in cluster.agents:
-            for purpose in ("certificate for other agents", "HTTPS certificate"):
-                self.assertIn(f"The {purpose} of {name} expires in 5 hours.", causes)
+        for purpose in ("certificate for other agents", "HTTPS certificate"):
+            self.assertIn(f"The {purpose} of client1, server1, server2, server3 expires in 5 hours.", causes)
 
     def test_meshAuthority(self) -> None:
         """The root certificate of the mesh, which lasts ten years, has expired."""
@@ -178,9 +181,8 @@ class DoctorTests(SynchronousTestCase):
         self.assertEqual(self.examine(cluster["client1"]).status, 0)
         for agent in cluster.agents.values():
             agent.wall_offset = 3660 * 86400.0
-        leader = cluster.leader()
-        assert leader is not None
-        text = f"The root certificate of the service mesh of {leader.name} expired "
+        cluster.advance(SHARED_SECONDS)
+        text = "The root certificate of the service mesh expired "
         self.assertFinds(cluster["client1"], ("expiring-certificate", text))
 
     def test_missingPermission(self) -> None:
@@ -194,6 +196,9 @@ class DoctorTests(SynchronousTestCase):
         outcome = self.examine(cluster["client1"])
         self.assertEqual(outcome.status, 2)
         self.assertIn(b"lacks the permission operator:read", outcome.out)
+        outcome = self.examine(cluster["client1"], "-token=44444444-2222-3333-4444-555555555555")
+        self.assertEqual(outcome.status, 2)
+        self.assertIn(b"The token of this command does not exist", outcome.out)
         self.assertEqual(cluster["server1"].ask("GET", "/v1/txconsul/requests").status, 403)
 
     def test_requests(self) -> None:

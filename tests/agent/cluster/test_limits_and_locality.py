@@ -9,6 +9,7 @@ from tests.agent.cluster.test_proxies import SECRET
 from tests.agent.test_proxy_failures import ACL, PUBLIC, MeshTestCase
 from tests.xds.envoy import Envoy
 from tests.xds.snapshots import found
+from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.agent.pools import tags
 from txconsul.records.catalog.services import Locality
 from txconsul.records.command import Command
@@ -172,6 +173,7 @@ class OlderAgentTests(LimitsTestCase):
 
     def findings(self) -> list[str]:
         """The causes that the doctor names."""
+        self.cluster.advance(SHARED_SECONDS)
         findings = self.ask("GET", "txconsul/diagnosis").json()["Findings"] or ()
         return [one["Cause"] for one in findings if one["Problem"] == "ignored-mesh-setting"]
 

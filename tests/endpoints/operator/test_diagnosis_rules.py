@@ -7,16 +7,23 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.endpoints.operator.diagnosis_rules import CLOCK_MAX, SLOW_SYNC, diagnose
+from txconsul.endpoints.operator.diagnosis_rules import diagnose
+from txconsul.endpoints.operator.diagnosis_rules.agents import CLOCK_MAX, SLOW_SYNC
 from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import (
     MESH_ROOT,
     AgentReport,
     CertificateLife,
     ClosedPort,
     Examination,
+    FailedClient,
+    GroupMember,
+    KnownServer,
+    LostServer,
     SilentServer,
 )
+from txconsul.records.operator.jobs import FAILING, RETRYING, JobStatus
 
 DAY = 86400
 GIB = 1 << 30
@@ -42,6 +49,7 @@ HEALTHY = Examination(
         ]
     ),
     clocks={"s1": 0, "s2": CLOCK_MAX, "s3": -CLOCK_MAX},
+    servers=tuple([KnownServer(node=name, id=name, address=at) for name, at in zip(NAMES, VOTERS, strict=True)]),
 )
 
 
@@ -55,8 +63,11 @@ class RuleTests(SynchronousTestCase):
 
     def judged(self, examination: Examination) -> list[tuple[str, str]]:
         """The findings: problem and cause."""
-        found = diagnose(examination)
-        self.assertTrue(all(one.action for one in found))
+        found = diagnose(examination, "dc1").findings
+        for one in found:
+            self.assertTrue(one.action and one.title and one.severity and one.area, one)
+            for command in one.commands:
+                self.assertIn(command, one.action)
         return [(one.problem, one.cause) for one in found]
 
     def test_healthy(self) -> None:
@@ -117,30 +128,94 @@ class RuleTests(SynchronousTestCase):
             ClosedPort(node="s3", address=f"10.0.0.3:{port}", purpose=purpose, error="no answer")
             for port, purpose in ((8300, "server RPC"), (8301, "gossip"))
         ]
-        for closed, problem, text in (
-            (ports, "server-down", "does not answer s1 at any port: no answer"),
-            (ports[:1], "closed-port", "s1 cannot connect to s3 at TCP 10.0.0.3:8300"),
-            ([], "server-down", "does not report to s1, although its ports are open"),
+        for closed, text in (
+            (ports, "does not answer s1 at any port: no answer"),
+            (ports[:1], "does not answer s1: no answer"),
+            ([], "does not answer s1: no answer"),
         ):
-            reports = (replace(first, closed=tuple(closed)), second)
+            reports = (replace(first, closed=tuple(closed)), replace(second, closed=(*ports,), unanswered={"s3": 9}))
             ((found, cause),) = self.judged(replace(HEALTHY, reports=reports, silent=(silent,)))
-            self.assertEqual(found, problem)
+            self.assertEqual(found, "server-down")
             self.assertIn(text, cause)
+
+    def test_onlyInGroup(self) -> None:
+        """A voter that gossip does not know is missed, too."""
+        ((problem, cause),) = self.judged(replace(HEALTHY, reports=HEALTHY.reports[:2], servers=HEALTHY.servers[:2]))
+        self.assertEqual(problem, "server-down")
+        self.assertIn("Server 10.0.0.3:8300 is in the Raft group, but not a member", cause)
+
+    def test_dismissed(self) -> None:
+        """A removed server is not missed if any server has learned that it is no longer needed."""
+        lost = LostServer(node="s4", id="s4", address="10.0.0.4:8300", failed_at=pack_time(1), removed_at=pack_time(2))
+        self.assertEqual([problem for problem, _ in self.found(lost_servers=(lost,))], ["removed-server"])
+        self.assertEqual(self.found(lost_servers=(lost, replace(lost, dismissed=True))), [])
+
+    def test_lagging(self) -> None:
+        """A server lags if it is far behind, and autopilot has found it unhealthy for a while."""
+        for unhealthy, index, expected in ((True, 251, ["lagging-server"]), (True, 250, []), (False, 9000, [])):
+            group = [GroupMember(id=name, address=at, voter=True) for name, at in zip(NAMES, VOTERS, strict=True)]
+            group[2] = replace(group[2], unhealthy=unhealthy)
+            first, second, third = HEALTHY.reports
+            reports = (replace(first, group=tuple(group), last_index=index), second, replace(third, jobs=()))
+            diagnosis = diagnose(replace(HEALTHY, reports=reports), "dc1")
+            self.assertEqual([one.problem for one in diagnosis.findings], expected)
+            self.assertEqual(diagnosis.summary.failure_tolerance, 0 if expected else 1)
+
+    def test_manyClients(self) -> None:
+        """Up to five failed clients have a finding each; more share one."""
+        clients = [FailedClient(node=f"c{number}", failed_at=pack_time(0)) for number in range(100)]
+        self.assertEqual(len(self.found(failed_clients=tuple(clients[:5]), failed_client_count=5)), 5)
+        self.assertEqual(
+            self.found(failed_clients=tuple(clients), failed_client_count=5000),
+            [("failed-node", "5000 client agents have failed: c0, c1, c10, c11, c12 and 4995 more.")],
+        )
+
+    def test_jobs(self) -> None:
+        """A job that fails on several agents is one finding. A brief error is none."""
+        job = JobStatus(
+            name="peering",
+            subject="east",
+            title="Stream",
+            area="peers",
+            action="Look.",
+            state=FAILING,
+            last_success=998 * DAY,
+            last_error="rpc error making call: rpc error making call: EOF",
+            failing_since=999 * DAY,
+        )
+        self.assertEqual(self.found(jobs=(replace(job, state=RETRYING),)), [])
+        reports = [replace(report, jobs=(job,)) for report in HEALTHY.reports]
+        (found,) = diagnose(replace(HEALTHY, reports=tuple(reports)), "dc1").findings
+        self.assertEqual(found.cause, "Stream (east) is failing at s1, s2, s3: EOF. Its last success was 2 days ago.")
+        self.assertEqual(
+            (found.severity, found.area, found.subject, found.since),
+            ("critical", "peers", "east", pack_time(999 * DAY * SECOND)),
+        )
+
+    def test_explainedJobs(self) -> None:
+        """Writes to the catalog that fail for a missing permission, or without a leader, are not a second finding."""
+        jobs = (JobStatus(name="anti_entropy", title="Sync", area="catalog", action="Look.", state=FAILING),)
+        self.assertEqual([problem for problem, _ in self.found(jobs=jobs)], ["failing-job"])
+        self.assertEqual([problem for problem, _ in self.found(jobs=jobs, refused={"a": "b"})], ["missing-permission"])
+        silent = [SilentServer(node=NAMES[at], address=VOTERS[at], error="EOF") for at in (1, 2)]
+        reports = (replace(HEALTHY.reports[0], leader="", jobs=jobs),)
+        found = self.judged(replace(HEALTHY, reports=reports, silent=tuple(silent)))
+        self.assertEqual([problem for problem, _ in found], ["lost-quorum"])
 
     def test_partial(self) -> None:
         """A server of Consul has no clock here. Its mesh's root certificate is judged by the clock of the agent."""
         root = CertificateLife(name=MESH_ROOT, begins=0, ends=1010 * DAY)
         consul = AgentReport(node="s2", address=VOTERS[1], leader=VOTERS[1], voters=VOTERS, partial=True)
-        self.assertEqual(self.judged(replace(HEALTHY, reports=(HEALTHY.reports[0], consul))), [])
-        reports = (HEALTHY.reports[0], replace(consul, certificates=(root,)))
+        self.assertEqual(self.judged(replace(HEALTHY, reports=(HEALTHY.reports[0], consul, HEALTHY.reports[2]))), [])
+        reports = (HEALTHY.reports[0], replace(consul, certificates=(root,)), HEALTHY.reports[2])
         found = self.judged(replace(HEALTHY, reports=reports))
-        self.assertEqual(found, [("expiring-certificate", f"The {MESH_ROOT} of s2 expires in 10 days.")])
+        self.assertEqual(found, [("expiring-certificate", f"The {MESH_ROOT} expires in 10 days.")])
 
     def test_twoVoters(self) -> None:
         """Two voting servers, as after the loss of one, are a finding. A single server is none."""
         for count, expected in ((1, []), (2, ["two-voters"])):
             reports = [replace(report, voters=VOTERS[:count]) for report in HEALTHY.reports[:count]]
-            found = self.judged(replace(HEALTHY, reports=tuple(reports)))
+            found = self.judged(replace(HEALTHY, reports=tuple(reports), servers=HEALTHY.servers[:count]))
             self.assertEqual([problem for problem, _ in found], expected)
 
     def test_noToken(self) -> None:
@@ -152,7 +227,7 @@ class RuleTests(SynchronousTestCase):
             text = f"Permission denied: {who} lacks permission 'node:write' on \"s1\""
             first, *others = HEALTHY.reports
             reports = (replace(first, refused={"node=s1": text}), *others)
-            (found,) = diagnose(replace(HEALTHY, reports=reports))
+            (found,) = diagnose(replace(HEALTHY, reports=reports), "dc1").findings
             self.assertIn(action, found.action)
 
     def test_noLeader(self) -> None:

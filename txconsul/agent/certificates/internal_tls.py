@@ -179,6 +179,11 @@ class InternalTLS:
         return self._configuration.tls.internal_rpc
 
     @property
+    def configured_identity(self) -> Identity:
+        """The certificate and the authorities from the files of C{tls.internal_rpc}."""
+        return self._own
+
+    @property
     def issued_identity(self) -> Identity:
         """The certificate that the servers issued for this client."""
         return self._issued

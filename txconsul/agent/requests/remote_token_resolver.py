@@ -55,7 +55,7 @@ SECONDS_MIN = 1.0
 #: Seconds without a new request after a server replied that ACLs are disabled.
 DISABLED_SECONDS = 30.0
 #: The accessor ID while no server can be reached, as in Consul.
-_UNKNOWN = "primary-dc-down"
+UNKNOWN_ACCESSOR = "primary-dc-down"
 #: A follower may respond, too.
 _ANY_SERVER = QueryOptions(allow_stale=True)
 
@@ -177,26 +177,38 @@ class RemoteTokenResolver:
             self._waiting[token].append(waiter)
         else:
             self._waiting[token] = [waiter]
-            resolution = Deferred.fromCoroutine(self._resolve(token))
+            resolution = Deferred.fromCoroutine(self._resolve(self._ask, token))
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
         if cached is not None and self._settings.down_policy == "async-cache":
             waiter.addErrback(lambda _: None)
             return cached.authorizer
         raise TokenUnresolved(waiter)
 
+    def resolve_with(self, ask: Ask, token: str) -> Deferred[None]:
+        """Request a token in another way than usual, and cache it. A failure changes nothing."""
+        return Deferred.fromCoroutine(self._resolve(ask, token))
+
+    def without_servers(self, token: str) -> TokenAuthorizer:
+        """The permissions that C{down_policy} gives to a token while no server can be reached."""
+        cached, policy = self._cache.get(token), self._settings.down_policy
+        if cached is not None and policy in ("extend-cache", "async-cache"):
+            return cached.authorizer
+        allowed = policy == "allow" or (policy != "deny" and self._settings.default_policy == "allow")
+        return TokenAuthorizer(UNKNOWN_ACCESSOR, Decision((), default=allowed), secret=token)
+
     def _notify_waiters(self, result: Failure | None, token: str, started: float) -> None:
         self._resolve_timer.add((self._seconds() - started) * 1000)
         for waiter in self._waiting.pop(token):
             waiter.callback(result)  # type: ignore[arg-type]
 
-    async def _resolve(self, presented: str) -> None:
+    async def _resolve(self, ask: Ask, presented: str) -> None:
         """Request a token, with its roles and policies."""
         secret = presented or ANONYMOUS_SECRET
         request = ACLTokenGetRequest(
             datacenter=self._token_datacenter, token_id=secret, token_id_type=BY_SECRET, options=_ANY_SERVER
         )
         context = Context(token=presented, source="acl")
-        response = (await call_method(self._ask, tokens.token, request, context)).value
+        response = (await call_method(ask, tokens.token, request, context)).value
         token = response.token
         if token is None:
             raise ACLNotFound()
@@ -204,7 +216,7 @@ class RemoteTokenResolver:
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
-        await self._fetch_links(token, context)
+        await self._fetch_links(ask, token, context)
         policies = tuple(policies_of(token, self._roles.get, self._policies.get, self._datacenter))
         decision = self._decisions.of(policies, default=self._settings.default_policy == "allow")
         expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
@@ -217,14 +229,14 @@ class RemoteTokenResolver:
         )
         self._cache_authorizer(presented, authorizer, self._settings.token_ttl, expires_at)
 
-    async def _fetch_links(self, token: ACLToken, context: Context) -> None:
+    async def _fetch_links(self, ask: Ask, token: ACLToken, context: Context) -> None:
         """Request the roles and policies of a token that are not cached, or were cached too long ago."""
         role_ids = [link.id for link in token.roles or ()]
         if ids := self._roles.outdated(role_ids, self._seconds()):
             role_request = ACLRoleBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, role_ids=ids
             )
-            roles = await call_method(self._ask, queries.resolve_roles, role_request, context)
+            roles = await call_method(ask, queries.resolve_roles, role_request, context)
             self._roles.store(ids, roles.value, self._seconds())
         holders: list[ACLToken | ACLRole] = [token, *filter(None, map(self._roles.get, role_ids))]
         if ids := self._policies.outdated(
@@ -233,7 +245,7 @@ class RemoteTokenResolver:
             request = ACLPolicyBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, policy_ids=ids
             )
-            policies = await call_method(self._ask, queries.resolve_policies, request, context)
+            policies = await call_method(ask, queries.resolve_policies, request, context)
             self._policies.store(ids, policies.value, self._seconds())
 
     def _cache_authorizer(
@@ -256,12 +268,9 @@ class RemoteTokenResolver:
             self._disabled_until = self._seconds() + DISABLED_SECONDS
             return None
         self._log.error("Error resolving token: error={error}", error=message)
-        cached, policy = self._cache.get(token), self._settings.down_policy
-        if cached is not None and policy in ("extend-cache", "async-cache"):
-            self._cache_authorizer(token, cached.authorizer, self._settings.token_ttl, cached.expires_at)
-            return None
-        allowed = policy == "allow" or (policy != "deny" and self._settings.default_policy == "allow")
-        self._cache_authorizer(
-            token, TokenAuthorizer(_UNKNOWN, Decision((), default=allowed), secret=token), SECONDS_MIN
-        )
+        authorizer = self.without_servers(token)
+        if authorizer.accessor == UNKNOWN_ACCESSOR:  # only briefly, so that the token works when a server is back
+            self._cache_authorizer(token, authorizer, SECONDS_MIN)
+        else:
+            self._cache_authorizer(token, authorizer, self._settings.token_ttl, self._cache[token].expires_at)
         return None

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.route_definition import IGNORED, Route, of_nothing, reads
+from txconsul.api.route_definition import IGNORED, Call, Route, calls, datacenter, reads
 from txconsul.endpoints.operator import cluster
 from txconsul.errors import BadRequest
-from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, RequestCountsRequest
+from txconsul.http.request import Request
+from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, DiagnosisRequest, RequestCountsRequest
+
+
+def _diagnosis_request(api: API, call: Call, request: Request) -> DiagnosisRequest:
+    return DiagnosisRequest(datacenter=datacenter(api, call.target), token=call.context.token)
 
 
 def _counts_request(api: API, target: Target, rest: bytes) -> RequestCountsRequest:
@@ -20,7 +25,7 @@ def _counts_request(api: API, target: Target, rest: bytes) -> RequestCountsReque
 ROUTES = [
     Route(
         b"/v1/txconsul/diagnosis",
-        {"GET": reads(cluster.diagnose_datacenter, of_nothing, tenancy=IGNORED, uses_cache_control=False)},
+        {"GET": calls(cluster.diagnose_datacenter, _diagnosis_request, tenancy=IGNORED)},
     ),
     Route(
         b"/v1/txconsul/requests",

@@ -131,10 +131,16 @@ def join(server: DoorContext, request: JoinRequest, authorizer: Authorizer) -> D
 
 
 @server("Agent.ForceLeave", ForceLeaveRequest, Rule.AGENT)
-def force_leave(server: DoorContext, request: ForceLeaveRequest, authorizer: Authorizer) -> Deferred[None]:
-    """Remove a failed member; returns when the other members know it."""
+async def force_leave(server: DoorContext, request: ForceLeaveRequest, authorizer: Authorizer) -> None:
+    """Remove a failed member; returns when the other members know it. The doctor then no longer misses a server."""
     authorizer.require("write", "operator")
-    return _pools(server).force_leave(request.node, wan=request.wan, prune=request.prune)
+    examiner = None if request.wan else server.agent.examiner
+    was_missed = examiner is not None and await examiner.dismiss_everywhere(request.node, authorizer.secret)
+    try:
+        await _pools(server).force_leave(request.node, wan=request.wan, prune=request.prune)
+    except InvalidRequest:  # gossip forgets a server sooner than the doctor
+        if not was_missed:
+            raise
 
 
 @server("Agent.Leave", DCSpecificRequest, Rule.AGENT)

@@ -17,14 +17,20 @@ from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import ReadResponse, Rule, call_method, read, server, write
-from txconsul.endpoints.operator.diagnosis_rules import diagnose
 from txconsul.errors import InvalidRequest, NotYetWritten, RequestRefused
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotSetConfigRequest, SystemMetadataRequest
-from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts, RequestCountsRequest
+from txconsul.records.operator.doctor import (
+    AgentReport,
+    Diagnosis,
+    DiagnosisRequest,
+    DismissServerRequest,
+    RequestCounts,
+    RequestCountsRequest,
+)
 from txconsul.records.operator.raft import (
     AutopilotHealthReply,
     AutopilotState,
@@ -227,15 +233,20 @@ def set_autopilot_settings(
 def agent_report(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Deferred[AgentReport]:
     """The state of this server and of its connections."""
     authorizer.require("read", "operator")
-    return require_part(server.agent.examiner, _STARTING).report()
+    return require_part(server.agent.examiner, _STARTING).report(authorizer)
 
 
-@server("Operator.Diagnose", DCSpecificRequest, Rule.AGENT)
-async def diagnose_datacenter(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Diagnosis:
-    """What is wrong in the datacenter, as seen from this agent."""
-    authorizer.require("read", "operator")
-    examination = await require_part(server.agent.examiner, _STARTING).examine(authorizer.secret)
-    return Diagnosis(findings=tuple(diagnose(examination)), examination=examination)
+@server("Operator.Diagnose", DiagnosisRequest, Rule.AGENT, checks_token=False, reply=Diagnosis)
+async def diagnose_datacenter(server: DoorContext, request: DiagnosisRequest, authorizer: Authorizer) -> Diagnosis:
+    """What is wrong in a datacenter. The examiner checks the token, since the door would wait for a failed server."""
+    return await require_part(server.agent.examiner, _STARTING).diagnose(request.datacenter, request.token)
+
+
+@server("Operator.DismissServer", DismissServerRequest, reply=str)
+def dismiss_server(server: ServerContext, request: DismissServerRequest, authorizer: Authorizer) -> str:
+    """Stop reporting a failed server, which an operator has forced to leave. The reply is its ID, if it was known."""
+    authorizer.require("write", "operator")
+    return require_part(server.agent.examiner, _STARTING).dismiss(request.node)
 
 
 @server("Operator.RequestCounts", RequestCountsRequest, Rule.AGENT)

@@ -6,14 +6,22 @@ from collections.abc import Mapping
 from typing import Annotated
 
 from txconsul.records.base import OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
+from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.raft.log import NO_TIME
 
 #: The severities of findings: something does not work now, or needs attention soon.
 CRITICAL, WARNING = "critical", "warning"
-#: The areas of findings. Jobs have further ones.
-SERVERS, NODES, AGENT, CERTIFICATES, MESH = "servers", "nodes", "agent", "certificates", "mesh"
-#: The purpose of the certificate that only the leader reports.
-MESH_ROOT = "root certificate of the service mesh"
+#: The areas of findings. Some jobs have their own.
+SERVERS, NODES, AGENT, CERTIFICATES, MESH, JOBS = "servers", "nodes", "agent", "certificates", "mesh", "jobs"
+#: The purposes of the certificates that are not those of one agent.
+MESH_ROOT, MESH_INTERMEDIATE = "root certificate of the service mesh", "intermediate certificate of the service mesh"
+AUTHORITY = "certificate of the agents' authority"
+#: The roles of servers, and their states; see L{ServerSummary}.
+LEADER, VOTER, NON_VOTER, READ_REPLICA = "leader", "voter", "non-voter", "read-replica"
+REMOVED, UNKNOWN = "removed", "unknown"
+ALIVE, SILENT, FAILED = "alive", "silent", "failed"
+#: The job whose subject is the name of a cluster peer.
+PEERING_JOB = "peering"
 #: Each agent tries so many ports of each server: RPC and gossip.
 PORTS_TRIED = 2
 #: The longest time for which requests are counted, in seconds.
@@ -58,6 +66,53 @@ class ClosedPort(Record, frozen=True):
     error: str = ""
 
 
+class GroupMember(Record, frozen=True):
+    """
+    A server of the Raft group.
+
+    @ivar unhealthy: autopilot has found it unhealthy for some time. Only the leader says this.
+    """
+
+    id: str = ""
+    address: str = ""
+    voter: bool = False
+    unhealthy: bool = False
+
+
+class FailedClient(Record, frozen=True):
+    """A client agent that gossip has marked as failed."""
+
+    node: str = ""
+    failed_at: Time = NO_TIME
+
+
+class KnownServer(Record, frozen=True):
+    """
+    A server as gossip knows it.
+
+    @ivar version: see L{ServerSummary}.
+    """
+
+    node: str = ""
+    id: str = ""
+    address: str = ""
+    version: str = ""
+    read_replica: bool = False
+
+
+class LostServer(KnownServer, frozen=True):
+    """
+    A server that has failed, and has not come back.
+
+    @ivar removed_at: when it was forced to leave, which removes it from the Raft group; None before that.
+    @ivar dismissed: nobody misses it: it was replaced, or left gracefully, or an operator has forced it to leave.
+    """
+
+    failed_at: Time = NO_TIME
+    removed_at: OptionalTime = None
+    dismissed: bool = False
+
+
 class AgentReport(Record, frozen=True):
     """
     What one agent knows of itself and of its connections.
@@ -72,11 +127,16 @@ class AgentReport(Record, frozen=True):
     @ivar closed: ports of living servers that refuse connections or do not respond.
     @ivar unanswered: living members that do not respond to gossip packets, with the number of pings in a row.
     @ivar refused: what the agent may not write to the catalog, with the error.
-    @ivar partial: a server of Consul, or of an older txconsul. Only its leader, its voters and the mesh's root
-        certificate are known.
+    @ivar partial: a server of Consul, or of an older txconsul, or one whose report failed with C{error}. Only its
+        leader, its voters and the mesh's certificates are known.
     @ivar lan_transport: the name of the transport of LAN gossip; empty if it is not known.
     @ivar unencrypted_wan: what this server sends to other datacenters without encryption: L{WAN_CALLS}, L{WAN_GOSSIP}.
     @ivar read_replica: it is configured as a read replica.
+    @ivar jobs: None if it does not report them, nor the fields below: it is Consul, or an older txconsul.
+    @ivar group: its Raft group.
+    @ivar last_index: of its Raft log.
+    @ivar last_contact: nanoseconds since it heard from a leader; None if it never did.
+    @ivar failed_clients: some that the token may read, of C{failed_client_count}.
     """
 
     node: str = ""
@@ -97,6 +157,14 @@ class AgentReport(Record, frozen=True):
     lan_transport: str = ""
     unencrypted_wan: tuple[str, ...] = ()
     read_replica: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
+    error: Annotated[str, OMIT_JSON] = ""
+    jobs: tuple[JobStatus, ...] | None = None
+    group: tuple[GroupMember, ...] = ()
+    last_index: int = 0
+    last_contact: Duration | None = None
+    failed_clients: tuple[FailedClient, ...] = ()
+    failed_client_count: int = 0
+    lost_servers: tuple[LostServer, ...] = ()
 
 
 class SilentServer(Record, frozen=True):
@@ -122,6 +190,8 @@ class Examination(Record, frozen=True):
     @ivar waiting_replicas: the names of the read replicas that have not joined the servers yet.
     @ivar older_servers: the names of the servers that do not support read replicas.
     @ivar ignoring_agents: the names of the agents whose proxies lack L{RATE_LIMITS} or L{LOCALITY_ROUTING}, by these.
+    @ivar ignoring_error: why those are not known.
+    @ivar servers: those that have not left.
     """
 
     reports: tuple[AgentReport, ...] = ()
@@ -130,6 +200,8 @@ class Examination(Record, frozen=True):
     waiting_replicas: Annotated[tuple[str, ...], OMIT_JSON] = ()
     older_servers: Annotated[tuple[str, ...], OMIT_JSON] = ()
     ignoring_agents: Annotated[Mapping[str, tuple[str, ...]], OMIT_JSON] = {}
+    ignoring_error: Annotated[str, OMIT_JSON] = ""
+    servers: tuple[KnownServer, ...] = ()
 
 
 class Finding(Record, frozen=True):
@@ -141,8 +213,10 @@ class Finding(Record, frozen=True):
     @ivar cause: in words, with the figures that show it.
     @ivar action: what to do. C{commands} are those that it names, for copying.
     @ivar severity: L{CRITICAL} or L{WARNING}.
-    @ivar area: what it concerns: L{SERVERS}, L{NODES}, L{AGENT}, L{CERTIFICATES}, L{MESH}, or the area of a job.
+    @ivar area: what it concerns: L{SERVERS}, L{NODES}, L{AGENT}, L{CERTIFICATES}, L{MESH}, C{backups},
+        C{replication}, C{peers} or L{JOBS}.
     @ivar subject: the name of the node or peer; empty if it concerns several, or the datacenter.
+    @ivar job: the name of the job that fails; empty for other findings.
     @ivar since: when it began; None if that is not known.
     """
 
@@ -154,6 +228,7 @@ class Finding(Record, frozen=True):
     severity: str = ""
     area: str = ""
     subject: Annotated[str, OMIT_JSON] = ""
+    job: Annotated[str, OMIT_JSON] = ""
     since: OptionalTime = None
 
 
@@ -162,8 +237,8 @@ class ServerSummary(Record, frozen=True):
     One server, also one that has failed and was removed.
 
     @ivar version: its release, such as C{txconsul 0.2.0} or C{Consul 1.21.4}; empty if it is not known.
-    @ivar role: C{leader}, C{voter}, C{non-voter}, C{read-replica}, C{removed}, or C{unknown} if no server reports.
-    @ivar status: C{alive} if it reports, C{failed} if gossip says so, or else C{silent}.
+    @ivar role: L{LEADER}, L{VOTER}, L{NON_VOTER}, L{READ_REPLICA}, L{REMOVED}, or L{UNKNOWN} if no server reports.
+    @ivar status: L{ALIVE} if it reports, L{FAILED} if gossip says so, or else L{SILENT}.
     @ivar healthy: it reports, has a leader, and keeps up with it.
     @ivar last_contact: nanoseconds since it heard from the leader; None if that is not known.
     @ivar failed_at, removed_at: None if it has not happened, or the time is not known.
@@ -197,6 +272,12 @@ class CertificateSummary(Record, frozen=True):
     expiring: bool = False
 
 
+class JobSummary(JobStatus, frozen=True):
+    """A background job, and the agent that runs it."""
+
+    node: str = ""
+
+
 class Summary(Record, frozen=True):
     """
     The state of a datacenter. It needs no leader.
@@ -208,6 +289,7 @@ class Summary(Record, frozen=True):
     leader: str = ""
     failure_tolerance: int | None = None
     servers: tuple[ServerSummary, ...] = ()
+    jobs: tuple[JobSummary, ...] = ()
     certificates: tuple[CertificateSummary, ...] = ()
 
 
@@ -218,7 +300,8 @@ class Diagnosis(Record, frozen=True):
     @ivar agent: the name of the agent that examined.
     @ivar time: when it did so, by its clock.
     @ivar checked, not_checked: in words.
-    @ivar limited: no server could check the token, so there is only what needs no permission.
+    @ivar limited: no server could check the token, or none of another datacenter responds. So there is only what needs
+        no permission.
     """
 
     findings: tuple[Finding, ...] = ()
@@ -230,6 +313,21 @@ class Diagnosis(Record, frozen=True):
     not_checked: tuple[str, ...] = ()
     summary: Summary = Summary()
     limited: bool = False
+
+
+class DiagnosisRequest(Record, frozen=True):
+    """Examine a datacenter, with the permissions of a token."""
+
+    datacenter: str = ""
+    token: str = ""
+
+
+class DismissServerRequest(Record, frozen=True):
+    """Stop reporting a server that has failed."""
+
+    datacenter: str = ""
+    token: str = ""
+    node: str = ""
 
 
 class RequestCountsRequest(Record, frozen=True):

@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 from textwrap import fill
+from typing import Any
 
 from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
-from txconsul.cli.http_flags import CLIENT_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
 
 #: The exit status if something is wrong.
 TROUBLE = 2
 _WIDTH = 80
 
 
-@command(*CLIENT_FLAGS)
+@command(*CLIENT_FLAGS, DATACENTER_FLAG)
 def run(call: Call) -> int:
     """
     Usage: txconsul operator doctor [options]
 
-      Looks for the cause of trouble in the agent's datacenter: slow or full disks,
-      a lost quorum, wrong clocks, blocked ports, expiring certificates, and
-      missing permissions. The token needs operator:read.
+      Looks for the cause of trouble in a datacenter: a lost quorum, failed servers
+      and clients, failing backups, peers and replication, slow or full disks, wrong
+      clocks, blocked ports, expiring certificates, and missing permissions. It
+      needs no leader. The token needs operator:read.
 
       The exit status is 0 if nothing is wrong, 2 if something is, and 1 if the
       agent cannot be asked.
@@ -36,22 +38,39 @@ def run(call: Call) -> int:
                 ) from None
             if error.status != 403:
                 raise
-            call.print(_paragraph("1. ", f"The token of this command lacks the permission operator:read: {error}"))
-            call.print(_paragraph("   ", "Use a token with it: -token, or CONSUL_HTTP_TOKEN."))
+            _print_refusal(call, str(error))
             return TROUBLE
-    findings: list[dict[str, object]] = diagnosis.get("Findings") or []
-    reports = diagnosis.get("Examination", {}).get("Reports") or []
+    if "Datacenter" not in diagnosis and dict(call.settings().params).get("dc"):
+        raise Failed("This agent runs an older txconsul, which examines only its own datacenter: omit -datacenter")
+    findings: list[dict[str, Any]] = diagnosis.get("Findings") or []
     if not findings:
+        reports = diagnosis.get("Examination", {}).get("Reports") or []
         call.print(_paragraph("", f"Nothing is wrong. Examined: {_node_names(reports)}"))
+        _print_list(call, "Checked:", diagnosis.get("Checked") or [])
     for number, finding in enumerate(findings, 1):
-        call.print(_paragraph(f"{number}. ", str(finding.get("Cause"))))
-        call.print(_paragraph(" " * len(f"{number}. "), str(finding.get("Action"))))
-    if partial := [report for report in reports if report.get("Partial")]:
-        text = "Not examined: disk, clock, certificate files, connections and permissions of"
-        call.print(
-            _paragraph("", f"{text} {_node_names(partial)}. Only servers of txconsul report them, not those of Consul.")
-        )
+        indent = " " * len(f"{number}. ")
+        severity = "CRITICAL: " if finding.get("Severity") == "critical" else ""
+        call.print(_paragraph(f"{number}. ", f"{severity}{finding.get('Cause')}"))
+        if since := finding.get("Since"):
+            call.print(f"{indent}Since {since}.")
+        call.print(_paragraph(indent, str(finding.get("Action"))))
+    _print_list(call, "Not checked:", diagnosis.get("NotChecked") or [])
     return TROUBLE if findings else 0
+
+
+def _print_refusal(call: Call, error: str) -> None:
+    if "ACL not found" in error:
+        call.print(_paragraph("1. ", f"The token of this command does not exist, or has expired: {error}"))
+    else:
+        call.print(_paragraph("1. ", f"The token of this command lacks the permission operator:read: {error}"))
+    call.print(_paragraph("   ", "Use a token that has operator:read: -token, or CONSUL_HTTP_TOKEN."))
+
+
+def _print_list(call: Call, heading: str, items: list[str]) -> None:
+    if items:
+        call.print(heading)
+    for item in items:
+        call.print(_paragraph("- ", item))
 
 
 def _node_names(reports: list[dict[str, object]]) -> str:

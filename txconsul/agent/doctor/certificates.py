@@ -1,0 +1,51 @@
+"""The certificates whose ends the doctor reports."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+
+from cryptography.x509 import Certificate
+
+from txconsul.connect.certificate_parsing import BadCertificate, read_certificate, signing_key_id
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
+from txconsul.records.mesh.ca import CARoot
+from txconsul.records.operator.doctor import MESH_INTERMEDIATE, MESH_ROOT, CertificateLife
+
+
+def lifetime(name: str, certificate: Certificate) -> CertificateLife:
+    """@param name: its purpose."""
+    return CertificateLife(
+        name=name,
+        begins=int(certificate.not_valid_before_utc.timestamp()),
+        ends=int(certificate.not_valid_after_utc.timestamp()),
+    )
+
+
+def authorities_in_use(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
+    """
+    The authorities on which an agent depends: the issuers of its certificate, or else the one that ends last. Others in
+    C{ca_file} may end without harm, as the old one does after a change.
+
+    @param chain: the agent's certificate and the intermediate ones; empty if it has none from a file.
+    """
+    by_end = sorted([*chain[1:], *trusted], key=lambda certificate: certificate.not_valid_after_utc)
+    by_subject = {certificate.subject: certificate for certificate in by_end}
+    issuers: list[Certificate] = []
+    issuer = by_subject.pop(chain[0].issuer, None) if chain else None
+    while issuer is not None:
+        issuers.append(issuer)
+        issuer = by_subject.pop(issuer.issuer, None)
+    return issuers or by_end[-1:]
+
+
+def mesh_certificates(roots: Iterable[CARoot]) -> Iterator[CertificateLife]:
+    """The active root certificate of the service mesh, and the intermediate one if that signs."""
+    for root in roots:
+        if root.active:
+            begins, ends = unpack_time(root.not_before) // SECOND, unpack_time(root.not_after) // SECOND
+            yield CertificateLife(name=MESH_ROOT, begins=begins, ends=ends)
+            with suppress(BadCertificate):
+                if root.intermediate_certs and root.signing_key_id != signing_key_id(read_certificate(root.root_cert)):
+                    yield lifetime(MESH_INTERMEDIATE, read_certificate(root.intermediate_certs[-1]))

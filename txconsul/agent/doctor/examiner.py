@@ -1,0 +1,229 @@
+"""Responds to requests for a diagnosis, within about 5 s in any outage."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, NoReturn
+
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.python.failure import Failure
+
+from txconsul.agent.doctor.ignored_settings import IgnoredSettings
+from txconsul.agent.doctor.member_history import known_server
+from txconsul.agent.doctor.reporter import Reporter, servers_in
+from txconsul.agent.doctor.server_reports import REPORT_SECONDS, ServerReports, runs_txconsul
+from txconsul.agent.doctor.token_check import permissions_of
+from txconsul.agent.doctor.waiting import (
+    HEAD_START_SECONDS,
+    AllFailed,
+    SharedResults,
+    error_message,
+    first_result,
+    within,
+)
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.tags import is_waiting_replica
+from txconsul.agent.requests.routing import Routing
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.door_context import DoorContext
+from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_server
+from txconsul.endpoints.operator.diagnosis_rules.diagnosis import diagnose, diagnose_unreachable, diagnose_without_token
+from txconsul.endpoints.operator.diagnosis_rules.wording import plain_error
+from txconsul.errors import InvalidRequest, NoPathToDatacenter, RemoteError, TxconsulError, Unavailable
+from txconsul.records.base import Record
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.operator.doctor import (
+    AgentReport,
+    Diagnosis,
+    DiagnosisRequest,
+    DismissServerRequest,
+    Examination,
+    SilentServer,
+)
+from txconsul.rpc_api.remote_errors import error_from_message
+from txconsul.serf.messages import Status
+from txconsul.serf.server_members import ServerParts, server_of, without_replica_support
+
+#: Requests with the same token get the same diagnosis for so many seconds.
+SHARED_SECONDS = 2.0
+#: Seconds for a call to which a server responds at once.
+CALL_SECONDS = 1.5
+#: Seconds for the diagnosis of another datacenter. A client agent waits a little longer than its servers.
+REMOTE_SECONDS = 5.5
+
+_OLDER = "Consul and older releases of txconsul cannot examine another datacenter: ask an agent of {} itself"
+
+
+class _LimitedDiagnosis(Unavailable):
+    """A server could not check the token, or reach the datacenter. Another one may."""
+
+    def __init__(self, diagnosis: Diagnosis) -> None:
+        super().__init__("the diagnosis is limited")
+        self.diagnosis = diagnosis
+
+
+class Examiner:
+    """See L{txconsul.door.agent_context.Examiner}."""
+
+    def __init__(
+        self, reporter: Reporter, pools: Pools, routing: Routing, context: DoorContext, wall_ns: Callable[[], int]
+    ) -> None:
+        self._reporter = reporter
+        self._pools = pools
+        self._routing = routing
+        self._context = context
+        self._clock = context.clock
+        self._datacenter = context.status.datacenter
+        self._wall_ns = wall_ns
+        self._ignored_settings = IgnoredSettings(context)
+        self._diagnoses: SharedResults[Diagnosis] = SharedResults(
+            self._clock, lambda _: SHARED_SECONDS, REPORT_SECONDS + SHARED_SECONDS
+        )
+
+    def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
+        return Deferred.fromCoroutine(self._reporter.report(authorizer))
+
+    async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
+        if datacenter not in ("", self._datacenter):
+            return await self._diagnose_remote(datacenter, token)
+        authorizer = await permissions_of(token, self._context, self._server_calls)
+        if authorizer is None:
+            return await self._diagnoses.get(None, lambda: Deferred.fromCoroutine(self._diagnose_without_token()))
+        authorizer.require("read", "operator")
+        key = (token, authorizer.decision)
+        return await self._diagnoses.get(key, lambda: Deferred.fromCoroutine(self._examine(token, authorizer)))
+
+    def dismiss(self, node: str) -> str:
+        return self._reporter.history.dismiss(node)
+
+    async def dismiss_everywhere(self, node: str, token: str) -> bool:
+        member = self._pools.lan.core.members.get(node)
+        if member is not None and server_of(member) is None:
+            return False
+        request = DismissServerRequest(datacenter=self._datacenter, node=node)
+        alive = [server for server in self._other_servers() if server.status is Status.ALIVE]
+        servers = [server for server in alive if runs_txconsul(server) and server.name != node]
+        return any([self.dismiss(node), *await self._ask_each(servers, dismiss_server.name, request, token)])
+
+    # ---- calls ----
+
+    def _other_servers(self) -> list[ServerParts]:
+        """Those of this datacenter. One that gossip has marked as failed may respond again, and comes last."""
+        return _alive_first([server for server in self._reporter.servers() if server.name != self._context.own_name])
+
+    def _ask(self, server: ServerParts, method: str, request: Record, token: str) -> Deferred[Any]:
+        return self._routing.forwarder.ask(server, method, request, token).addErrback(_raise_own_class)
+
+    def _server_calls(self, method: str, request: Record, token: str) -> list[Callable[[], Deferred[Any]]]:
+        return [partial(self._ask, server, method, request, token) for server in self._other_servers()]
+
+    async def _ask_each(self, servers: Sequence[ServerParts], method: str, request: Record, token: str) -> list[str]:
+        """The replies of the servers that respond."""
+        calls = [within(CALL_SECONDS, self._clock, self._ask(server, method, request, token)) for server in servers]
+        return [reply for succeeded, reply in await DeferredList(calls, consumeErrors=True) if succeeded]
+
+    # ---- this datacenter ----
+
+    async def _examine(self, token: str, authorizer: Authorizer) -> Diagnosis:
+        """Collect the reports of this agent and of all servers, and evaluate them."""
+        servers, members = self._reporter.servers(), list(self._pools.lan.core.members)
+        clocks = {self._context.own_name: 0}
+
+        def compare_clock(report: AgentReport | SilentServer) -> AgentReport | SilentServer:
+            if isinstance(report, AgentReport) and not report.partial:
+                clocks[report.node] = report.time - self._wall_ns()
+            return report
+
+        reports = ServerReports(self._routing, self._clock, servers, token)
+        others = [server for server in servers if server.name != self._context.own_name]
+        requests = [reports.request(server).addCallback(compare_clock) for server in others]
+        searching = Deferred.fromCoroutine(self._ignored_settings.ignoring_agents(token, members))
+        ignoring = within(REPORT_SECONDS, self._clock, searching).addErrback(_to_message)
+        own = await self._reporter.report(authorizer)
+        responses = [response for _, response in await DeferredList(requests)]
+        found = await ignoring
+        examination = Examination(
+            reports=(own, *[response for response in responses if isinstance(response, AgentReport)]),
+            silent=tuple([response for response in responses if isinstance(response, SilentServer)]),
+            clocks=dict(sorted(clocks.items())),
+            waiting_replicas=tuple(sorted(member.name for member in members if is_waiting_replica(member))),
+            older_servers=tuple(without_replica_support(servers)),
+            ignoring_agents={} if isinstance(found, str) else found,
+            ignoring_error=found if isinstance(found, str) else "",
+            servers=tuple([known_server(server) for server in servers]),
+        )
+        return diagnose(examination, self._datacenter)
+
+    async def _diagnose_without_token(self) -> Diagnosis:
+        request = DCSpecificRequest(datacenter=self._datacenter)
+        leaders = await self._ask_each(self._other_servers(), "Status.Leader", request, "")
+        if (server := self._context.as_server) is not None:
+            leaders.append(server.consensus.leader_address)
+        return diagnose_without_token(leaders, self._datacenter, self._wall_ns())
+
+    # ---- other datacenters ----
+
+    async def _diagnose_remote(self, datacenter: str, token: str) -> Diagnosis:
+        """A server of that datacenter checks the token and examines. A client agent asks through its own servers."""
+        own = self._context.as_server
+        if own is None:
+            servers, seconds = self._other_servers(), REMOTE_SECONDS + 2 * HEAD_START_SECONDS
+        else:
+            servers, seconds = self._servers_of(datacenter), REMOTE_SECONDS
+            if token and not own.status.caught_up:  # it is not known whether the token may leave this datacenter
+                return diagnose_unreachable(datacenter, self._wall_ns())
+            if (stored := own.store.tables.acl.tokens.rows.get(token)) is not None and stored.local:
+                token = ""  # as for other requests: it is valid only here
+        request = DiagnosisRequest(datacenter=datacenter)
+
+        def ask(server: ServerParts) -> Deferred[Diagnosis]:
+            return self._ask(server, diagnose_datacenter.name, request, token).addCallback(_refuse_limited)
+
+        attempts = [partial(ask, server) for server in servers if runs_txconsul(server)]
+        if servers and not attempts:
+            raise InvalidRequest(_OLDER.format(datacenter))
+        try:
+            return await first_result(attempts, seconds, self._clock, HEAD_START_SECONDS)
+        except AllFailed as failure:
+            return self._explain_remote_failure(datacenter, failure.errors)
+
+    def _servers_of(self, datacenter: str) -> list[ServerParts]:
+        """@raise NoPathToDatacenter: none is known."""
+        wan = self._pools.wan
+        servers = [] if wan is None or wan.node is None else servers_in(wan.node.members, datacenter)
+        if not servers:
+            raise NoPathToDatacenter()
+        return _alive_first(servers)
+
+    def _explain_remote_failure(self, datacenter: str, errors: Sequence[BaseException]) -> Diagnosis:
+        for error in errors:
+            if isinstance(error, _LimitedDiagnosis):
+                return error.diagnosis
+        for error in errors:
+            if "can't find method" in str(error):
+                raise InvalidRequest(_OLDER.format(datacenter))
+            if isinstance(error, NoPathToDatacenter | InvalidRequest):
+                raise error
+        return diagnose_unreachable(datacenter, self._wall_ns())
+
+
+def _alive_first(servers: Sequence[ServerParts]) -> list[ServerParts]:
+    return sorted(servers, key=lambda server: server.status is not Status.ALIVE)
+
+
+def _raise_own_class(reason: Failure) -> NoReturn:
+    """Raise the error of another server as if it were this one's."""
+    reason.trap(RemoteError)
+    raise error_from_message(plain_error(str(reason.value)))
+
+
+def _to_message(reason: Failure) -> str:
+    reason.trap(TxconsulError)
+    return error_message(reason)
+
+
+def _refuse_limited(diagnosis: Diagnosis) -> Diagnosis:
+    if diagnosis.limited:
+        raise _LimitedDiagnosis(diagnosis)
+    return diagnosis

@@ -1,0 +1,78 @@
+"""Tries the RPC and gossip ports of servers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.error import ConnectionDone
+from twisted.internet.protocol import Factory, Protocol
+from twisted.python.failure import Failure
+
+from txconsul.agent.doctor.waiting import SharedResults, error_message, within
+from txconsul.interfaces import INetwork
+from txconsul.records.operator.doctor import ClosedPort
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.serf.server_members import ServerParts
+
+#: Seconds for a connection to a port.
+CONNECT_SECONDS = 2.0
+#: A port that was open is not tried again for so many seconds. A closed one is, so that a repair shows at once.
+OPEN_SECONDS = 30.0
+
+
+class _Probe(Protocol):
+    """Closes a connection as soon as it is made."""
+
+    def connectionMade(self) -> None:
+        assert self.transport is not None
+        self.transport.loseConnection()
+
+
+class PortProbes:
+    """The connections from this agent to the servers."""
+
+    def __init__(self, network: INetwork, dialer: Dialer) -> None:
+        """@param network: that of LAN gossip."""
+        self._network = network
+        self._dialer = dialer
+        self._probes: SharedResults[ClosedPort | None] = SharedResults(
+            network.clock, lambda closed: OPEN_SECONDS if closed is None else 0.0, 2 * CONNECT_SECONDS
+        )
+
+    async def closed_ports(self, servers: Iterable[ServerParts]) -> list[ClosedPort]:
+        """The ports that refuse a connection, or do not respond."""
+        probes = []
+        for server in servers:
+            host = f"[{server.host}]" if ":" in server.host else server.host
+            for address, purpose, connect in (
+                (server.address, "server RPC", self._connect_rpc),
+                (f"{host}:{server.lan_join_port}", "gossip", self._connect_gossip),
+            ):
+                probes.append(self._probes.get(address, partial(self._probe, server, address, purpose, connect)))
+        return [port for _, port in await DeferredList(probes) if port is not None]
+
+    def _connect_rpc(self, server: ServerParts) -> Deferred[None]:
+        return self._dialer.dial(Peer(server.short_name, server.address, server.datacenter), FirstByte.RPC, _Probe())
+
+    def _connect_gossip(self, server: ServerParts) -> Deferred[None]:
+        host = server.host.replace(":", "\\:")
+        factory = Factory.forProtocol(_Probe)
+        factory.noisy = False
+        connecting: Deferred[object] = self._network.connect(f"tcp:host={host}:port={server.lan_join_port}", factory)
+        return connecting.addCallback(lambda _: None)
+
+    def _probe(
+        self, server: ServerParts, address: str, purpose: str, connect: Callable[[ServerParts], Deferred[None]]
+    ) -> Deferred[ClosedPort | None]:
+        """The result is None if the port is open."""
+
+        def failed(reason: Failure) -> ClosedPort | None:
+            if reason.check(ConnectionDone):
+                return None
+            error = error_message(reason, address)
+            return ClosedPort(node=server.short_name, address=address, purpose=purpose, error=error)
+
+        return within(CONNECT_SECONDS, self._network.clock, connect(server)).addCallbacks(lambda _: None, failed)

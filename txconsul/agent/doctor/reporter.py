@@ -1,0 +1,216 @@
+"""The report of this agent: its state, its jobs, and its connections to the servers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice, starmap
+
+from cryptography.x509 import Certificate
+from msgspec.structs import replace
+
+from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.doctor.certificates import authorities_in_use, lifetime, mesh_certificates
+from txconsul.agent.doctor.member_history import MemberHistory
+from txconsul.agent.doctor.port_probes import PortProbes
+from txconsul.agent.introspection.host_info import DiskUsage
+from txconsul.agent.pools.pools import Pools
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.door_context import DoorContext
+from txconsul.errors import NO_SPACE
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
+from txconsul.records.operator.doctor import (
+    AUTHORITY,
+    PEERING_JOB,
+    AgentReport,
+    CertificateLife,
+    FailedClient,
+    GroupMember,
+)
+from txconsul.records.operator.jobs import CATALOG, JobStatus
+from txconsul.records.raft.log import Server, Suffrage
+from txconsul.serf.members import Member
+from txconsul.serf.messages import Status
+from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.swim.messages import State
+
+#: Older syncs of the Raft log are ignored: they say nothing about the disk's current speed.
+_SYNC_AGE_SECONDS = 600.0
+#: A server counts as unhealthy when autopilot has said so for so many seconds.
+_UNHEALTHY_SECONDS = 10
+#: The most refused registrations, failed clients and silent members in a report.
+ROWS_MAX = 100
+#: What stands for a name, and for an error, that the token may not read.
+_HIDDEN_NAME, _HIDDEN_ERROR = "(hidden)", "the error is hidden, since the token of this request lacks {}"
+
+
+class Reporter:
+    """
+    Describes this agent. A report has only the names that its token may read; C{operator:read} shows those of servers.
+
+    @ivar history: the members that have failed.
+    """
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        pools: Pools,
+        context: DoorContext,
+        wall_ns: Callable[[], int],
+        *,
+        probes: PortProbes,
+        tls: InternalTLS,
+        listener_certificates: Callable[[], Iterator[tuple[str, Certificate]]],
+        refused: Mapping[str, str],
+        syncs: Callable[[float], Sequence[float]],
+        disk_usage: DiskUsage,
+        unencrypted_wan: Callable[[], tuple[str, ...]],
+        jobs: Callable[[], Sequence[JobStatus]],
+    ) -> None:
+        """
+        @param listener_certificates: returns those that nothing renews by itself, with their purposes.
+        @param refused, unencrypted_wan: see L{AgentReport}.
+        @param syncs: for a maximum age in seconds, returns the durations of the Raft log's recent syncs.
+        """
+        self._configuration = configuration
+        self._pools = pools
+        self._server = context.as_server
+        self._wall_ns = wall_ns
+        self._probes = probes
+        self._tls = tls
+        self._listener_certificates = listener_certificates
+        self._refused = refused
+        self._syncs = syncs
+        self._disk_usage = disk_usage
+        self._unencrypted_wan = unencrypted_wan
+        self._jobs = jobs
+        self.history = MemberHistory(pools.lan, wall_ns, self._group)
+        pools.listen(self.history.on_event)
+
+    def servers(self) -> list[ServerParts]:
+        """The servers of this datacenter that have not left, by name."""
+        return servers_in(self._pools.lan.core.members, self._configuration.datacenter)
+
+    async def report(self, authorizer: Authorizer) -> AgentReport:
+        """Try the ports of all servers, then describe this agent."""
+        configuration, servers = self._configuration, self.servers()
+        name = configuration.node_name
+        measuring = self._disk_usage.measure()
+        closed = await self._probes.closed_ports(
+            [server for server in servers if server.name != name and server.status is Status.ALIVE]
+        )
+        space = await measuring
+        failed = self.history.failed_clients
+        report = AgentReport(
+            node=name,
+            address=next((server.address for server in servers if server.name == name), ""),
+            time=self._wall_ns(),
+            disk_free=space["free"] if space else 0,
+            disk_total=space["total"] if space else 0,
+            certificates=tuple(self._certificates()),
+            closed=tuple(closed),
+            unanswered=self._silent_members(authorizer, {server.name for server in servers}),
+            refused=self._refused_writes(authorizer),
+            lan_transport=configuration.transports.choice("lan").name,
+            unencrypted_wan=self._unencrypted_wan(),
+            read_replica=configuration.read_replica,
+            jobs=tuple([self._readable_job(job, authorizer) for job in self._jobs()]),
+            failed_clients=tuple(
+                [
+                    FailedClient(node=node, failed_at=failed[node])
+                    for node in islice(failed, ROWS_MAX)
+                    if authorizer.may("read", "node", node)
+                ]
+            ),
+            failed_client_count=len(failed),
+            lost_servers=self.history.lost_servers(),
+        )
+        return self._with_raft(report)
+
+    def _group(self) -> Sequence[Server]:
+        return () if self._server is None else self._server.consensus.configuration.servers
+
+    def _with_raft(self, report: AgentReport) -> AgentReport:
+        """Add what only a server has."""
+        server = self._server
+        if server is None:
+            return report
+        consensus, syncs = server.consensus, self._syncs(_SYNC_AGE_SECONDS)
+        unhealthy = {
+            health.id
+            for health in (server.autopilot.reply().servers if server.status.is_leader else None) or ()
+            if not health.healthy and report.time - unpack_time(health.stable_since) > _UNHEALTHY_SECONDS * SECOND
+        }
+        group = [
+            GroupMember(
+                id=member.id,
+                address=member.address,
+                voter=member.suffrage == Suffrage.VOTER,
+                unhealthy=member.id in unhealthy,
+            )
+            for member in self._group()
+        ]
+        contact = consensus.last_contact()
+        return replace(
+            report,
+            leader=consensus.leader_address,
+            voters=tuple([member.address for member in group if member.voter]),
+            group=tuple(group),
+            last_index=consensus.last_index,
+            last_contact=None if contact is None else int(contact * SECOND),
+            syncs=len(syncs),
+            sync_time=int(sorted(syncs)[len(syncs) // 2] * SECOND) if syncs else 0,
+            disk_full=consensus.obstacle == NO_SPACE,
+        )
+
+    def _certificates(self) -> Iterator[CertificateLife]:
+        """Those that an operator must replace, and those of the service mesh."""
+        identity = self._tls.configured_identity
+        chain = [] if self._configuration.tls.automatic else [entry.to_cryptography() for entry in identity.chain]
+        if chain:
+            yield lifetime("certificate for other agents", chain[0])
+        yield from starmap(lifetime, self._listener_certificates())
+        for authority in authorities_in_use(chain, [entry.to_cryptography() for entry in identity.trusted]):
+            yield lifetime(AUTHORITY, authority)
+        if self._server is not None and self._server.status.caught_up:
+            yield from mesh_certificates(self._server.store.tables.ca_roots.rows.values())
+
+    def _silent_members(self, authorizer: Authorizer, servers: set[str]) -> dict[str, int]:
+        """The number of unanswered direct pings of each member that is alive."""
+        pool = self._pools.lan.core.swim
+        silent: dict[str, int] = {}
+        for name, pings in islice(pool.unanswered.items(), ROWS_MAX):
+            member = pool.members.get(name)
+            if member is not None and member.state is State.ALIVE:
+                shown = name if name in servers or authorizer.may("read", "node", name) else _HIDDEN_NAME
+                silent[shown] = max(pings, silent.get(shown, 0))
+        return silent
+
+    def _refused_writes(self, authorizer: Authorizer) -> dict[str, str]:
+        """These name services and checks by their IDs, which rules do not match."""
+        refused = dict(islice(self._refused.items(), ROWS_MAX))
+        if authorizer.reads_every("service") or all(about.startswith("node=") for about in refused):
+            return refused
+        return {"a service or check": _HIDDEN_ERROR.format("service:read for all services")}
+
+    def _readable_job(self, job: JobStatus, authorizer: Authorizer) -> JobStatus:
+        """A job, without the subject and the error if these may have names that the token may not read."""
+        if job.name == PEERING_JOB and not authorizer.may("read", "peering"):
+            missing = "peering:read"
+        elif job.name == "watch" and not authorizer.may("read", "agent", self._configuration.node_name):
+            missing = "agent:read"
+        elif job.area == CATALOG and not authorizer.reads_catalog:
+            missing = "node:read and service:read for all names"
+        else:
+            return job
+        return replace(job, subject="", last_error=_HIDDEN_ERROR.format(missing) if job.last_error else "")
+
+
+def servers_in(members: Iterable[Member], datacenter: str) -> list[ServerParts]:
+    """The servers of a datacenter among the members of a pool, by name; without those that have left."""
+    servers = [server_of(member) for member in members if member.status is not Status.LEFT]
+    return sorted(
+        [server for server in servers if server is not None and server.datacenter == datacenter],
+        key=lambda server: server.name,
+    )

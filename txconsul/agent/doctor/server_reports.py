@@ -1,0 +1,98 @@
+"""Requests the reports of the other servers, each from the server itself, so that no leader is needed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
+
+from txconsul.agent.doctor.certificates import mesh_certificates
+from txconsul.agent.doctor.waiting import after, error_message, within
+from txconsul.agent.requests.routing import Routing
+from txconsul.errors import RemoteError, TxconsulError, Unreachable
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.operator.doctor import AgentReport, CertificateLife, SilentServer
+from txconsul.records.query import QueryOptions
+from txconsul.serf.messages import Status
+from txconsul.serf.server_members import ServerParts
+
+#: Seconds for a server's report. It tries connections of its own meanwhile, older releases for 3 s.
+REPORT_SECONDS = 3.5
+#: The same for a server that gossip has marked as failed.
+FAILED_REPORT_SECONDS = 1.0
+#: Seconds without a report after which a server is also asked what needs no token.
+_PARTIAL_AFTER_SECONDS = 0.5
+
+
+def runs_txconsul(server: ServerParts) -> bool:
+    """Whether it has txconsul's own methods. The gossip of Consul, and of txconsul 0.1.0, names no release."""
+    return any(server.release)
+
+
+class ServerReports:
+    """The requests of one examination."""
+
+    def __init__(self, routing: Routing, clock: IReactorTime, servers: Sequence[ServerParts], token: str) -> None:
+        """@param servers: all of the datacenter."""
+        self._routing = routing
+        self._clock = clock
+        self._replicas = {server.address for server in servers if server.read_replica}
+        self._token = token
+
+    def request(self, server: ServerParts) -> Deferred[AgentReport | SilentServer]:
+        """The report of one server, or why there is none."""
+        alive = server.status is Status.ALIVE
+        seconds = REPORT_SECONDS if alive else FAILED_REPORT_SECONDS
+
+        def silent(reason: Failure) -> SilentServer:
+            error = error_message(reason, server.address)
+            return SilentServer(node=server.short_name, address=server.address, alive=alive, error=error)
+
+        if runs_txconsul(server):
+            reporting = Deferred.fromCoroutine(self._full_report(server, seconds))
+        else:
+            reporting = within(seconds, self._clock, Deferred.fromCoroutine(self._partial_report(server)))
+        return reporting.addErrback(silent)
+
+    async def _full_report(self, server: ServerParts, seconds: float) -> AgentReport:
+        """
+        A server that has had no leader since its start cannot check the token, and so does not report. It still counts
+        for the quorum, so its partial report is used then.
+        """
+        request = DCSpecificRequest(datacenter=server.datacenter)
+        full: Deferred[AgentReport] = self._routing.forwarder.ask(server, "Operator.AgentReport", request, self._token)
+        later = after(_PARTIAL_AFTER_SECONDS, self._clock, lambda: Deferred.fromCoroutine(self._partial_report(server)))
+        partial: Deferred[AgentReport | None] = within(seconds, self._clock, later).addErrback(lambda _: None)
+        try:
+            return await within(seconds, self._clock, full)
+        except TxconsulError as error:
+            report = None if isinstance(error, Unreachable) else await partial
+            if report is None:
+                raise
+            return replace(report, error=error_message(Failure(error), server.address))
+        finally:
+            partial.cancel()
+
+    async def _partial_report(self, server: ServerParts) -> AgentReport:
+        """What Consul's own servers tell, too."""
+        forwarder, request = self._routing.forwarder, DCSpecificRequest(datacenter=server.datacenter)
+        leader = await forwarder.ask(server, "Status.Leader", request)
+        voters = [address for address in await self._routing.peers(server) if address not in self._replicas]
+        certificates: list[CertificateLife] = []
+        if leader == server.address and not runs_txconsul(server):
+            with suppress(RemoteError):  # the service mesh is not enabled
+                request = replace(request, options=QueryOptions(allow_stale=True))
+                response = await forwarder.ask(server, "ConnectCA.Roots", request, self._token)
+                certificates += mesh_certificates(response.value.roots)
+        return AgentReport(
+            node=server.short_name,
+            address=server.address,
+            leader=leader,
+            voters=tuple(voters),
+            certificates=tuple(certificates),
+            partial=True,
+        )

@@ -1,0 +1,142 @@
+"""How the doctor waits: never for long, never for one server alone, and once for many requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Sequence
+from math import inf
+from typing import Generic, NoReturn, TypeVar
+
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.python.failure import Failure
+
+from txconsul.endpoints.operator.diagnosis_rules.wording import plain_error
+from txconsul.errors import CallTimedOut, PermissionDenied, TxconsulError, Unavailable
+from txconsul.net.dial_errors import dial_error
+
+T = TypeVar("T")
+
+#: Seconds after which the other servers are asked, too.
+HEAD_START_SECONDS = 0.5
+
+
+def within(seconds: float, clock: IReactorTime, waiting: Deferred[T]) -> Deferred[T]:
+    """Cancel a Deferred after some time. It then fails with a L{CallTimedOut} that says how long that was."""
+
+    def timed_out(result: object, seconds: float) -> NoReturn:
+        raise CallTimedOut(f"no answer within {seconds:g} s")
+
+    return waiting.addTimeout(seconds, clock, timed_out)
+
+
+def after(seconds: float, clock: IReactorTime, call: Callable[[], Deferred[T]]) -> Deferred[T]:
+    """Make a call later, unless the result is cancelled before."""
+    waiting: Deferred[None] = deferLater(clock, seconds)
+    return waiting.addCallback(lambda _: call())
+
+
+def error_message(reason: Failure, address: str = "") -> str:
+    """The cause of an error, without the address that was dialed."""
+    text = dial_error(reason, f"tcp {address}") or reason.getErrorMessage()
+    return plain_error(text.rpartition(f"dial tcp {address}: ")[2])
+
+
+class AllFailed(Unavailable):
+    """No attempt has succeeded. @ivar errors: of all attempts."""
+
+    def __init__(self, errors: Sequence[BaseException]) -> None:
+        super().__init__("no server responds")
+        self.errors = errors
+
+
+def first_result(
+    attempts: Sequence[Callable[[], Deferred[T]]], seconds: float, clock: IReactorTime, head_start: float = 0.0
+) -> Deferred[T]:
+    """
+    Run several attempts, and cancel the others when one has succeeded, or was refused for its token.
+
+    @param seconds: the time limit of all of them together.
+    @param head_start: seconds for which the first attempt runs alone.
+    @return: the result; it fails with L{PermissionDenied} or L{AllFailed}.
+    """
+    running: list[Deferred[T]] = []
+    errors: list[BaseException] = []
+    first: Deferred[T] = Deferred()
+
+    def on_result(result: T) -> None:
+        if not first.called:
+            first.callback(result)
+
+    def on_error(reason: Failure) -> None:
+        if first.called:
+            return
+        assert reason.value is not None
+        errors.append(reason.value)
+        if reason.check(PermissionDenied) or not reason.check(TxconsulError):
+            first.errback(reason)
+        elif len(errors) == len(attempts):
+            first.errback(AllFailed(errors))
+
+    def timed_out(result: object, seconds: float) -> NoReturn:
+        raise AllFailed(errors)
+
+    def cancel_others(result: T | Failure) -> T | Failure:
+        for attempt in running:
+            attempt.cancel()
+        running.clear()
+        return result
+
+    if not attempts:
+        first.errback(AllFailed(()))
+    for attempt in attempts:
+        if not first.called:
+            running.append(after(head_start, clock, attempt) if running and head_start else maybeDeferred(attempt))
+            running[-1].addCallbacks(on_result, on_error)
+    return first.addTimeout(seconds, clock, timed_out).addBoth(cancel_others)
+
+
+class SharedResults(Generic[T]):
+    """Requests with the same key share one piece of work while it runs, and then its result for a short time."""
+
+    def __init__(self, clock: IReactorTime, lifetime: Callable[[T], float], work_seconds: float) -> None:
+        """
+        @param lifetime: returns for how many seconds a result is used again.
+        @param work_seconds: longer than the work takes. If it did take so long, this process was paused meanwhile, and
+            new requests do not get the result.
+        """
+        self._clock = clock
+        self._lifetime = lifetime
+        self._work_seconds = work_seconds
+        #: The results, and the waiters of running work; each with the time until which it may be used.
+        self._results: dict[Hashable, tuple[T, float]] = {}
+        self._running: dict[Hashable, tuple[list[Deferred[T]], float]] = {}
+
+    def get(self, key: Hashable, work: Callable[[], Deferred[T]]) -> Deferred[T]:
+        """@return: the result. Cancelling it does not stop the work."""
+        now = self._clock.seconds()
+        self._results = {key: entry for key, entry in self._results.items() if now < entry[1]}
+        if key in self._results:
+            return succeed(self._results[key][0])
+        waiter: Deferred[T] = Deferred()
+        waiters, until = self._running.get(key, ([], -inf))
+        if now < until:
+            waiters.append(waiter)
+        else:
+            running = self._running[key] = ([waiter], now + self._work_seconds)
+            maybeDeferred(work).addBoth(self._on_done, key, running)
+        return waiter
+
+    def _on_done(self, result: T | Failure, key: Hashable, running: tuple[list[Deferred[T]], float]) -> None:
+        now, (waiters, until) = self._clock.seconds(), running
+        if self._running.get(key) is running:
+            del self._running[key]
+        if now < until and not isinstance(result, Failure):
+            self._results[key] = (result, now + self._lifetime(result))
+        for waiter in waiters:
+            if waiter.called:  # it was cancelled
+                continue
+            if isinstance(result, Failure):
+                waiter.errback(result)
+            else:
+                waiter.callback(result)

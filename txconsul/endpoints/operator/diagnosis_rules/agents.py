@@ -1,0 +1,127 @@
+"""Rules about single agents: their disks, clocks, tokens and releases."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from txconsul.endpoints.operator.diagnosis_rules.wording import format_size, join_names, only_name, plain_error
+from txconsul.language.duration import SECOND
+from txconsul.records.operator.doctor import AGENT, CRITICAL, MESH, SERVERS, WARNING, AgentReport, Examination, Finding
+
+#: A healthy disk syncs in a few milliseconds, a busy hard disk in some ten.
+SLOW_SYNC = SECOND // 10
+#: So many syncs are enough to judge a disk.
+SYNCS_MIN = 3
+#: Clocks that are synchronized by NTP differ by milliseconds.
+CLOCK_MAX = 2 * SECOND
+#: A disk is nearly full if less than this share and less than this number of bytes is free.
+FREE_SHARE, FREE_BYTES = 0.05, 1 << 30
+
+
+def check_agents(examination: Examination) -> Iterator[Finding]:
+    """All rules of this module."""
+    yield from _check_clocks(examination)
+    for rule in (_check_disk_space, _check_disk_speed, _check_permissions):
+        for report in examination.reports:
+            yield from rule(report)
+    yield from _check_ignored_settings(examination)
+
+
+def _area(report: AgentReport) -> str:
+    return SERVERS if report.address else AGENT
+
+
+def _check_clocks(examination: Examination) -> Iterator[Finding]:
+    """Report clocks that differ too much from the median."""
+    clocks = examination.clocks
+    if not clocks:
+        return
+    middle = sorted(clocks.values())[(len(clocks) - 1) // 2]
+    reference = next(node for node, ahead in clocks.items() if ahead == middle)
+    for report in examination.reports:
+        ahead = clocks.get(report.node, middle) - middle
+        if abs(ahead) > CLOCK_MAX:
+            direction = "ahead of" if ahead > 0 else "behind"
+            yield Finding(
+                problem="clock-skew",
+                title=f"The clock of {report.node} differs",
+                cause=f"The clock of {report.node} is {abs(ahead) / SECOND:.1f} s {direction} that of {reference}.",
+                action="Synchronize the clocks of both machines with NTP. Certificates and logins depend on them.",
+                severity=WARNING,
+                area=_area(report),
+                subject=report.node,
+            )
+
+
+def _check_disk_space(report: AgentReport) -> Iterator[Finding]:
+    free, total = report.disk_free, report.disk_total
+    if not report.disk_full and not (total and free < min(FREE_BYTES, total * FREE_SHARE)):
+        return
+    title = f"The disk of {report.node} is {'full' if report.disk_full else 'nearly full'}"
+    refused = " its last write to the Raft log was refused." if report.disk_full else ""
+    left = f" {format_size(free)} of {format_size(total)} are free." if total else ""
+    yield Finding(
+        problem="full-disk",
+        title=title,
+        cause=f"{title}:{refused}{left}",
+        action=f"Make space on the disk of {report.node}. No restart is needed.",
+        severity=CRITICAL if report.disk_full else WARNING,
+        area=_area(report),
+        subject=report.node,
+    )
+
+
+def _check_disk_speed(report: AgentReport) -> Iterator[Finding]:
+    if report.syncs >= SYNCS_MIN and report.sync_time > SLOW_SYNC:
+        title = f"The disk of {report.node} is slow"
+        yield Finding(
+            problem="slow-disk",
+            title=title,
+            cause=f"{title}: half of the last {report.syncs} syncs of the Raft log took "
+            f"{_format_milliseconds(report.sync_time)} or more. Less than {_format_milliseconds(SLOW_SYNC)} is usual.",
+            action="Move data_dir to a faster disk, or stop what else uses this disk.",
+            severity=WARNING,
+            area=SERVERS,
+            subject=report.node,
+        )
+
+
+def _format_milliseconds(nanoseconds: int) -> str:
+    return f"{nanoseconds * 1000 // SECOND} ms"
+
+
+def _check_permissions(report: AgentReport) -> Iterator[Finding]:
+    if not report.refused:
+        return
+    subject, message = next(iter(report.refused.items()))
+    error = plain_error(message)
+    more = f" {len(report.refused) - 1} more were refused." if len(report.refused) > 1 else ""
+    commands: tuple[str, ...] = ("txconsul acl set-agent-token agent SECRET_ID",)
+    action = f"Give the agent's token this permission, or the agent another token: {commands[0]}"
+    if error.partition(": ")[2].startswith("anonymous token"):
+        commands = (f"txconsul acl token create -node-identity {report.node}:DATACENTER", *commands)
+        action = f"Create a token with {commands[0]}, then run on {report.node}: {commands[1]}"
+    yield Finding(
+        problem="missing-permission",
+        title=f"The token of {report.node} lacks a permission",
+        cause=f"{report.node} may not write {subject} to the catalog: {error}.{more}",
+        action=action,
+        commands=commands,
+        severity=WARNING,
+        area=_area(report),
+        subject=report.node,
+    )
+
+
+def _check_ignored_settings(examination: Examination) -> Iterator[Finding]:
+    for feature, agents in examination.ignoring_agents.items():
+        yield Finding(
+            problem="ignored-mesh-setting",
+            title=f"Some proxies do not get {feature}",
+            cause=f"Config entries ask for {feature}, which the proxies of {join_names(agents)} do not get: "
+            "these agents run Consul, or an older release.",
+            action="Replace these agents with this release of txconsul, or remove the setting.",
+            severity=WARNING,
+            area=MESH,
+            subject=only_name(agents),
+        )

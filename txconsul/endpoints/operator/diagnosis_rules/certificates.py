@@ -1,0 +1,94 @@
+"""Rules about the certificates of agents, of their authority, and of the service mesh."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from txconsul.endpoints.operator.diagnosis_rules.wording import DAY, format_age, join_names, only_name
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.operator.doctor import (
+    AUTHORITY,
+    CERTIFICATES,
+    CRITICAL,
+    MESH_INTERMEDIATE,
+    MESH_ROOT,
+    WARNING,
+    CertificateLife,
+    CertificateSummary,
+    Examination,
+    Finding,
+)
+
+#: A certificate should be replaced this long before its end, or in the last part of its life if that is shorter.
+RENEW_SECONDS, RENEW_SHARE = 28 * DAY, 0.4
+#: So shortly before its end, that is critical.
+CRITICAL_SECONDS = DAY
+
+_RELOAD = "txconsul reload"
+#: What to do, and the command at its end, by purpose.
+_ACTIONS = {
+    MESH_ROOT: ("Change the mesh's root certificate", "txconsul connect ca set-config"),
+    MESH_INTERMEDIATE: (
+        "The leader should have renewed it. Look for errors in its log, and check the provider's settings",
+        "txconsul connect ca get-config",
+    ),
+    AUTHORITY: (
+        "Without it, no agent trusts another. Add a new authority to ca_file of all agents, then give them "
+        "certificates of that one. After each step, run at each agent",
+        _RELOAD,
+    ),
+}
+_DEFAULT_ACTION = ("Replace the certificate, and run at each such agent", _RELOAD)
+
+
+def expires_soon(not_before: float, not_after: float, now: float) -> bool:
+    """
+    Whether a certificate should be replaced, or has expired. All times are in seconds.
+
+    >>> expires_soon(0, 365 * 86400, 300 * 86400), expires_soon(0, 365 * 86400, 340 * 86400)
+    (False, True)
+    """
+    return not_after - now < min(RENEW_SECONDS, RENEW_SHARE * (not_after - not_before))
+
+
+def summarize_certificates(examination: Examination) -> list[CertificateSummary]:
+    """The certificates by their ends. Those with the same purpose and times count as one."""
+    now = examination.reports[0].time // SECOND
+    nodes: dict[CertificateLife, list[str]] = {}
+    for report in examination.reports:
+        for life in report.certificates:
+            nodes.setdefault(life, []).append(report.node)
+    return [
+        CertificateSummary(
+            name=life.name,
+            nodes=tuple(sorted({*nodes[life]})),
+            begins=pack_time(life.begins * SECOND),
+            ends=pack_time(life.ends * SECOND),
+            expiring=expires_soon(life.begins, life.ends, now),
+        )
+        for life in sorted(nodes, key=lambda life: (life.ends, life.name))
+    ]
+
+
+def check_certificates(certificates: Iterable[CertificateSummary], now: int) -> Iterator[Finding]:
+    """@param now: in nanoseconds since 1970."""
+    for certificate in certificates:
+        if not certificate.expiring:
+            continue
+        left = unpack_time(certificate.ends) // SECOND - now // SECOND
+        when = f"expires in {format_age(left)}" if left > 0 else f"expired {format_age(-left)} ago"
+        nodes = () if certificate.name in (MESH_ROOT, MESH_INTERMEDIATE) else certificate.nodes
+        owner = f" {'at' if certificate.name == AUTHORITY else 'of'} {join_names(nodes)}" if nodes else ""
+        action, command = _ACTIONS.get(certificate.name, _DEFAULT_ACTION)
+        yield Finding(
+            problem="expiring-certificate",
+            title=f"The {certificate.name} {'expires soon' if left > 0 else 'has expired'}",
+            cause=f"The {certificate.name}{owner} {when}.",
+            action=f"{action}: {command}",
+            commands=(command,),
+            severity=CRITICAL if left < CRITICAL_SECONDS else WARNING,
+            area=CERTIFICATES,
+            subject=only_name(nodes),
+            since=None if left > 0 else certificate.ends,
+        )

@@ -1,0 +1,58 @@
+"""What an examination has checked, and what it could not, in words."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
+from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
+from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.records.operator.doctor import Examination, Summary
+from txconsul.records.operator.jobs import BACKUPS, PEERS, REPLICATION
+
+_OF_AGENTS = "disk, clock, certificate files, connections, jobs and permissions"
+#: What the jobs of the leader are for, by their areas.
+_OF_LEADER = {BACKUPS: "backups", REPLICATION: "replication", PEERS: "cluster peers"}
+
+
+def checked(examination: Examination, summary: Summary) -> Iterator[str]:
+    """Only what exists is named: a datacenter without backups has no good ones."""
+    if best_report(examination).address:
+        yield f"quorum, leader and {_count(len(summary.servers), 'server')}"
+    if witnesses_of_clients(examination):
+        yield "failed client agents"
+    names = [report.node for report in examination.reports if not report.partial]
+    yield f"disk, clock, connections and permissions of {join_names(names)}"
+    if summary.certificates:
+        yield _count(len(summary.certificates), "certificate")
+    areas = {job.area for job in summary.jobs}
+    yield from [words for area, words in _OF_LEADER.items() if area in areas]
+    if summary.jobs:
+        yield _count(len(summary.jobs), "background job")
+
+
+def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
+    """Each with its reason."""
+    reports, best = examination.reports, best_report(examination)
+    if silent := [server.node for server in examination.silent]:
+        yield f"{_OF_AGENTS} of {join_names(silent)}: no response"
+    if consul := [report.node for report in reports if report.partial and not report.error]:
+        yield f"{_OF_AGENTS} of {join_names(consul)}. Only servers of txconsul report them, not those of Consul"
+    yield from [f"{_OF_AGENTS} of {report.node}: {report.error}" for report in reports if report.error]
+    if older := [report.node for report in reports if report.jobs is None and not report.partial]:
+        yield f"jobs and authorities of {join_names(older)}: their release does not report them"
+    if best.leader != best.address or best.jobs is None:
+        reason = "there is no leader" if best.address and not best.leader else "the leader does not report them"
+        yield f"backups, replication and cluster peers: {reason}"
+    elif all(job.area != BACKUPS for job in summary.jobs):
+        yield "backups: the leader has no snapshot_agent"
+    if not best.address:
+        yield "failed client agents and removed servers: no server responds"
+    elif all(report.jobs is None for report in reports if report.address):
+        yield "servers that were removed: no server reports them"
+    if examination.ignoring_error:
+        yield f"mesh settings that older agents ignore: {examination.ignoring_error}"
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"

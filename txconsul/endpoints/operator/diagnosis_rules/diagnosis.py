@@ -1,0 +1,91 @@
+"""Apply all rules."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents
+from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
+from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
+from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
+from txconsul.endpoints.operator.diagnosis_rules.network import check_network
+from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
+from txconsul.endpoints.operator.diagnosis_rules.servers import check_servers
+from txconsul.language.go.time import pack_time
+from txconsul.records.operator.doctor import CRITICAL, LEADER, SERVERS, Diagnosis, Examination, Finding, Summary
+
+
+def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
+    """The problems that the agents' reports show, the most urgent first, and the state of the datacenter."""
+    own, servers = examination.reports[0], summarize_servers(examination)
+    summary = Summary(
+        leader=next((server.name for server in servers if server.role == LEADER), ""),
+        failure_tolerance=failure_tolerance(servers),
+        servers=tuple(servers),
+        jobs=tuple(summarize_jobs(examination)),
+        certificates=tuple(summarize_certificates(examination)),
+    )
+    findings = [
+        *check_servers(examination, servers),
+        *check_agents(examination),
+        *check_certificates(summary.certificates, own.time),
+        *check_jobs(examination, summary.jobs),
+        *check_network(examination),
+    ]
+    return Diagnosis(
+        findings=tuple(sorted(findings, key=lambda finding: finding.severity != CRITICAL)),
+        examination=examination,
+        datacenter=datacenter,
+        agent=own.node,
+        time=pack_time(own.time),
+        checked=tuple(checked(examination, summary)),
+        not_checked=tuple(not_checked(examination, summary)),
+        summary=summary,
+    )
+
+
+def diagnose_without_token(leaders: Sequence[str], datacenter: str, now: int) -> Diagnosis:
+    """
+    What anybody may know while no server can check a token. It has no names and no addresses.
+
+    @param leaders: the leader of each server that responds, as C{/v1/status/leader} shows it without a token.
+    @param now: in nanoseconds since 1970.
+    """
+    if not leaders:
+        problem, title = "no-servers", "No server responds"
+        cause = "This agent reaches no server, so the token cannot be checked."
+        action = "Start the servers, and check retry_join."
+    elif not any(leaders):
+        problem, title = "no-leader", "There is no leader"
+        cause = "There is no leader, and no server can check the token: after its start, a server needs a leader once."
+        action = "Start the missing servers. If their data is lost, see 'Most servers are lost' in the documentation."
+    else:
+        problem, title = "unchecked-token", "The token cannot be checked"
+        cause = "There is a leader, but no server has checked the token in time."
+        action = "Look for errors in the logs of this agent and of the servers, and check the primary datacenter."
+    finding = Finding(problem=problem, title=title, cause=cause, action=action, severity=CRITICAL, area=SERVERS)
+    return _limited(finding, datacenter, now)
+
+
+def diagnose_unreachable(datacenter: str, now: int) -> Diagnosis:
+    """Another datacenter does not respond. Anybody may know that, too."""
+    finding = Finding(
+        problem="no-servers",
+        title=f"No server of {datacenter} responds",
+        cause=f"This agent reaches no server of the datacenter {datacenter}.",
+        action="Examine this agent's own datacenter, through whose servers the requests go. Then ask an agent of "
+        f"{datacenter}, and check the WAN link.",
+        severity=CRITICAL,
+        area=SERVERS,
+    )
+    return _limited(finding, datacenter, now)
+
+
+def _limited(finding: Finding, datacenter: str, now: int) -> Diagnosis:
+    return Diagnosis(
+        findings=(finding,),
+        datacenter=datacenter,
+        time=pack_time(now),
+        not_checked=("everything else: no server has checked the token",),
+        limited=True,
+    )

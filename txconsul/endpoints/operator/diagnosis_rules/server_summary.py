@@ -1,0 +1,140 @@
+"""The servers of a datacenter, from what each of them and gossip say. This needs no leader."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from txconsul.language.go.time import unpack_time
+from txconsul.records.operator.doctor import (
+    ALIVE,
+    FAILED,
+    LEADER,
+    NON_VOTER,
+    READ_REPLICA,
+    REMOVED,
+    SILENT,
+    UNKNOWN,
+    VOTER,
+    AgentReport,
+    Examination,
+    KnownServer,
+    LostServer,
+    ServerSummary,
+)
+
+#: A server that autopilot finds unhealthy lags if it lacks more entries than this, autopilot's default.
+TRAILING_MAX = 250
+
+
+def best_report(examination: Examination) -> AgentReport:
+    """The report that knows the Raft group best: the leader's, or else a follower's. Empty if no server reports."""
+    return max(
+        [report for report in examination.reports if report.address],
+        key=lambda report: (
+            report.leader == report.address,
+            bool(report.leader),
+            report.last_index,
+            len(report.voters),
+        ),
+        default=AgentReport(),
+    )
+
+
+def lags(report: AgentReport, leader: AgentReport) -> bool:
+    """Whether a server has been far behind its leader for some time."""
+    unhealthy = any(member.unhealthy for member in leader.group if member.address == report.address)
+    return unhealthy and report.jobs is not None and leader.last_index - report.last_index > TRAILING_MAX
+
+
+def summarize_servers(examination: Examination) -> list[ServerSummary]:
+    """All servers by name, then those that have failed and were removed."""
+    best = best_report(examination)
+    reports = {report.address: report for report in examination.reports if report.address}
+    alive = {silent.node for silent in examination.silent if silent.alive}
+    records = [server for report in examination.reports for server in report.lost_servers]
+    lost = {server.node: server for server in sorted(records, key=_earliest_last)}
+    summaries = []
+    for server in _present_servers(examination, best, lost):
+        report = reports.get(server.address)
+        if report is not None and report.node != server.node:  # another server has its address now
+            report = None
+        status = ALIVE if report is not None else SILENT if server.node in alive else FAILED
+        summaries.append(
+            ServerSummary(
+                name=server.node,
+                id=server.id,
+                address=server.address,
+                version=server.version,
+                role=_role(server, best, status),
+                status=status,
+                healthy=report is not None and bool(report.leader) and not lags(report, best),
+                last_contact=None if report is None else report.last_contact,
+                failed_at=lost[server.node].failed_at if status == FAILED and server.node in lost else None,
+            )
+        )
+    absent = {server.node for server in records if not server.dismissed}
+    absent -= {server.node for server in records if server.dismissed} | {server.name for server in summaries}
+    ids = {server.id for server in summaries}
+    for name in sorted(absent):
+        removals = [server.removed_at for server in records if server.node == name and server.removed_at]
+        if removals and lost[name].id not in ids:
+            summaries.append(_removed(lost[name], min(removals, key=unpack_time)))
+    return summaries
+
+
+def _earliest_last(server: LostServer) -> int:
+    """The earliest time of a failure counts, so that it is the same whichever agent is asked."""
+    return -unpack_time(server.failed_at)
+
+
+def _present_servers(examination: Examination, best: AgentReport, lost: dict[str, LostServer]) -> list[KnownServer]:
+    """Those of gossip, and those that only the Raft group has. Without a name, these get their address."""
+    servers = list(examination.servers)
+    known = {server.address for server in servers}
+    known_ids = {server.id for server in servers}
+    names = {server.address: server for server in lost.values()}
+    ids = dict.fromkeys(best.voters, "") | {member.address: member.id for member in best.group}
+    for address, id in ids.items():
+        if address not in known and not (id and id in known_ids):
+            servers.append(names.get(address) or KnownServer(node=address, id=id, address=address))
+    return sorted(servers, key=lambda server: server.node)
+
+
+def _role(server: KnownServer, best: AgentReport, status: str) -> str:
+    if not best.address:
+        return UNKNOWN
+    # The group may have an older address of a server.
+    address = next((member.address for member in best.group if member.id == server.id), "")
+    if not best.group:
+        address = server.address
+    if address and address == best.leader and status != FAILED:
+        return LEADER
+    if address in best.voters:
+        return VOTER
+    return READ_REPLICA if server.read_replica else NON_VOTER
+
+
+def _removed(server: LostServer, removed_at: bytes) -> ServerSummary:
+    return ServerSummary(
+        name=server.node,
+        id=server.id,
+        address=server.address,
+        version=server.version,
+        role=REMOVED,
+        status=FAILED,
+        failed_at=server.failed_at,
+        removed_at=removed_at,
+    )
+
+
+def voters_of(servers: Sequence[ServerSummary]) -> list[ServerSummary]:
+    """The servers with a vote."""
+    return [server for server in servers if server.role in (LEADER, VOTER)]
+
+
+def failure_tolerance(servers: Sequence[ServerSummary]) -> int | None:
+    """How many more voters may fail; None if no server reports."""
+    if all(server.status != ALIVE for server in servers):
+        return None
+    voters = voters_of(servers)
+    return max(0, sum(server.healthy for server in voters) - (len(voters) // 2 + 1))

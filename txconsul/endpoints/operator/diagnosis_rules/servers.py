@@ -1,0 +1,234 @@
+"""Rules about the Raft group: its quorum and leader, and servers that are missing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report, failure_tolerance, lags, voters_of
+from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, only_name
+from txconsul.language.go.time import unpack_time
+from txconsul.records.operator.doctor import (
+    ALIVE,
+    CRITICAL,
+    FAILED,
+    PORTS_TRIED,
+    REMOVED,
+    SERVERS,
+    WARNING,
+    Examination,
+    Finding,
+    ServerSummary,
+)
+
+_LIST_PEERS = "txconsul operator raft list-peers"
+
+
+def check_servers(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
+    """All rules of this module."""
+    outage = _check_quorum(examination, servers)
+    if outage is not None:
+        yield outage
+    severity = WARNING if failure_tolerance(servers) else CRITICAL
+    if outage is None or outage.problem not in ("lost-quorum", "no-servers"):  # these name the silent servers
+        for server in servers:
+            if server.status != ALIVE and server.role != REMOVED:
+                yield _server_down(examination, server, severity)
+    removed = [server for server in servers if server.role == REMOVED]
+    for server in removed:
+        yield _removed_server(server, len(voters_of(servers)), severity)
+    if not removed:
+        yield from _check_two_voters(examination, servers)
+    yield from _check_followers(examination)
+    yield from _check_read_replicas(examination)
+
+
+def _describe(server: ServerSummary) -> str:
+    return server.name if server.name == server.address else f"{server.name} ({server.address})"
+
+
+def _time_of_failure(servers: Sequence[ServerSummary], count: int) -> bytes | None:
+    """When so many of these servers had failed; None if that is not known."""
+    times = sorted([server.failed_at for server in servers if server.failed_at], key=unpack_time)
+    return times[count - 1] if 0 < count <= len(times) else None
+
+
+def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) -> Finding | None:
+    best, voters = best_report(examination), voters_of(servers)
+    if not best.address:
+        tried = [f"{silent.node} ({silent.address}): {silent.error}" for silent in examination.silent]
+        return Finding(
+            problem="no-servers",
+            title="No server responds",
+            cause=f"{examination.reports[0].node} reaches no server"
+            + (f": {join_names(tried)}" if tried else ", and knows none."),
+            action="Start the servers, and check retry_join.",
+            severity=CRITICAL,
+            area=SERVERS,
+            since=_time_of_failure(servers, len(servers)),
+        )
+    if not voters:
+        return Finding(
+            problem="no-cluster",
+            title="The servers have not formed a cluster",
+            cause=f"The servers have not formed a cluster: {best.node} knows no voting server.",
+            action="Start as many servers as bootstrap_expect says, and check retry_join.",
+            severity=CRITICAL,
+            area=SERVERS,
+        )
+    if best.leader:
+        return None
+    missing = [server for server in voters if server.status != ALIVE]
+    needed, alive = len(voters) // 2 + 1, len(voters) - len(missing)
+    if alive < needed:
+        return Finding(
+            problem="lost-quorum",
+            title="The quorum is lost",
+            cause=f"The quorum is lost: {alive} of {len(voters)} voting servers answer, and {needed} are needed. "
+            f"No answer from {join_names([_describe(server) for server in missing])}.",
+            action="Start the missing servers. If their data is lost, see 'Most servers are lost' in the "
+            "documentation.",
+            severity=CRITICAL,
+            area=SERVERS,
+            since=_time_of_failure(missing, len(voters) - needed + 1),
+        )
+    return Finding(
+        problem="no-leader",
+        title="There is no leader",
+        cause=f"There is no leader, although {alive} of {len(voters)} voting servers answer.",
+        action="Wait for the election, which takes some seconds. If there is still no leader, look for other findings "
+        "here, and for errors in the servers' logs.",
+        severity=CRITICAL,
+        area=SERVERS,
+    )
+
+
+def _server_down(examination: Examination, server: ServerSummary, severity: str) -> Finding:
+    """One finding for a server that does not report, whichever of its ports are closed."""
+    local, name = examination.reports[0], server.name
+    closed = [port for port in local.closed if port.node == name]
+    error = next((silent.error for silent in examination.silent if silent.node == name), "")
+    title, start = f"Server {name} does not respond", f"Server {_describe(server)}"
+    command = ""
+    if not error:
+        command = f"txconsul operator raft remove-peer -address={server.address}"
+        cause = f"{start} is in the Raft group, but not a member of the gossip pool."
+        action = f"Start it. If it will not come back, the leader removes it, or you can: {command}"
+    elif server.status == FAILED:
+        command = f"txconsul force-leave {name}"
+        title, cause = f"Server {name} has failed", f"{start} has failed: {error}"
+        action = f"Start {name}. If it will not come back: {command}"
+    elif len(closed) == PORTS_TRIED:
+        cause = f"{start} does not answer {local.node} at any port: {error}"
+        action = f"Start {name}. If it runs, allow TCP from {local.node} to it in firewalls and security groups."
+    else:
+        cause = f"{start} does not answer {local.node}: {error}"
+        action = (
+            f"Check that {name} runs, and is not paused or overloaded. If so, allow TCP from {local.node} to "
+            f"{server.address} in firewalls and security groups."
+        )
+    return Finding(
+        problem="server-down",
+        title=title,
+        cause=cause,
+        action=action,
+        commands=(command,) if command else (),
+        severity=severity,
+        area=SERVERS,
+        subject=name,
+        since=server.failed_at,
+    )
+
+
+def _removed_server(server: ServerSummary, voters: int, severity: str) -> Finding:
+    command = f"txconsul force-leave {server.name}"
+    remaining = "1 voting server remains" if voters == 1 else f"{voters} voting servers remain"
+    return Finding(
+        problem="removed-server",
+        title=f"Server {server.name} has failed and was removed",
+        cause=f"Server {_describe(server)} has failed, and was removed from the Raft group. {remaining}"
+        + (", and the cluster cannot lose another one." if severity == CRITICAL else "."),
+        action=f"Start {server.name}, or another server in its place. If it is no longer needed: {command}",
+        commands=(command,),
+        severity=severity,
+        area=SERVERS,
+        subject=server.name,
+        since=server.failed_at,
+    )
+
+
+def _check_two_voters(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
+    """Report a group of two voters: it cannot lose one. A single voter is a choice; two are left by a failure."""
+    voters = voters_of(servers)
+    if len(voters) == 2 and best_report(examination).leader:
+        yield Finding(
+            problem="two-voters",
+            title="Only 2 servers have a vote",
+            cause=f"There are only 2 voting servers, {join_names([_describe(server) for server in voters])}: without "
+            "one of them, there is no leader.",
+            action="Start a third server, and restart none before it has a vote. This takes about 10 s, as "
+            f"{_LIST_PEERS} shows.",
+            commands=(_LIST_PEERS,),
+            severity=WARNING,
+            area=SERVERS,
+        )
+
+
+def _check_followers(examination: Examination) -> Iterator[Finding]:
+    """Report servers that know no leader although there is one, or that do not keep up with it."""
+    best = best_report(examination)
+    for report in examination.reports:
+        if report.address and best.leader and not report.leader:
+            yield Finding(
+                problem="no-leader",
+                title=f"Server {report.node} has no leader",
+                cause=f"{report.node} hears nothing from the leader, which is {best.leader} according to {best.node}.",
+                action=f"Look for lines about Raft in the logs of {report.node} and of the leader.",
+                severity=WARNING,
+                area=SERVERS,
+                subject=report.node,
+            )
+        elif lags(report, best):
+            yield Finding(
+                problem="lagging-server",
+                title=f"Server {report.node} is behind the leader",
+                cause=f"The Raft log of {report.node} is {best.last_index - report.last_index} entries behind that of "
+                f"the leader, {best.node}.",
+                action=f"A new server needs time to catch up. Otherwise look at the disk and load of {report.node}.",
+                severity=WARNING,
+                area=SERVERS,
+                subject=report.node,
+            )
+
+
+def _check_read_replicas(examination: Examination) -> Iterator[Finding]:
+    """Report read replicas that older servers hinder, and those that still have a vote."""
+    replicas = [report for report in examination.reports if report.read_replica and report.address]
+    if examination.older_servers and (replicas or examination.waiting_replicas):
+        older = join_names(examination.older_servers)
+        cause = f"These servers do not support read replicas: {older}."
+        if examination.waiting_replicas:
+            cause += f" So {join_names(examination.waiting_replicas)} cannot join."
+        if replicas:
+            names = join_names([report.node for report in replicas])
+            cause += f" While one of them leads, {names} will forward reads to it."
+        yield Finding(
+            problem="replica-unsupported",
+            title="Older servers do not support read replicas",
+            cause=cause,
+            action=f"Upgrade or remove {older}.",
+            severity=WARNING,
+            area=SERVERS,
+            subject=only_name(examination.older_servers),
+        )
+    for report in replicas:
+        if report.address in report.voters:
+            yield Finding(
+                problem="voting-replica",
+                title=f"Read replica {report.node} has a vote",
+                cause=f"{report.node} is configured as a read replica, but still has a vote.",
+                action="The leader takes it within about 10 s, if a healthy majority and min_quorum voters remain. "
+                "Otherwise start another voting server.",
+                severity=WARNING,
+                area=SERVERS,
+                subject=report.node,
+            )

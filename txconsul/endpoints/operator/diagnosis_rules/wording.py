@@ -1,0 +1,53 @@
+"""Names, figures and errors in the words of findings."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+DAY = 86400
+#: The most names in one sentence.
+NAMES_MAX = 5
+#: What each agent that forwards a call puts before its error.
+_HOPS = re.compile(r"rpc error (making call|getting client): |failed to get conn: ")
+
+
+def join_names(names: Sequence[str], count: int = 0) -> str:
+    """
+    @param count: how many there are, if more than these.
+
+    >>> join_names(["a", "b"]), join_names(["a", "b"], 7)
+    ('a, b', 'a, b and 5 more')
+    """
+    shown = names[:NAMES_MAX]
+    more = max(count, len(names)) - len(shown)
+    return ", ".join(shown) + (f" and {more} more" if more else "")
+
+
+def only_name(names: Sequence[str]) -> str:
+    """The subject of a finding about these."""
+    return names[0] if len(names) == 1 else ""
+
+
+def plain_error(message: str) -> str:
+    """
+    An error without the prefixes of RPC, and without a full stop.
+
+    >>> plain_error("rpc error making call: rpc error making call: No cluster leader.")
+    'No cluster leader'
+    """
+    return _HOPS.sub("", message).rstrip(".")
+
+
+def format_size(count: int) -> str:
+    """Bytes in MiB or GiB."""
+    return f"{count / (1 << 30):.1f} GiB" if count >= 1 << 30 else f"{count / (1 << 20):.0f} MiB"
+
+
+def format_age(seconds: int) -> str:
+    """Seconds in the largest unit."""
+    for size, unit in ((DAY, "day"), (3600, "hour"), (60, "minute")):
+        if seconds >= size:
+            count = seconds // size
+            return f"{count} {unit}{'' if count == 1 else 's'}"
+    return "less than a minute"
