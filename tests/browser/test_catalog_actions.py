@@ -51,7 +51,7 @@ class ActionTests(BrowserTestCase):
                 self.assertEqual(self.reasons(node), [REASON])
                 self.assertEqual(b"maintenance" in self.at_client("GET", "/v1/agent/checks")[1], node == "two")
                 if page == "nodes/n1":
-                    self.click("Services")
+                    self.open("dc1/services")
                     self.sees("1 in maintenance", REASON)
                     self.browser.back()
                 self.click("End maintenance")

@@ -197,14 +197,14 @@ function Button({ dc, action }) {
   const [first, second] = [usePermissions(dc, needs), usePermissions(dc, orNeeds || [])];
   const missing = orNeeds && second.all ? "" : first.missing;
   const askAndRun = async () => {
-    const reason = await new Promise((end) => setAsking({ end }));
+    const reason = await new Promise((end) => setAsking({ question, end }));
     setAsking(null);
     return reason !== null && (await run(reason));
   };
   return html`<${Action} dc=${dc} kind=${label.includes("maintenance") ? "" : "danger"} done=${done}
       unavailable=${unavailable ? `${unavailable} Run on ${where}: ${command}` : missing}
       question=${asksReason ? undefined : question} run=${asksReason ? askAndRun : run}>${label}<//>
-    ${asking && html`<${ReasonQuestion} question=${question} end=${asking.end} />`}`;
+    ${asking && html`<${ReasonQuestion} ...${asking} />`}`;
 }
 
 export const Actions = ({ dc, actions }) =>

@@ -137,7 +137,7 @@ function InstanceRow({ dc, peer, instance, timeOf, onNode }) {
   const noOutput = peer ? `${peer} shares the state of its services, not the output of their checks` : undefined;
   return html`<${Row} to=${serviceAddress(peer, dc, service.Service, "instances", node.Node, service.ID, "health-checks")}
     health=${html`<${Status} status=${status} />`} title=${onNode ? service.Service : service.ID}
-    mark=${isProxy(service) ? "proxy" : sidecars.length > 0 && "sidecar"}
+    mark=${isProxy(service) ? "proxy" : sidecars.length > 0 && "with sidecar"}
     detail=${other ? `${other} · ${place}` : place} since=${timeOf(causes[0])}>
     <${Reasons} checks=${causes} whereOf=${ownerOf} noOutput=${noOutput} />
     ${
