@@ -64,6 +64,7 @@ class DatacenterTests(JobsTestCase):
         old = self.leader()
         self.assertEqual(statuses(old)["reconcile", ""].state, OK)
         self.assertEqual(statuses(old)["key_expiry", ""].state, WAITING)
+        self.assertEqual({job.area for job in statuses(old).values()} & {"backups", "peers", "replication"}, set())
         self.assertEqual(statuses(self.cluster["client1"])["anti_entropy", ""].state, OK)
         self.ask(old, "POST", "operator/raft/transfer-leader")
         self.assertNothingFailsFor(5)

@@ -88,7 +88,14 @@ class PeerPort(StateWatcher):
         self._certificate = ServerCertificate(server.context, now_utc)
         self._lock = DeferredLock()
         self._job = Job("peering_port", port.clock.seconds)
-        self.jobs = [self._job]
+
+    @property
+    def jobs(self) -> list[Job]:
+        """Its job, while a peering needs the port."""
+        return [self._job] if self._is_needed() else []
+
+    def _is_needed(self) -> bool:
+        return any(peering.is_active and not peering.dials for peering in self._store.peerings.all())
 
     def stopService(self) -> Deferred[None]:
         """Close the port."""
@@ -98,7 +105,7 @@ class PeerPort(StateWatcher):
     def _check(self) -> None:
         """Open or close the port, as the peerings need it."""
         self._watch_keys(table("peering"), table(ROOTS))
-        if any(peering.is_active and not peering.dials for peering in self._store.peerings.all()):
+        if self._is_needed():
             opening = self._job.track(self._lock.run(lambda: Deferred.fromCoroutine(self._open())))
             opening.addCallbacks(self._on_open, self._on_open_failure)
             return

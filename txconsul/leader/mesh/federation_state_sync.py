@@ -33,7 +33,11 @@ class Federation(StateWatcher):
         self._datacenter = datacenter
         self._sent: FederationState | None = None
         self._job = Job("federation_state", server.clock.seconds)
-        self.jobs = [self._job]
+
+    @property
+    def jobs(self) -> list[Job]:
+        """Its job, if this datacenter is a secondary one or has mesh gateways."""
+        return [self._job] if self._server.primary or any(self._store.catalog.instances_of_kind(_KIND)) else []
 
     def startService(self) -> None:
         """Leadership was gained. The previous leader may have sent the present state."""

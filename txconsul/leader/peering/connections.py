@@ -100,8 +100,9 @@ class Peers(StateWatcher):
 
     @property
     def jobs(self) -> list[Job]:
-        """One for each peering, and the deletion of data."""
-        return [*(link.job for link in self._links.values()), self._deletion_job]
+        """One for each active peering, and the deletion of data if there are others."""
+        jobs = [link.job for link in self._links.values()]
+        return jobs if all(one.is_active for one in self._store.peerings.all()) else [*jobs, self._deletion_job]
 
     def _gauges(self) -> Iterator[Gauge]:
         for peering in self._store.peerings.all() if self.running else ():
