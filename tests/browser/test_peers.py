@@ -54,9 +54,13 @@ class PeerTests(BrowserTestCase):
         return token
 
     def enter_token(self, name: str, token: str) -> None:
-        """Establish a peering on the page. The token is pasted: typing it would take long."""
+        """Establish a peering on the page."""
         self.click("Enter a token")
         self.fill("Name of the other cluster", name)
+        self.establish(token)
+
+    def establish(self, token: str) -> None:
+        """Submit a token in the open dialog. It is pasted: typing it would take long."""
         self.browser.execute_script("arguments[0].value = arguments[1]", self.named("Token"), token)
         self.click("Establish the peering")
 
@@ -84,11 +88,10 @@ class PeerTests(BrowserTestCase):
         self.sees("active", "from west to here")
         self.end_peering()
 
-        token = self.in_west("POST", "peering/token", {"PeerName": "north"})["PeeringToken"]
-        self.enter_token("west", "wrong")
-        self.sees("failed to decode token")
-        self.click("Cancel")
-        self.enter_token("west", token)
+        closed = {"PeerName": "north", "ServerExternalAddresses": ["{}:{}".format(*self.own_address())]}
+        self.enter_token("west", self.in_west("POST", "peering/token", closed)["PeeringToken"])
+        self.sees("failed to exchange peering secret", "must listen there", "The other cluster was not reached")
+        self.establish(self.in_west("POST", "peering/token", {"PeerName": "north"})["PeeringToken"])
         check = {"CheckID": "c", "Name": "http", "ServiceID": "billing", "Status": "critical"}
         node = {"Node": "w1", "Address": "10.0.0.1", "Service": {"Service": "billing"}, "Check": check}
         self.in_west("PUT", "catalog/register", node)
@@ -105,7 +108,8 @@ class PeerTests(BrowserTestCase):
         self.sees(f"{self.other[0]}:8503")
 
         self.west.kill()
-        self.sees("The stream with this peer is broken")
+        self.sees("The stream with this peer is broken", "Failing for", "The last error", "Last heartbeat")
+        self.until(lambda page: "refused" in page.find_element("css selector", ".peer-problem pre").text)
         self.click("Imported services")
         self.sees("was critical")
         self.end_peering()

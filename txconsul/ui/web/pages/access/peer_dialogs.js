@@ -1,11 +1,13 @@
 // The two steps of a peering: one cluster makes a token, and the other one establishes the peering with it.
-import { html, useState } from "../../vendor/preact-htm.js";
+import { html, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { read, write } from "../../api.js";
 import { Modal, messageOf, notify } from "../../dialog.js";
 import { Copy } from "./secret.js";
 
 export const PEERING_WRITE = [["peering", "write"]];
+const UNREACHABLE =
+  ". The servers of the other cluster must listen there (addresses.grpc_tls or client_addr), or its token needs external addresses.";
 
 // The API would replace a peering of this name, or its token.
 async function refuseExisting(name) {
@@ -16,16 +18,18 @@ async function refuseExisting(name) {
 // A dialog that asks for the name of a new peer. run: gets the name and the form's fields. What it throws is shown.
 function PeerDialog({ title, text, verb, peering, run, onClose, children }) {
   const [state, setState] = useState({});
+  const tried = useRef(""); // a failed attempt may leave a peering of this name, which the next one takes over
   const submit = async (event) => {
     event.preventDefault();
     if (state.busy) return;
     const fields = Object.fromEntries(new FormData(event.target));
     setState({ busy: true });
     try {
-      if (!peering) await refuseExisting(fields.name);
+      if (!peering && fields.name !== tried.current) await refuseExisting(fields.name);
+      tried.current = fields.name;
       await run(peering?.Name || fields.name, fields);
     } catch (error) {
-      setState({ problem: messageOf(error) });
+      setState({ problem: messageOf(error) + (/^failed to exchange/.test(error.message) ? UNREACHABLE : "") });
     }
   };
   return html`<${Modal} label=${title} onClose=${onClose}><form method="post" onSubmit=${submit}>

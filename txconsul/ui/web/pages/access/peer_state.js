@@ -20,6 +20,11 @@ export const State = ({ peering: { State: state } }) =>
 // Whether this cluster calls the other one. The cluster that has made the token waits for the call.
 export const dials = (peering) => Boolean(peering.PeerServerAddresses?.length);
 
+const meaningOf = (peering) =>
+  peering.State === "PENDING" && dials(peering)
+    ? "The other cluster was not reached, or has refused the token. It needs a new token."
+    : STATES[peering.State]?.[1];
+
 // After a change of the leader, a broken peering is pending or establishing again.
 const mayBeBroken = (peering) => ["FAILING", "PENDING", "ESTABLISHING"].includes(peering.State);
 
@@ -40,13 +45,13 @@ const Since = ({ job }) => html`Failing for <${Elapsed} time=${job.FailingSince 
 
 // For a row of the list.
 export function ShortProblem({ peering, job }) {
-  if (!job) return html`<div class="soft">${STATES[peering.State]?.[1]}</div>`;
+  if (!job) return html`<div class="soft">${meaningOf(peering)}</div>`;
   return html`<div class="soft"><${Since} job=${job} /></div><pre class="output short critical">${job.LastError}</pre>`;
 }
 
 // For the page of a peer.
 export function Problem({ peering, job, unknown }) {
-  const [tone, meaning] = STATES[job ? "FAILING" : peering.State] || [];
+  const [tone, meaning] = job ? STATES.FAILING : [STATES[peering.State]?.[0], meaningOf(peering)];
   if (!meaning) return null;
   const details =
     () => html`<p><${Since} job=${job} />. The last error, <${Ago} time=${job.LastErrorTime * 1000} />:</p>

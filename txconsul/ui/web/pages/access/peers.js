@@ -61,7 +61,7 @@ function PeerList({ dc, peerings }) {
   const problemOf = useStreamJobs(dc, peerings);
   const row = (peering) => html`<li key=${peering.ID}><a class="row peer" href=${address(dc, "peers", peering.Name)}>
     <${State} peering=${peering} />
-    <div><strong>${peering.Name}</strong><div class="soft">${peering.Remote?.Datacenter}</div></div>
+    <div><strong>${peering.Name}</strong><div class="soft">${peering.Remote?.Datacenter && `datacenter ${peering.Remote.Datacenter}`}</div></div>
     <div>${
       isActive(peering)
         ? html`<${Shared} status=${peering.StreamStatus} />`
