@@ -24,7 +24,7 @@ NOT_STARTED_BY_AGENTS = {"PeriodicService", "StateWatcher", "PendingAgent", "Poo
 LOOPS_WITHOUT_JOB = {
     "its result is the status of a check": "agent.checks",
     "it works for a request or a stream, which gets its errors": """
-        agent.grpc_services agent.introspection.profiles agent.listeners agent.mesh.blocking_watch
+        agent.doctor agent.grpc_services agent.introspection.profiles agent.listeners agent.mesh.blocking_watch
         agent.mesh.peer_queries agent.mesh.prepared_queries agent.mesh.update_rate agent.mesh.xds_stream agent.requests
         agent.server.native_tls agent.streaming consensus.applier consensus.leadership_transfer consensus.proposals
         leader.mesh.concurrency_limit leader.mesh.leaf_signing leader.peering.tokens
