@@ -57,6 +57,14 @@ class JobTests(SynchronousTestCase):
             (OK, 0, 0, "second", BEGAN + GRACE_SECONDS),
         )
 
+    def test_manyErrors(self) -> None:
+        """The third failed backup counts at once. Quick attempts of other jobs may all fail in one election."""
+        other = Job("key_expiry", self.clock.seconds)
+        for state in (RETRYING, RETRYING, FAILING):
+            self.job.failed("full")
+            other.failed("no leader")
+            self.assertEqual((self.after().state, other.status(0).state), (state, RETRYING))
+
     def test_singleError(self) -> None:
         """It counts only if no success follows for long."""
         self.job.failed("no leader")

@@ -49,6 +49,7 @@ class JobKind(NamedTuple):
 
     @ivar time_limit: seconds after which an attempt is overdue.
     @ivar overdue: the error of an overdue job.
+    @ivar failures_max: so many failures in a row count at once. It is for jobs that an election cannot make fail.
     """
 
     area: str
@@ -56,6 +57,7 @@ class JobKind(NamedTuple):
     action: str
     time_limit: float = 120.0
     overdue: str = "an attempt hangs, or did not start in time"
+    failures_max: float = inf
 
 
 _WRITES = "Check that the cluster accepts writes: it needs a majority of its servers, with space on their disks."
@@ -71,6 +73,7 @@ KINDS = {
         "Scheduled snapshot",
         "Check that the destination in snapshot_agent exists, has space, and that the leader may write to it.",
         time_limit=1800,
+        failures_max=3,
     ),
     "replication": JobKind(REPLICATION, "Replication from the primary datacenter", _PRIMARY, time_limit=900),
     "kv_replication": JobKind(
@@ -249,7 +252,7 @@ class Job:
             since = self._deadline if since is None else since
         elif since is not None:
             grace = GRACE_SECONDS if self._failures > 1 or self._is_lasting else SINGLE_ERROR_SECONDS
-            state = FAILING if now - since >= grace else RETRYING
+            state = FAILING if now - since >= grace or self._failures >= kind.failures_max else RETRYING
         else:
             state = WAITING if self._succeeded_at is None else OK
 
