@@ -160,6 +160,7 @@ SAMPLES = [
     *_reads("kv/shop/none", status=404),
     *_reads("txconsul/kv?prefix=&limit=1", "txconsul/kv?prefix=shop/&values&reverse&after=shop/b"),
     *_reads("txconsul/kv/replication", "txconsul/kv/events?prefix=shop/&from=1&wait=1s"),
+    *_reads("txconsul/members", "txconsul/members?wan"),
     *_reads("txconsul/kv?limit=100000", status=400),
     *_reads("txconsul/health/failing", "txconsul/health/failing?service=web&limit=5"),
     *_reads("txconsul/kv/events?prefix=shop/&from=99999999&wait=1s", status=410),

@@ -33,6 +33,23 @@ class Member(Record, frozen=True):
     tags: dict[str, str] | None = None
 
 
+class PoolMember(Record, frozen=True):
+    """The main fields of a L{Member}. @ivar addr: its IP address as text."""
+
+    name: str = ""
+    addr: str = ""
+    port: int = 0
+    status: int = 0
+    tags: dict[str, str] | None = None
+
+
+class PoolMembers(Record, frozen=True):
+    """The members of a server's pool. @ivar filtered: some were left out, because the token may not read them."""
+
+    members: tuple[PoolMember, ...] = ()
+    filtered: bool = False
+
+
 class JoinRequest(Record, frozen=True):
     """
     Let an agent join a pool.

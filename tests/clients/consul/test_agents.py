@@ -79,6 +79,7 @@ _OURS = frozenset(
         "KVS.Replications",
         "KVS.Search",
         "Operator.AgentReport",
+        "Operator.Members",
         "Operator.TransferLeader",
         "Status.ReadIndex",
     }

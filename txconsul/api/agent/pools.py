@@ -1,5 +1,5 @@
 """
-C{/v1/agent/}: join and leave the gossip pools.
+C{/v1/agent/}: join and leave the gossip pools. C{/v1/txconsul/members}: the members of the servers' pools.
 
 Source: Consul's documentation of the agent HTTP API.
 """
@@ -7,10 +7,22 @@ Source: Consul's documentation of the agent HTTP API.
 from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import IGNORED, PARTITION, Call, Route, calls, decode_path, render_nothing
+from txconsul.api.request_target import Target
+from txconsul.api.route_definition import (
+    IGNORED,
+    PARTITION,
+    Call,
+    Route,
+    calls,
+    datacenter,
+    decode_path,
+    reads,
+    render_nothing,
+)
 from txconsul.endpoints.agent import control
+from txconsul.endpoints.operator.members import pool_members
 from txconsul.http.request import Request
-from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest
 
 
@@ -24,7 +36,15 @@ def _force_leave_request(api: API, call: Call, request: Request) -> ForceLeaveRe
     )
 
 
+def _members_request(api: API, target: Target, rest: bytes) -> MembersRequest:
+    return MembersRequest(datacenter=datacenter(api, target), wan=target.has("wan"))
+
+
 ROUTES = [
+    Route(
+        b"/v1/txconsul/members",
+        {"GET": reads(pool_members, _members_request, tenancy=IGNORED, uses_cache_control=False)},
+    ),
     Route(b"/v1/agent/join/", {"PUT": calls(control.join, _join_request, render_nothing, tenancy=PARTITION)}),
     Route(
         b"/v1/agent/leave",

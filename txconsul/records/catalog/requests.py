@@ -27,7 +27,7 @@ class MembersRequest(ReadRequest, frozen=True):
     """
     List the members of a gossip pool on an agent.
 
-    @ivar datacenter: always empty, because the request is for the receiving agent.
+    @ivar datacenter: empty if the request is for the receiving agent.
     @ivar wan: the WAN pool instead of the LAN pool.
     """
 

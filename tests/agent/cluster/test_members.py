@@ -1,0 +1,51 @@
+"""C{/v1/txconsul/members}: the members of the servers' gossip pools, through a client agent."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.testing import MemoryCluster
+
+ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
+MANAGER = {"X-Consul-Token": ROOT}
+
+
+class MembersTests(SynchronousTestCase):
+    """Three servers and a client agent, which deny by default."""
+
+    def setUp(self) -> None:
+        """Start them, and let them settle."""
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
+        self.cluster = MemoryCluster(3, 1, configuration={"acl": acl, "ports": {"serf_wan": 8302}}).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(30)
+        self.client = self.cluster.clients[0]
+
+    def get(self, path: str, headers: dict[str, str] = MANAGER) -> Any:
+        """The decoded response of the client agent."""
+        return self.client.ask("GET", path, b"", headers).json()
+
+    def test_pools(self) -> None:
+        """The LAN pool is that of the agent itself. The WAN pool, which it is not in, has the servers."""
+        fields = ("Name", "Addr", "Port", "Status", "Tags")
+        own = [{name: member[name] for name in fields} for member in self.get("/v1/agent/members")]
+        self.assertEqual(self.get("/v1/txconsul/members?dc=dc1"), {"Members": own, "Filtered": False})
+        wan = self.get("/v1/txconsul/members?wan")["Members"]
+        self.assertEqual([one["Name"] for one in wan], [f"{server.name}.dc1" for server in self.cluster.servers])
+
+    def test_filtered(self) -> None:
+        """A token sees only the members whose nodes it may read."""
+        body = b'{"NodeIdentities": [{"NodeName": "%b", "Datacenter": "dc1"}]}' % self.client.name.encode()
+        secret = self.client.ask("PUT", "/v1/acl/token", body, MANAGER).json()["SecretID"]
+        self.cluster.advance(1)
+        found = self.get("/v1/txconsul/members", {"X-Consul-Token": secret})
+        self.assertEqual(([one["Name"] for one in found["Members"]], found["Filtered"]), ([self.client.name], True))
+        self.assertFalse(self.get("/v1/txconsul/members?wan", {})["Members"])
+
+    def test_otherDatacenter(self) -> None:
+        """The request goes to the datacenter that it names."""
+        response = self.client.ask("GET", "/v1/txconsul/members?dc=dc9", b"", MANAGER)
+        self.assertEqual(response.status, 500)
+        self.assertIn("No path to datacenter", response.text)
