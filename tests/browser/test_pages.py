@@ -15,8 +15,8 @@ UNKNOWN = "00000000-0000-0000-0000-00000000abcd"
 
 #: Paths below C{/ui/}, each with a text of its page.
 PAGES = {
-    "": "Services",
-    "dc1": "Services",
+    "": "2 failing services",
+    "dc1": "2 failing services",
     "dc1/services": "Services",
     "dc1/services/web": "refused",
     "dc1/services/web/instances": "refused",
@@ -47,6 +47,9 @@ PAGES = {
     "dc1/config/create": "Valid",
     "dc1/config/service-intentions/db": "JSON or HCL",
     "dc1/overview/server-status": "leader",
+    "dc1/members": "2 alive",
+    "dc1/members/wan": "one.dc1",
+    "dc1/requests": "By client",
     "dc1/peers": "east",
     "dc1/peers/east": "pending",
     "dc1/peers/east/exported-services": "No services",
@@ -135,7 +138,7 @@ class PagesWithAccessControlTests(PageTests):
     more = {"acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}}
     pages = {**PAGES, **WITH_ACCESS_CONTROL}
     for_axe = WITH_ACCESS_CONTROL  # the others look the same
-    refused = MISSING
+    refused = (*MISSING, "/v1/txconsul/diagnosis")  # before the login
 
     def setUp(self) -> None:
         """A role, and a user who is logged in."""

@@ -3,8 +3,11 @@
 // [path behind the datacenter, module in pages/, component]. The first row that matches counts. ":name" becomes a
 // property of the page, ":name?" may be absent, and "*" gives all further segments as the property "parts".
 const PAGES = [
-  ["", "services", "Services"],
-  ["overview/*", "servers", "Servers"],
+  ["", "overview", "Overview"],
+  ["overview/server-status", "servers", "Servers"],
+  ["overview/*", "overview", "Overview"],
+  ["members/:pool?", "members", "Members"],
+  ["requests", "requests", "Requests"],
 
   ["services", "services", "Services"],
   ["services/:name/instances/:node/:id/:tab?", "instance", "Instance"],

@@ -1,56 +1,109 @@
-// The servers: leader, voters, health, fault tolerance, versions.
+// The servers: leader, voters, health, fault tolerance, versions. It needs no leader.
 import { html } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { useLive } from "../live.js";
-import { Facts, Heading, Loaded, Status, plural } from "../parts.js";
+import { Action } from "../action.js";
+import { send, url, write } from "../api.js";
+import { findingsOf, useDiagnosis } from "../diagnosis.js";
+import { Empty, Heading, Loaded } from "../parts.js";
 import { address } from "../router.js";
+import { Ago, dateOf, duration } from "../time.js";
+import { Sign, Table, Tile, Tiles, isOld, onlyAtHome } from "./cluster_parts.js";
+import { Findings } from "./findings.js";
+import { ForceLeave } from "./force_leave.js";
+import { ServersTile, conditionOf, roleOf, signOf } from "./server_state.js";
 
-// The catalog in numbers. The servers count now and then; before that there is nothing.
-function numbers(catalog) {
-  return [
-    ["Nodes", catalog?.Nodes],
-    ["Services", catalog?.Services],
-    ["Checks", catalog?.Checks],
-  ]
-    .filter(([, rows]) => rows?.length)
-    .map(([name, rows]) => {
-      const sum = (status) => rows.reduce((all, row) => all + (row[status] || 0), 0);
-      return [name, `${sum("Passing")} passing, ${sum("Warning")} warning, ${sum("Critical")} critical`];
-    });
+const MILLISECOND_NS = 1e6;
+const SNAPSHOT_SECONDS = 300; // for which the leader may work before it sends something
+const DOWNLOAD_MS = 60000; // for which the browser may read a snapshot from memory
+const COLUMNS = [
+  ["Server"],
+  ["State"],
+  ["Role", "wide"],
+  ["Version", "wide"],
+  ["Last contact", "wide number"],
+  ["Actions", "end"],
+];
+
+// Without a leader, any server gives its own state.
+function DownloadSnapshot({ dc, stale }) {
+  const source = stale ? "There is no leader, so it comes from any server and may lack the latest changes. " : "";
+  const question = [
+    "Download a snapshot?",
+    `${source}It has the whole state of ${dc}, with all tokens and keys.`,
+    "Download",
+  ];
+  const run = async () => {
+    const response = await send(url`/v1/snapshot?dc=${dc}` + (stale ? "&stale" : ""), { seconds: SNAPSHOT_SECONDS });
+    const href = URL.createObjectURL(await response.blob());
+    const time = new Date().toISOString().replace(/[-:]|\.\d+/g, "");
+    Object.assign(document.createElement("a"), { href, download: `consul-${dc}-${time}.snap` }).click();
+    setTimeout(() => URL.revokeObjectURL(href), DOWNLOAD_MS);
+  };
+  return html`<${Action} dc=${dc} needs=${[["acl", "write"]]} question=${question} run=${run}
+    done="The snapshot is downloaded.">Download a snapshot…<//>`;
+}
+
+function MakeLeader({ dc, server }) {
+  const question = [
+    `Transfer leadership to ${server.Name}?`,
+    "Writes wait for a moment while it takes over.",
+    "Transfer",
+  ];
+  const run = () => write("POST", url`/v1/operator/raft/transfer-leader?id=${server.ID}`);
+  return html`<${Action} dc=${dc} needs=${[["operator", "write"]]} unavailable=${onlyAtHome(dc)} question=${question}
+    run=${run} done=${`Leadership was transferred to ${server.Name}.`}>Make leader…<//>`;
+}
+
+function lastContact({ Role: role, LastContact: nanoseconds }) {
+  if (role === "leader") return "";
+  if (typeof nanoseconds !== "number") return html`<span class="soft">not known</span>`;
+  const milliseconds = Math.round(nanoseconds / MILLISECOND_NS);
+  return milliseconds < 2000 ? `${milliseconds} ms` : duration(milliseconds / 1000);
+}
+
+function Server({ dc, server, leader }) {
+  const name = html`<strong>${server.Name}</strong>`;
+  const removed = dateOf(server.RemovedAt) && html`<div class="soft"><${Ago} time=${server.RemovedAt} /></div>`;
+  return html`<tr>
+    <th scope="row">${server.Role === "removed" ? name : html`<a href=${address(dc, "nodes", server.Name)}>${name}</a>`}
+      <div class="soft">${server.Address}</div><div class="soft narrow">${roleOf(server)} · ${server.Version}</div></th>
+    <td><span class="signed"><${Sign} status=${signOf(server)} /><span>${conditionOf(server, leader)}</span></span></td>
+    <td class="wide"><span class=${server.Role === "leader" ? "tag yours" : ""}>${roleOf(server)}</span>${removed}</td>
+    <td class="wide">${server.Version || html`<span class="soft">not known</span>`}</td>
+    <td class="wide number">${lastContact(server)}</td>
+    <td class="end">${server.Role === "voter" && server.Healthy && server.ID && html`<${MakeLeader} dc=${dc} server=${server} />`}
+      ${server.Status === "failed" && html`<${ForceLeave} dc=${dc} name=${server.Name} />`}</td></tr>`;
+}
+
+function Raft({ diagnosis }) {
+  const { Leader: leader, FailureTolerance: spare, Servers: servers } = diagnosis.Summary;
+  const voters = servers.filter((server) => ["leader", "voter"].includes(server.Role)).length;
+  const isKnown = typeof spare === "number";
+  return html`<${Tiles}><${ServersTile} diagnosis=${diagnosis} />
+    <${Tile} title="Leader" value=${leader || "–"} status=${leader ? null : "critical"}
+      note=${leader ? "" : isKnown ? "There is none" : "Not known"} />
+    <${Tile} title="Voters" value=${voters || "–"}
+      note=${voters ? `A quorum needs ${Math.floor(voters / 2) + 1}` : "Not known"} /><//>`;
+}
+
+function State({ dc, diagnosis }) {
+  const findings = findingsOf(diagnosis, "servers");
+  const { Servers: servers, Leader: leader } = diagnosis?.Summary || {};
+  const row = (server) => html`<${Server} key=${server.Name} dc=${dc} server=${server} leader=${leader} />`;
+  return html`${
+    servers?.length
+      ? html`<${Raft} diagnosis=${diagnosis} />
+          <section><${Table} columns=${COLUMNS} kind="servers">${servers.map(row)}<//></section>`
+      : html`<${Empty} title="The servers are not known">No server has reported them.<//>`
+  }
+    ${findings.length > 0 && html`<section><h2>Findings</h2><${Findings} dc=${dc} findings=${findings} /></section>`}`;
 }
 
 export function Servers({ dc }) {
-  const state = useLive(url`/v1/operator/autopilot/state?dc=${dc}`);
-  const catalog = useLive(url`/v1/internal/ui/catalog-overview?dc=${dc}`).data;
-  return html`<${Heading} title="Servers" />
-    <${Loaded} of=${state} what="The servers">${(autopilot) => {
-      const servers = Object.values(autopilot.Servers || {}).sort(
-        (a, b) => a.Healthy - b.Healthy || a.Name.localeCompare(b.Name),
-      );
-      const spare = autopilot.FailureTolerance;
-      return html`<div class="cards">
-          <div class="card"><${Status} status=${autopilot.Healthy ? "passing" : "critical"} />
-            <strong>${autopilot.Healthy ? "All servers are healthy" : "Some servers are not healthy"}</strong></div>
-          <div class="card"><${Status} status=${spare ? "passing" : "warning"} />
-            <strong>${spare ? `${plural(spare, "server")} can fail` : "No server can fail"}</strong>
-            <p class="soft">while the cluster keeps working</p></div></div>
-        <section><ul class="list">${servers.map(
-          (server) => html`<li key=${server.ID}>
-          <a class="row service" href=${address(dc, "nodes", server.Name)}>
-          <${Status} status=${server.Healthy ? "passing" : "critical"} />
-          <div class="name"><strong>${server.Name}</strong>${
-            server.ID === autopilot.Leader && html` <span class="tag yours">leader</span>`
-          }<div class="soft">${server.Address}</div></div>
-          <div class="soft">${server.NodeType || server.Status} · ${server.NodeStatus} · Consul ${server.Version}<br />
-            ${server.ID === autopilot.Leader ? "" : `last contact with the leader ${server.LastContact} ago · `}${`index ${server.LastIndex.toLocaleString(
-              "en",
-            )}`}
-          </div></a></li>`,
-        )}</ul></section>
-        <section><${Facts} facts=${[
-          ["Voters", String((autopilot.Voters || []).length)],
-          ["Servers", String(servers.length)],
-          ...numbers(catalog),
-        ]} /></section>`;
-    }}<//>`;
+  const doctor = useDiagnosis(dc);
+  const note = doctor.data?.Agent && html`checked by ${doctor.data.Agent}, <${Ago} time=${doctor.data.Time} />`;
+  const summary = doctor.data?.Summary;
+  return html`<${Heading} title="Servers" note=${note}>
+      <${DownloadSnapshot} dc=${dc} stale=${Boolean(summary) && !summary.Leader} /><//>
+    <div class=${isOld(doctor) ? "outdated" : ""}>
+      <${Loaded} of=${doctor} what="The servers">${(diagnosis) => html`<${State} dc=${dc} diagnosis=${diagnosis} />`}<//></div>`;
 }

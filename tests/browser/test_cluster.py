@@ -1,0 +1,107 @@
+"""The overview, and the pages of servers, members and requests, while the cluster works."""
+
+from __future__ import annotations
+
+import json
+import tarfile
+
+from tests.browser.browser import MANAGER, BrowserTestCase, task
+from tests.real.process import until
+
+ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}
+MARKS = (
+    "return [...document.querySelectorAll('aside nav .mark')].map((one) => [one.parentNode.innerText, one.ariaLabel])"
+)
+
+
+class ClusterTests(BrowserTestCase):
+    """With access control."""
+
+    more = {"acl": ACL}
+
+    def token(self, rules: str) -> str:
+        """The secret of a new token."""
+        policy = self.api("PUT", "/v1/acl/policy", {"Name": "some", "Rules": rules})
+        return self.api("PUT", "/v1/acl/token", {"Policies": [{"ID": policy["ID"]}]})["SecretID"]
+
+    def marks(self) -> dict[str, str]:
+        """The marks of the sidebar, as a screen reader says them."""
+        return {entry.strip(): mark for entry, mark in self.browser.execute_script(MARKS)}
+
+    def assertRefuses(self, button: str, reason: str) -> None:
+        """A button is disabled, and says why."""
+        self.until(lambda _: reason in (self.named(button).get_attribute("title") or ""), reason)
+        self.assertEqual(self.named(button).get_attribute("aria-disabled"), "true")
+
+    @task("see the catalog's health in numbers")
+    def test_overview(self) -> None:
+        """Each token sees what it may and what it lacks. Maintenance is no failure, and users' text stays text."""
+        self.register("web", "critical")
+        self.register("<b>db", "warning")
+        self.register("api")
+        self.api("PUT", "/v1/agent/service/register", {"Name": "mail"})
+        self.api("PUT", "/v1/agent/service/maintenance/mail?enable=true&reason=moving")
+        self.open("")
+        self.sees("Without a login you lack the permission operator:read", "only partly known")
+        self.assertNotIn("healthy", self.text())
+
+        self.log_in(self.token('service "web" { policy = "read" } node_prefix "" { policy = "read" }'))
+        self.sees("Your token lacks the permission operator:read", "1 failing service", "that your token may read")
+        self.assertNotIn("<b>db", self.text())
+        self.click("Servers")
+        self.sees("Your token may not read this")
+        self.assertRefuses("Download a snapshot…", "acl:write")
+
+        self.click("Log out")
+        self.click("Overview")
+        self.log_in()
+        self.sees("2 failing services", "<b>db", "2 of 5 healthy", "2 failing, 1 in maintenance", "moving")
+        self.sees("No server can fail", "Not configured")
+        self.click("Key/Value")
+        self.comes(lambda: self.marks().get("Services"), "critical, 2 problems")
+        self.register("web")
+        self.click("Overview")
+        self.comes(lambda: self.marks().get("Services"), "warning, 1 problem")
+
+    def test_servers(self) -> None:
+        """The servers are listed, a snapshot is downloaded, and the agent's requests are counted."""
+        downloads = self.directory / "downloads"
+        self.open("dc1/overview/server-status")
+        self.browser.execute_cdp_cmd("Page.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(downloads)})
+        self.log_in()
+        self.sees("1 of 1 healthy", "leader", "txconsul ")
+        self.click("Download a snapshot…")
+        self.click("Download")
+        (path,) = until(lambda: list(downloads.glob("consul-dc1-*.snap")), self.text)
+        with tarfile.open(path) as archive:
+            self.assertIn("state.bin", archive.getnames())
+
+        self.click("Requests")
+        self.sees("GET /v1/session/node/", "By client")  # the page's own
+        self.click("Pause")
+        self.named("Resume")
+
+    def test_members(self) -> None:
+        """A client agent shows both pools. A failed member is forced to leave, but only with the permission."""
+        host = self.own_address()[0]
+        third = {"node_name": "three", "data_dir": str(self.directory / "three"), "bind_addr": host}
+        path = self.directory / "three.json"
+        path.write_text(json.dumps({**third, "client_addr": host, "retry_join": [self.bind_host]}))
+        process = self.run_agent("-config-file", str(path))
+        self.open("dc1/members")
+        self.log_in(self.token('node_prefix "" { policy = "read" }'))
+        self.sees("3 alive", "3 agents with txconsul ", "as Consul 1.21")
+        process.kill()
+        self.click("WAN")
+        self.sees("one.dc1")
+        self.click("LAN")
+        self.assertRefuses("Force leave…", "operator:write")
+
+        self.click("Log out")
+        self.log_in()
+        self.choose("Status", "failed")
+        self.fill("Name, address or version", "three")
+        self.click("Force leave…")
+        self.click("Force it to leave")
+        self.sees("No member matches", "1 left")
+        self.comes(lambda: self.api("GET", "/v1/health/node/three"), [])

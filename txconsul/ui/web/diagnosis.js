@@ -1,0 +1,52 @@
+// What is wrong in a datacenter, for the overview and for the marks in the sidebar.
+import { url } from "./api.js";
+import { useLive } from "./live.js";
+
+const ON_A_PAGE = { every: 3 };
+const FAILING_MAX = 12;
+
+// The doctor's diagnosis. Without a datacenter, nothing is requested.
+export const useDiagnosis = (dc, options = ON_A_PAGE) =>
+  useLive(dc && url`/v1/txconsul/diagnosis?dc=${dc}`, { polls: true, ...options });
+
+// The worst of the failing services and nodes, and how many there are.
+export const useWorstOfCatalog = (dc, options = ON_A_PAGE) =>
+  useLive(url`/v1/txconsul/health/failing?dc=${dc}&limit=${FAILING_MAX}`, { polls: true, ...options });
+
+// The findings of some areas, or all. Those of older agents have no severity and no area.
+export function findingsOf(diagnosis, ...areas) {
+  const findings = (diagnosis?.Findings || []).map((finding) => ({ Severity: "critical", ...finding }));
+  return areas.length ? findings.filter((finding) => areas.includes(finding.Area)) : findings;
+}
+
+// A mark says how many things are unwell, and how bad the worst is. It is null if there are none.
+const mark = (count, statuses) =>
+  count
+    ? { count, status: statuses.some((one) => ["critical", "failed"].includes(one)) ? "critical" : "warning" }
+    : null;
+
+export const markOfFindings = (findings) =>
+  mark(
+    findings.length,
+    findings.map((finding) => finding.Severity),
+  );
+
+// kind: "Services" or "Nodes".
+export const markOfCatalog = (failing, kind) =>
+  mark(
+    failing?.[`Failing${kind}`],
+    (failing?.[kind] || []).map((row) => row.Status),
+  );
+
+export function markOfAll(diagnosis, failing) {
+  const parts = [
+    markOfFindings(findingsOf(diagnosis)),
+    markOfCatalog(failing, "Services"),
+    markOfCatalog(failing, "Nodes"),
+  ];
+  const marks = parts.filter(Boolean);
+  return mark(
+    marks.reduce((sum, { count }) => sum + count, 0),
+    marks.map(({ status }) => status),
+  );
+}

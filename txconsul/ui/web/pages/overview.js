@@ -1,0 +1,120 @@
+// The first page: what is wrong, since when, and what to do. It needs no leader.
+import { html } from "../vendor/preact-htm.js";
+import { findingsOf, markOfAll, useDiagnosis, useWorstOfCatalog } from "../diagnosis.js";
+import { openLogin } from "../login.js";
+import { Heading, plural } from "../parts.js";
+import { Ago } from "../time.js";
+import { storedToken } from "../token.js";
+import { Sign, Tiles, isOld, serversAddress } from "./cluster_parts.js";
+import { Findings } from "./findings.js";
+import { CatalogTile, FailingCatalog } from "./overview_catalog.js";
+import { BackupTile, Cluster } from "./overview_cluster.js";
+import { ServersTile } from "./server_state.js";
+
+const isLoading = (result) => result.data === undefined && !result.error;
+const isDenied = (result) => [401, 403].includes(result.error?.status);
+const readsAll = (failing) => [failing.TotalServices, failing.TotalNodes].every((total) => typeof total === "number");
+
+// In a few words, for a tile.
+function whyUnknown(result) {
+  if (isLoading(result)) return "Loading…";
+  return isDenied(result) ? "No permission" : "Not known";
+}
+
+// Sentences on what the page cannot know.
+function gapsOf(doctor, catalog) {
+  const gaps = [];
+  if (isDenied(doctor)) {
+    const lacks = storedToken() ? "Your token lacks" : "Without a login you lack";
+    const reason = /not found/i.test(doctor.error.message)
+      ? "Your token is not valid"
+      : `${lacks} the permission operator:read`;
+    gaps.push(`${reason}, so servers, backups, replication, peers and certificates were not checked.`);
+  } else if (doctor.error) gaps.push(`The cluster could not be examined: ${doctor.error.message}`);
+  else if (doctor.data === null) gaps.push("The agent cannot examine the cluster.");
+  if (catalog.error) gaps.push(`The health of services and nodes is not known: ${catalog.error.message}`);
+  else if (catalog.data === null)
+    gaps.push("These servers do not summarize services and nodes. Their pages show their health.");
+  else if (catalog.data && !readsAll(catalog.data))
+    gaps.push("Only services and nodes that your token may read were checked.");
+  return gaps;
+}
+
+function countsOf(diagnosis, failing) {
+  const counts = [
+    [findingsOf(diagnosis).length, "finding"],
+    [failing?.FailingServices, "failing service"],
+    [failing?.FailingNodes, "failing node"],
+  ];
+  return counts
+    .filter(([count]) => count)
+    .map(([count, name]) => plural(count, name))
+    .join(", ");
+}
+
+// [status, headline, note]. It says "healthy" only if everything is known, and current.
+function verdictOf(dc, doctor, catalog, gaps) {
+  const mark = markOfAll(doctor.data, catalog.data);
+  const counts = countsOf(doctor.data, catalog.data);
+  if (mark)
+    return [mark.status, mark.status === "critical" ? `${dc} needs attention now` : `${dc} needs attention`, counts];
+  if (isOld(doctor) || isOld(catalog))
+    return ["unknown", `The state of ${dc} is not known now`, "What follows may be outdated"];
+  if (isLoading(doctor) || isLoading(catalog)) return ["unknown", `Checking ${dc}…`];
+  if (gaps.length)
+    return ["unknown", `The state of ${dc} is ${doctor.data || catalog.data ? "only partly" : "not"} known`];
+  if (doctor.data.NotChecked?.length)
+    return ["passing", `Nothing wrong was found in ${dc}`, "Some things could not be checked"];
+  return ["passing", `${dc} is healthy`, "Everything that was checked works"];
+}
+
+const Verdict = ({ verdict: [status, headline, note] }) => html`<div class=${`verdict ${status}`} role="status">
+  <${Sign} status=${status} /><h2>${headline}</h2><span class="soft">${note}</span></div>`;
+
+const Words = ({ title, status, words }) =>
+  words?.length > 0 &&
+  html`<section><h2>${title}</h2><ul class="card words">${words.map(
+    (text) => html`<li><${Sign} status=${status} /><span>${text}</span></li>`,
+  )}</ul></section>`;
+
+// With findings, the list is closed, and has no signs: some of these checks have failed.
+function Checked({ diagnosis, catalog, isClean }) {
+  const words = [...(diagnosis?.Checked || [])];
+  if (catalog && readsAll(catalog)) {
+    words.push(
+      `the health checks of ${plural(catalog.TotalServices, "service")} and ${plural(catalog.TotalNodes, "node")}`,
+    );
+  }
+  if (isClean) return html`<${Words} title="What was checked" status="passing" words=${words} />`;
+  return (
+    words.length > 0 &&
+    html`<section><details><summary>What was checked</summary><p class="soft">${words.join("; ")}.</p></details></section>`
+  );
+}
+
+export function Overview({ dc }) {
+  const doctor = useDiagnosis(dc);
+  const catalog = useWorstOfCatalog(dc);
+  const [diagnosis, failing] = [doctor.data, catalog.data];
+  const summary = diagnosis?.Limited ? null : diagnosis?.Summary;
+  const findings = findingsOf(diagnosis);
+  const gaps = gapsOf(doctor, catalog);
+  const unchecked = [...gaps, ...(diagnosis?.NotChecked || [])];
+  const isClean = !markOfAll(diagnosis, failing) && !isOld(doctor) && !isOld(catalog);
+  const note = diagnosis?.Agent && html`checked by ${diagnosis.Agent}, <${Ago} time=${diagnosis.Time} />`;
+  const catalogTile = (kind) =>
+    html`<${CatalogTile} dc=${dc} kind=${kind} catalog=${failing} unknown=${whyUnknown(catalog)} old=${isOld(catalog)} />`;
+  return html`<${Heading} title="Overview" note=${note}>
+      ${isDenied(doctor) && html`<button class="main" onClick=${openLogin}>${storedToken() ? "Use another token" : "Log in"}</button>`}<//>
+    <div class=${isOld(doctor) ? "overview outdated" : "overview"}>
+      <div class="summary list"><${Verdict} verdict=${verdictOf(dc, doctor, catalog, gaps)} />
+        <${Tiles}><${ServersTile} diagnosis=${diagnosis} to=${serversAddress(dc)} unknown=${whyUnknown(doctor)} />
+          ${catalogTile("Services")}${catalogTile("Nodes")}
+          <${BackupTile} summary=${summary} unknown=${whyUnknown(doctor)} /><//></div>
+      <div class="details">
+        ${findings.length > 0 && html`<section aria-label="Findings"><${Findings} dc=${dc} findings=${findings} /></section>`}
+        ${failing && html`<${FailingCatalog} dc=${dc} failing=${failing} />`}
+        <${Words} title="Not checked" status="unknown" words=${unchecked} />
+        <${Checked} diagnosis=${diagnosis} catalog=${failing} isClean=${isClean} /></div>
+      ${summary && html`<${Cluster} dc=${dc} summary=${summary} />`}</div>`;
+}

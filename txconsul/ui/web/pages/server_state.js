@@ -1,0 +1,40 @@
+// The servers of a diagnosis, in words.
+import { html } from "../vendor/preact-htm.js";
+import { findingsOf, markOfFindings } from "../diagnosis.js";
+import { plural } from "../parts.js";
+import { Ago, dateOf } from "../time.js";
+import { Tile } from "./cluster_parts.js";
+
+const ROLES = { "read-replica": "read replica", removed: "removed", unknown: "role not known" };
+
+export const roleOf = (server) => ROLES[server.Role] || server.Role;
+
+export const signOf = (server) => (server.Healthy ? "passing" : server.Status === "alive" ? "warning" : "critical");
+
+export function conditionOf(server, hasLeader) {
+  if (server.Healthy) return "healthy";
+  if (server.Status === "failed")
+    return dateOf(server.FailedAt) ? html`failed <${Ago} time=${server.FailedAt} />` : "failed";
+  if (server.Status !== "alive") return "does not respond";
+  return hasLeader ? "does not keep up" : "has no leader";
+}
+
+export function toleranceOf({ Leader: leader, FailureTolerance: spare }) {
+  if (typeof spare !== "number") return "Fault tolerance not known";
+  if (!leader) return "No leader";
+  return spare ? `${plural(spare, "server")} can fail` : "No server can fail";
+}
+
+// unknown: what to say if the diagnosis has no servers.
+export function ServersTile({ diagnosis, to, unknown }) {
+  const servers = diagnosis?.Summary?.Servers;
+  const mark = markOfFindings(findingsOf(diagnosis, "servers"));
+  if (!servers?.length) {
+    return html`<${Tile} title="Servers" status=${mark?.status || "unknown"} value="–" to=${to}
+      note=${unknown} />`;
+  }
+  const healthy = servers.filter((server) => server.Healthy).length;
+  const status = mark?.status || (healthy === servers.length ? "passing" : "warning");
+  return html`<${Tile} title="Servers" status=${status} value=${healthy} unit=${`of ${servers.length} healthy`} to=${to}
+    note=${toleranceOf(diagnosis.Summary)} />`;
+}
