@@ -2,204 +2,307 @@
 
 from __future__ import annotations
 
-from tests.browser.browser import BrowserTestCase
+from base64 import b64decode, b64encode
+from typing import Any
+
+from tests.browser.browser import MANAGER, BrowserTestCase, task
+
+#: What the page does before it sends a request that deletes keys.
+BEFORE_DELETION = """
+const real = (window.realFetch ??= fetch);
+window.fetch = async (path, request) => {
+  if (request.body?.includes?.("delete-cas")) %s;
+  return real(path, request);
+};
+"""
+#: As with servers of an earlier release.
+EARLIER_SERVERS = """
+const real = fetch;
+window.fetch = async (path, request) =>
+  /txconsul.kv.(folder|search|history)|ttl_of=/.test(path) ? new Response("", {status: 404}) : real(path, request);
+"""
 
 
-class KeyTests(BrowserTestCase):
-    """Without access control."""
+class KeyTestCase(BrowserTestCase):
+    """What the tests of keys have in common."""
 
-    def test_create(self) -> None:
-        """A key is created in its folder, and never over another."""
-        self.put("a/b", "old")
+    def entry(self, key: str) -> dict[str, Any]:
+        """A key with its expiry, and its value as bytes."""
+        (entry,) = self.api("GET", f"/v1/txconsul/kv?prefix={key}&limit=1&values")["Keys"]
+        self.assertEqual(entry["Key"], key)
+        return {**entry, "Value": b64decode(entry["Value"] or "")}
+
+    def session(self) -> str:
+        """The ID of a new session."""
+        return self.api("PUT", "/v1/session/create", {"Name": "deploy", "NodeChecks": []})["ID"]
+
+    def has_value(self, text: str) -> None:
+        """Wait until the field has this text."""
+        self.until(lambda _: self.named("Value").get_attribute("value") == text, repr(text))
+
+    def is_disabled(self, button: str, reason: str) -> None:
+        """Wait until a button is disabled for this reason."""
+        self.until(lambda _: reason in (self.named(button).get_dom_attribute("title") or ""), reason)
+        self.assertEqual(self.named(button).get_dom_attribute("aria-disabled"), "true")
+
+    def save(self, *question: str) -> None:
+        """Save the value, after a question with these texts."""
+        self.click("Save…")
+        self.sees(*question)
+        self.click("Save")
+
+    def copy(self, button: str, label: str, name: str) -> None:
+        """Copy or rename the key or folder."""
+        self.click(f"{button}…")
+        self.fill(label, name)
+        self.click(button)
+
+
+class KeyTests(KeyTestCase):
+    """Without access control, and without a history."""
+
+    @task("create a key")
+    @task("change a key")
+    def test_createAndChange(self) -> None:
+        """A key is never created over another. A change keeps all that the form does not show."""
+        self.api("PUT", f"/v1/txconsul/kv/a/b?ttl=3h&flags=7&acquire={self.session()}", "\ufeffü\r\n2\n3\r4".encode())
+        before = self.entry("a/b")
         self.open("dc1/kv/a/")
         self.click("New key")
         self.fill("Name", "b")
         self.fill("Value", "new")
         self.click("Create")
-        self.sees("a/b exists already")
+        self.sees("a/b exists already", "Its value → yours")
         self.fill("Name", "c/d e?f#g%")
         self.click("Create")
         self.sees("Created a/c/d e?f#g%")
         self.assertEqual(self.value("a/c/d%20e%3Ff%23g%25"), b"new")
-        self.assertEqual(self.value("a/b"), b"old")
 
-    def test_edit(self) -> None:
-        """Consul's address of a key shows it. Its flags stay."""
-        self.ask("PUT", "/v1/kv/a/b?flags=7", "Grüße\n".encode())
-        self.open("dc1/kv/a/b/edit")
-        self.until(lambda _: self.named("Value").get_attribute("value") == "Grüße\n")
+        self.click("b")
+        self.has_value("ü\n2\n3\n4")
+        self.sees("expires in 2 h", "flags 7", "Locked by the session deploy")
+        self.is_disabled("Rename…", "A locked key cannot be renamed")
+        self.click("Value")
+        self.press("ARROW_UP", "ARROW_UP", "END", "b", "ENTER", "new")
+        self.save("2 lines added, 1 removed", "It keeps its time of expiry and its lock.")
+        self.sees("Saved a/b")
+        after = self.entry("a/b")
+        value = "\ufeffü\r\n2b\nnew\n3\r4".encode()
+        self.assertEqual(after, {**before, "Value": value, "ModifyIndex": after["ModifyIndex"]})
+
+        self.put("a.hcl", 'a = "' + "${x}" * 50)
+        self.open("dc1/kv/a.hcl/edit")
+        self.sees("line 1: this string has no end")
         for language, text in {"JSON": "{", "YAML": "a: [", "HCL": 'a "b" {'}.items():
             self.choose("Language", language)
             self.fill("Value", text)
             self.until(lambda page: page.find_elements("css selector", ".checked .problem"))
             self.fill("Value", {"JSON": "{}", "YAML": "a: [1]", "HCL": 'a "b" { c = [1] }'}[language])
             self.sees("valid")
-        self.fill("Value", "hello")
-        self.click("Save")
-        self.sees("Saved a/b")
-        self.assertEqual(self.value("a/b"), b"hello")
-        self.assertEqual(self.api("GET", "/v1/kv/a/b")[0]["Flags"], 7)
+        self.click("History")
+        self.sees("To keep a history of keys, set kv_events { enabled = true }")
 
-    def test_lineEnds(self) -> None:
-        """A value with CRLF keeps it in all its lines."""
-        self.put("a", "one\r\ntwo\r\n")
-        self.open("dc1/kv/a/edit")
-        self.click("Value")
-        self.press("ARROW_UP", "ARROW_UP", "ARROW_UP", "HOME", "1", "ENTER", "2", " ")
-        self.click("Save")
-        self.sees("Saved a")
-        self.assertEqual(self.value("a"), b"1\r\n2 one\r\ntwo\r\n")
-
-    def test_unclosedString(self) -> None:
-        """A string without an end is found at once, whatever stands in it."""
-        self.put("a.hcl", 'a = "' + "${x}" * 50)
-        self.open("dc1/kv/a.hcl/edit")
-        self.sees("line 1: this string has no end")
-
-    def test_newerValue(self) -> None:
-        """A value that was written meanwhile is shown, and not overwritten unseen. What was typed survives a reload."""
+    def test_conflicts(self) -> None:
+        """What was written or deleted meanwhile is shown. What was typed survives that, and a reload."""
         self.put("a", "old")
         self.open("dc1/kv/a/edit")
         self.fill("Value", "mine")
+        self.click("Save…")
+        self.named("Save")
         self.put("a", "theirs")
-        self.sees("The key has a newer value", "theirs")
         self.click("Save")
-        self.sees("Not saved")
+        self.sees("Not saved", "The key has a newer value", "theirs")
         self.browser.refresh()
-        self.sees("your unsaved changes", "The key has a newer value")
-        self.assertEqual(self.named("Value").get_attribute("value"), "mine")
-        self.click("Save")
-        self.sees("Not saved")
+        self.sees("your unsaved changes", "What was changed meanwhile")
+        self.has_value("mine")
+        self.is_disabled("Save…", "Look at the newer value first")
         self.assertEqual(self.value("a"), b"theirs")
         self.click("Discard them")
-        self.until(lambda _: self.named("Value").get_attribute("value") == "theirs")
+        self.has_value("theirs")
         self.fill("Value", "mine")
         self.put("a", "theirs again")
         self.click("I have seen it, keep mine")
-        self.click("Save")
+        self.save()
         self.sees("Saved a")
         self.assertEqual(self.value("a"), b"mine")
 
-    def test_storageDisabled(self) -> None:
-        """Where the browser may store nothing, or has no room, a key can be edited all the same."""
+        # also where the browser may store nothing
         self.run_first(
             "for (const area of ['localStorage', 'sessionStorage'])"
             " Object.defineProperty(window, area, {get() { throw new DOMException('denied', 'SecurityError'); }})"
         )
-        self.put("a", "old")
         self.open("dc1/kv/a/edit")
-        self.fill("Value", "new")
-        self.click("Save")
+        self.fill("Value", "newest")
+        self.api("DELETE", "/v1/kv/a")
+        self.sees("The key was deleted or has expired")
+        self.save("Create a again?")
         self.sees("Saved a")
-        self.assertEqual(self.value("a"), b"new")
+        self.assertEqual(self.value("a"), b"newest")
 
-    def test_delete(self) -> None:
-        """A key, and a folder, are deleted after a question."""
-        for key in ("a/b", "a/c/d", "e"):
-            self.put(key, "x")
-        self.open("dc1/kv/e/edit")
+    @task("browse and search keys")
+    def test_listAndSearch(self) -> None:
+        """The list has size, lock and expiry. The search finds names and values at any depth, up to its limit."""
+        self.api("PUT", f"/v1/txconsul/kv/lease?ttl=3h&acquire={self.session()}", b"x" * 1536)
+        self.put("a/b/c/needle", "one\r\nthe <b>Needle</b>\n")
+        for start in range(0, 1001, 91):
+            value = b64encode(b"hay").decode()
+            keys = [f"many/{number:04}" for number in range(start, start + 91)]
+            self.api("PUT", "/v1/txn", [{"KV": {"Verb": "set", "Key": key, "Value": value}} for key in keys])
+        self.open("dc1/kv/")
+        self.sees("1,001 keys", "1.5 KiB", "locked", "expires in 2 h")
+        self.api("PUT", f"/v1/txconsul/kv/lease?ttl=9h&acquire={self.entry('lease')['Session']}", b"x" * 1536)
+        self.sees("expires in 8 h")
+        self.click("many/")
+        self.click("Next page")
+        self.sees("this one starts after many/0999")
+        self.named("1000")
+        self.click("Key/Value")
+        self.fill("Search all keys", "needle")
+        self.sees("a/b/c/needle")
+        self.choose("Search in", "In values")
+        self.sees("line 2", "the <b>Needle</b>")
+        self.fill("Search all keys", "HAY")
+        self.sees("its limit of 200 matches", "many/0199", "200 keys found so far")
+        self.click("Search further")
+        self.sees("400 keys found so far")
+
+        self.run_first(EARLIER_SERVERS)
+        self.open("dc1/kv/")
+        self.sees("many/", "Size, lock and expiry are not known")
+        self.fill("Search all keys", "lea")
+        self.sees("1 key found")
+        self.click("lease")
+        self.sees("expiry not known")
+        expires = self.entry("lease")["ExpiresAt"]
+        self.fill("Value", "new")
+        self.save()
+        self.sees("Saved lease")
+        self.assertAlmostEqual(self.entry("lease")["ExpiresAt"], expires, delta=600_000)
+
+
+class HistoryTests(KeyTestCase):
+    """With access control and a history."""
+
+    more = {
+        "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}},
+        "kv_events": {"enabled": True},
+    }
+
+    @task("delete a key")
+    def test_restore(self) -> None:
+        """Old versions and deleted keys come back as they were. A token that may only read is told so."""
+        rules = 'key_prefix "" { policy = "read" } key_prefix "a/" { policy = "write" } key "a/x" { policy = "read" }'
+        self.api("PUT", "/v1/acl/policy", {"Name": "a", "Rules": rules})
+        token = self.api("PUT", "/v1/acl/token", {"Policies": [{"Name": "a"}]})["SecretID"]
+        for key in ("a/b", "a/x"):
+            self.api("PUT", f"/v1/kv/{key}?flags={2**64 - 1}", b"\xff\x00")
+            self.api("PUT", f"/v1/txconsul/kv/{key}?ttl=1h", b"text")
+        expires = self.entry("a/b")["ExpiresAt"]
+        self.open("dc1/kv/a/")
+        self.log_in(token)
+        self.is_disabled("Delete", "key:write-prefix")
+        self.click("x")
+        for button in ("Delete", "Rename…", "Save…"):
+            self.is_disabled(button, 'key:write for "a/x"')
+        self.click("History")
+        self.click_at("li:nth-child(2) .key-change")
+        self.click_at("[aria-expanded=true].key-change")
+        self.is_disabled("Restore this version…", 'key:write for "a/x"')
+
+        self.open("dc1/kv/a/b/edit?tab=history")
+        self.sees("current", "ff 00", "The server keeps nothing older.")
+        self.click_at("li:nth-child(2) .key-change")
+        self.click_at("li:nth-child(2) .actions button")
+        self.sees("Its flags become 18446744073709551615.")
+        self.click("Restore")
+        self.sees("Restored a/b", "2 bytes that are not text")
+        entry = self.entry("a/b")
+        self.assertEqual((entry["Value"], entry["Flags"], entry["ExpiresAt"]), (b"\xff\x00", 2**64 - 1, expires))
+
         self.click("Delete")
-        self.click("Cancel")
-        self.assertEqual(self.value("e"), b"x")
+        self.named("Cancel")
+        self.api("PUT", "/v1/kv/a/b?flags=5", b"newer")
+        self.click_at("dialog .danger")
+        self.sees("Not deleted")
+        self.has_value("newer")
         self.click("Delete")
         self.click_at("dialog .danger")
-        self.sees("Deleted e")
-        self.open("dc1/kv/a/")
-        self.click("Delete")
-        self.sees("2 keys will be deleted")
-        self.click("Delete all")
-        self.sees("Deleted a/")
-        self.assertFalse(self.api("GET", "/v1/kv/?keys"))
-
-    def test_search(self) -> None:
-        """The search finds keys at any depth."""
-        self.put("a/b/c/needle", "x")
-        self.put("hay", "x")
-        self.open("dc1/kv/")
-        self.sees("hay")
-        self.fill("Search all keys", "needle")
-        self.click("a/b/c/needle")
-        self.until(lambda _: self.named("Value").get_attribute("value") == "x")
-
-    def test_rename(self) -> None:
-        """The value moves to the new name."""
-        self.put("a", "x")
-        self.put("c", "y")
-        self.open("dc1/kv/a/edit")
-        self.click("Copy…")
-        self.fill("Name of the copy", "c")
-        self.click("Copy")
-        self.sees("c exists already. Nothing was changed.")
-        self.click("Rename…")
-        self.fill("New name of the key", "b/c")
-        self.click("Rename")
-        self.sees("Renamed to b/c")
-        self.assertEqual((self.value("a"), self.value("b/c"), self.value("c")), (None, b"x", b"y"))
+        self.sees("Deleted a/b")
+        self.assertIsNone(self.api("GET", "/v1/kv/a/b"))
+        self.click("Deleted keys")
+        self.sees("Open one to restore it")
+        self.click("b")
+        self.click("Restore the deleted value…")
+        self.click("Restore")
+        self.sees("Restored a/b")
+        self.assertEqual((self.entry("a/b")["Value"], self.entry("a/b")["Flags"]), (b"newer", 5))
 
 
-#: What the page does before it sends a request that deletes keys.
-BEFORE_DELETION = """
-const real = fetch;
-window.fetch = async (path, request) => {
-  if (request.body?.includes?.("delete-cas")) %s;
-  return real(path, request);
-};
-"""
-
-
-class FolderTests(BrowserTestCase):
-    """A folder with more keys than one transaction has, and one that is longer than a transaction."""
+class FolderTests(KeyTestCase):
+    """A folder with more keys than one transaction has, one that is longer than a transaction, and one that expires."""
 
     def setUp(self) -> None:
         """Flags have 64 bits."""
         super().setUp()
-        self.long = b"x" * 450_000
-        self.ask("PUT", f"/v1/kv/a/flags?flags={2**64 - 1}", "x")
-        self.put("a/long", self.long)
-        self.names = ["flags", "long", *(f"more/{number:02}" for number in range(70))]
-        for name in self.names[2:]:
-            self.put(f"a/{name}", name)
+        self.api("PUT", f"/v1/txconsul/kv/a/expires?ttl=1h&flags={2**64 - 1}", b"\xff")
+        self.api("PUT", f"/v1/kv/a/flags?flags={2**64 - 1}", b"\xff")
+        self.put("a/long", b"x" * 450_000)
+        for number in range(70):
+            self.put(f"a/more/{number:02}", str(number))
+        self.original = self.contents("a/")
         self.open("dc1/kv/a/")
 
-    def keys(self, folder: str) -> list[str]:
-        """The names of a folder's keys."""
-        return [name.removeprefix(folder) for name in self.api("GET", f"/v1/kv/{folder}?keys") or []]
+    def contents(self, folder: str) -> dict[str, object]:
+        """Value, flags and expiry of a folder's keys."""
+        keys = self.api("GET", f"/v1/txconsul/kv?prefix={folder}&values")["Keys"]
+        return {one["Key"].removeprefix(folder): (one["Value"], one["Flags"], one.get("ExpiresAt")) for one in keys}
 
-    def copy(self, button: str, label: str, name: str) -> None:
-        """Copy or rename the folder."""
-        self.click(f"{button}…")
-        self.fill(label, name)
-        self.click(button)
-
-    def test_copy(self) -> None:
-        """All keys are there twice, as they were. Another key is never overwritten."""
+    @task("delete a folder of keys")
+    def test_copyAndDelete(self) -> None:
+        """All keys are there twice, as they were. No other key is overwritten, and none deleted that has changed."""
         self.put("c/more/69", "another")
-        self.copy("Copy", "Name of the copy", "c")
-        self.sees("c/more/69 exists already. Nothing was changed.")
-        self.assertEqual(self.keys("c/"), ["more/69"])
-        self.copy("Copy", "Name of the copy", "a/b")
+        self.api("PUT", f"/v1/kv/d/expires?flags={2**64 - 1}", b"\xff")
+        for name in ("c/more/69", "d/expires"):
+            self.copy("Copy", "Name of the copy", name[0])
+            self.sees(f"{name} exists already. Nothing was changed.")
+            self.assertEqual(len(self.contents(name[:2])), 1)
+        self.click("Copy…")
+        self.fill("Name of the copy", "a/b")
         self.sees("A folder cannot be copied into itself.")
-        self.copy("Copy", "Name of the copy", "b")
+        self.fill("Name of the copy", "b")
+        self.click("Copy")
         self.sees("Copied to b/")
-        self.assertEqual((self.keys("a/"), self.keys("b/")), (self.names, self.names))
-        self.assertEqual((self.value("b/long"), self.value("b/more/42")), (self.long, b"more/42"))
-        self.assertEqual(self.api("GET", "/v1/kv/b/flags")[0]["Flags"], 2**64 - 1)
+        self.assertEqual((self.contents("a/"), self.contents("b/")), (self.original, self.original))
 
-    def test_interruptedRename(self) -> None:
-        """No key is lost, and the same again goes on."""
+        self.click("Delete")
+        self.sees("73 keys will be deleted")
+        self.put("b/flags", "newer")
+        self.put("b/new", "new")
+        self.click("Delete all")
+        self.sees("Deleted 72 of 73 keys. 2 keys changed meanwhile and stayed.")
+        self.assertEqual([*self.contents("b/")], ["flags", "new"])
+        self.click("Delete")
+        self.click("Delete all")
+        self.sees("Deleted b/")
+        self.assertEqual(self.contents("b/"), {})
+
+        self.open("dc1/kv/a/expires/edit")
+        self.copy("Rename", "New name of the key", "e/expires")
+        self.sees("Renamed to e/expires")
+        self.assertEqual((self.value("a/expires"), self.contents("e/")), (None, {"expires": self.original["expires"]}))
+
+    def test_rename(self) -> None:
+        """A lock prevents it. After an interruption it goes on. A key that was written after it was copied stays."""
+        self.api("PUT", f"/v1/kv/a/lock?acquire={self.session()}")
+        self.copy("Rename", "New name of the folder", "b/")
+        self.sees("a/lock is locked by a session, and cannot be renamed. Nothing was changed.")
+        self.api("DELETE", "/v1/kv/a/lock")
         self.browser.execute_script(BEFORE_DELETION % "throw new TypeError('no network')")
         self.copy("Rename", "New name of the folder", "b/")
-        self.sees("no network", "No key is lost: each is in a/ or b/. Do it again to go on.")
-        self.assertEqual((self.keys("a/"), self.keys("b/")), (self.names, self.names))
-        self.browser.refresh()
-        self.copy("Rename", "New name of the folder", "b/")
-        self.sees("Renamed to b/")
-        self.assertEqual((self.keys("a/"), self.keys("b/")), ([], self.names))
-
-    def test_changedMeanwhile(self) -> None:
-        """A key that was written after it was copied stays."""
+        self.sees("No key is lost: each is in a/ or b/. Do it again to go on.")
+        self.assertEqual((self.contents("a/"), self.contents("b/")), (self.original, self.original))
         self.browser.execute_script(BEFORE_DELETION % "await real('/v1/kv/a/more/07', {method: 'PUT', body: 'newer'})")
         self.copy("Rename", "New name of the folder", "b")
         self.sees("Copied to b/. 1 key of a/ changed meanwhile and stayed there.")
-        self.assertEqual((self.keys("a/"), self.keys("b/")), (["more/07"], self.names))
-        self.assertEqual((self.value("a/more/07"), self.value("b/more/07")), (b"newer", b"more/07"))
+        self.assertEqual(([*self.contents("a/")], self.contents("b/")), (["more/07"], self.original))
+        self.assertEqual(self.value("a/more/07"), b"newer")

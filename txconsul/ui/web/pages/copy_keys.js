@@ -1,43 +1,30 @@
 // Copies or renames a key or a folder. All keys are copied first; a rename then deletes the old ones that have not
 // changed. So an interruption leaves keys in both places, never in none, and the same again goes on from there.
-import { bytesOf, read, send, url, write } from "../api.js";
-import { askForText, attempt, messageOf, notify } from "../dialog.js";
+import { html, useState } from "../vendor/preact-htm.js";
+import { Action } from "../action.js";
+import { bytesOf } from "../api.js";
+import { Modal, messageOf, notify } from "../dialog.js";
 import { plural } from "../parts.js";
+import { Missing, usePermissions } from "../permission_checks.js";
 import { go, keyAddress } from "../router.js";
+import {
+  OPERATIONS_MAX,
+  deleteUnchanged,
+  entriesBelow,
+  expiryOf,
+  groups,
+  putKey,
+  stored,
+  transact,
+} from "./key_requests.js";
 
-const OPERATIONS_MAX = 64; // in one transaction, as in older versions of Consul
 const BYTES_MAX = 500000; // of a transaction; an agent takes 512 KiB by default
+const REQUESTS_AT_ONCE = 3;
 
-const groups = (all) =>
-  Array.from({ length: Math.ceil(all.length / OPERATIONS_MAX) }, (_, i) =>
-    all.slice(i * OPERATIONS_MAX, (i + 1) * OPERATIONS_MAX),
-  );
-
-// The entries of those keys that are there.
-async function stored(dc, keys) {
-  if (!keys.length) return [];
-  const operations = keys.map((Key) => ({ KV: { Verb: "get-or-empty", Key } }));
-  const response = await write("PUT", url`/v1/txn?dc=${dc}`, operations);
-  return (response.Results || []).map(({ KV }) => KV).filter((entry) => entry.ModifyIndex);
-}
-
-// Carry out all operations, or none. Returns the errors.
-async function transact(dc, operations) {
-  // Flags are text here, and a number there.
-  const texts = operations.map((operation) =>
-    JSON.stringify({ KV: operation }).replace(/"Flags":"(\d+)"/, '"Flags":$1'),
-  );
-  try {
-    await write("PUT", url`/v1/txn?dc=${dc}`, `[${texts}]`);
-    return [];
-  } catch (error) {
-    if (error.status !== 409) throw error;
-    return JSON.parse(error.message).Errors;
-  }
-}
+const transactionBytes = ({ Key, Value }) => (Value || "").length + 6 * Key.length + 100;
 
 // Write new keys, in as few transactions as they fit into. A key that is there already is an error.
-async function create(dc, entries) {
+async function createTogether(dc, entries) {
   let waiting = [];
   let bytes = 0;
   const finish = async () => {
@@ -45,103 +32,130 @@ async function create(dc, entries) {
     if (error) throw new Error(error.What);
     [waiting, bytes] = [[], 0];
   };
-  for (const { Key, Value, Flags } of entries) {
-    const size = (Value || "").length + 6 * Key.length + 100;
-    if (size > BYTES_MAX) {
-      const path = url`/v1/kv/${Key}?dc=${dc}&cas=0&flags=${Flags}`;
-      const response = await send(path, { method: "PUT", body: bytesOf(Value) });
-      if (!(await response.json())) throw new Error(`${Key} exists already.`);
-      continue;
-    }
-    if (bytes + size > BYTES_MAX) await finish();
-    waiting.push({ Verb: "cas", Key, Value: Value || "", Flags, Index: 0 });
-    bytes += size;
+  for (const entry of entries) {
+    if (bytes + transactionBytes(entry) > BYTES_MAX) await finish();
+    waiting.push({ Verb: "cas", Key: entry.Key, Value: entry.Value || "", Flags: entry.Flags, Index: 0 });
+    bytes += transactionBytes(entry);
   }
   await finish();
 }
 
+// Copy one key with its expiry. Resolves to false if it has expired or was deleted meanwhile.
+async function copyAlone(dc, { Key, Value, Flags }, to) {
+  if (await putKey(dc, { Key: to, Flags }, bytesOf(Value), Key)) return true;
+  if ((await stored(dc, [to])).length) throw new Error(`${to} exists already.`);
+  return false;
+}
+
+// A copy that is made: {dc, from, to, isFolder}.
+const newName = ({ from, to }, key) => to + key.slice(from.length);
+const listed = ({ dc, isFolder }, name) => (isFolder ? entriesBelow(dc, name) : stored(dc, [name]));
+const versionOf = ({ Key, ModifyIndex, Session }) => ({ Key, ModifyIndex, Session });
+
 // The entries that an interrupted copy has copied. Fails if another key has one of the new names.
-async function alreadyCopied(dc, keys, newName) {
-  const copiedEntries = [];
-  const sources = new Set(keys);
-  for (const some of groups(keys)) {
-    const copies = new Map((await stored(dc, some.map(newName))).map((entry) => [entry.Key, entry]));
-    for (const entry of await stored(
+async function alreadyCopied(job, sources) {
+  const { dc, isFolder } = job;
+  const targets = new Map((await listed(job, job.to)).map((entry) => [entry.Key, entry]));
+  const expires = async (entry) => Boolean((isFolder ? entry : await expiryOf(dc, entry.Key))?.ExpiresAt);
+  const copied = [];
+  for (const some of groups([...sources.keys()].filter((key) => targets.has(newName(job, key))))) {
+    const copies = await stored(
       dc,
-      some.filter((key) => copies.has(newName(key))),
-    )) {
-      const { Key, Value, Flags } = copies.get(newName(entry.Key));
-      if (sources.has(Key) || Value !== entry.Value || Flags !== entry.Flags) {
-        throw new Error(`${Key} exists already. Nothing was changed.`);
-      }
-      copiedEntries.push({ Key: entry.Key, ModifyIndex: entry.ModifyIndex });
-    }
-  }
-  return copiedEntries;
-}
-
-async function copyAll(dc, keys, newName, copied) {
-  const known = new Set(copied.map((entry) => entry.Key));
-  for (const some of groups(keys.filter((key) => !known.has(key)))) {
-    const entries = await stored(dc, some);
-    await create(
-      dc,
-      entries.map((entry) => ({ ...entry, Key: newName(entry.Key) })),
+      some.map((key) => newName(job, key)),
     );
-    copied.push(...entries.map(({ Key, ModifyIndex }) => ({ Key, ModifyIndex })));
-    if (keys.length > OPERATIONS_MAX) notify(`Copied ${copied.length} of ${plural(keys.length, "key")}…`);
-  }
-}
-
-// Delete the old keys, but those that were changed since they were copied.
-async function deleteCopied(dc, copied) {
-  for (const some of groups(copied)) {
-    let left = some.map(({ Key, ModifyIndex }) => ({ Verb: "delete-cas", Key, Index: ModifyIndex }));
-    while (left.length) {
-      const refused = new Set((await transact(dc, left)).map((error) => error.OpIndex));
-      if (!refused.size) break;
-      left = left.filter((_, i) => !refused.has(i));
+    for (const entry of await stored(dc, some)) {
+      const copy = copies.find(({ Key }) => Key === newName(job, entry.Key));
+      if (!copy) continue;
+      const same = !sources.has(copy.Key) && copy.Value === entry.Value && copy.Flags === entry.Flags;
+      if (!same || (await expires(sources.get(entry.Key))) !== (await expires(targets.get(copy.Key)))) {
+        throw new Error(`${copy.Key} exists already. Nothing was changed.`);
+      }
+      copied.push(versionOf(entry));
     }
   }
+  return copied;
 }
 
-async function keysOf(dc, name) {
-  if (!name.endsWith("/")) return (await stored(dc, [name])).map((entry) => entry.Key);
-  return read(url`/v1/kv/${name}?dc=${dc}&keys`).catch((error) => {
-    if (error.status === 404) return [];
-    throw error;
-  });
-}
-
-// from: a key, or a folder with a slash at its end. renames: whether the old keys go. Asks for the new name.
-export async function copyTo(dc, from, renames) {
-  const isFolder = from.endsWith("/");
-  const input = await askForText(
-    renames ? `New name of the ${isFolder ? "folder" : "key"}` : "Name of the copy",
-    from,
-    renames ? "Rename" : "Copy",
-  );
-  const to = input && isFolder ? input.replace(/\/*$/, "/") : input;
-  if (!to || to === from) return;
-  if (isFolder && to.startsWith(from)) {
-    notify("A folder cannot be copied into itself.", "critical");
-    return;
+async function copyRest(job, sources, copied) {
+  // A transaction cannot write a key that expires. One that has changed since it was listed may do so by now.
+  const fitsTransaction = (entry) => {
+    const { ExpiresAt, ModifyIndex } = sources.get(entry.Key);
+    return job.isFolder && !ExpiresAt && ModifyIndex === entry.ModifyIndex && transactionBytes(entry) < BYTES_MAX / 2;
+  };
+  const known = new Set(copied.map((entry) => entry.Key));
+  for (const some of groups([...sources.keys()].filter((key) => !known.has(key)))) {
+    const entries = await stored(job.dc, some);
+    const together = entries.filter(fitsTransaction);
+    await createTogether(
+      job.dc,
+      together.map((entry) => ({ ...entry, Key: newName(job, entry.Key) })),
+    );
+    copied.push(...together.map(versionOf));
+    for (const few of groups(
+      entries.filter((entry) => !fitsTransaction(entry)),
+      REQUESTS_AT_ONCE,
+    )) {
+      const done = await Promise.all(few.map((entry) => copyAlone(job.dc, entry, newName(job, entry.Key))));
+      copied.push(...few.filter((_, i) => done[i]).map(versionOf));
+    }
+    if (sources.size > OPERATIONS_MAX) notify(`Copied ${copied.length} of ${plural(sources.size, "key")}…`);
   }
+}
+
+async function copy(job, renames) {
+  const { dc, from, to, isFolder } = job;
   const page = location.pathname;
-  const newName = (key) => to + key.slice(from.length);
-  await attempt(async () => {
-    const keys = await keysOf(dc, from);
-    const copied = await alreadyCopied(dc, keys, newName);
-    try {
-      await copyAll(dc, keys, newName, copied);
-      if (renames) await deleteCopied(dc, copied);
-    } catch (error) {
-      throw new Error(`No key is lost: each is in ${from} or ${to}. Do it again to go on. Cause: ${messageOf(error)}`);
-    }
-    const left = renames ? (await keysOf(dc, from)).length : 0;
-    if (left) {
-      notify(`Copied to ${to}. ${plural(left, "key")} of ${from} changed meanwhile and stayed there.`, "warning");
-    } else notify(`${renames ? "Renamed" : "Copied"} to ${to}`);
-    if (location.pathname === page) go(isFolder ? keyAddress(dc, to) : keyAddress(dc, to, "edit"));
-  });
+  const entries = await listed(job, from);
+  // The holder of a lock knows only the old name, which another session could then acquire.
+  const locked = renames && entries.find((entry) => entry.Session);
+  if (locked) throw new Error(`${locked.Key} is locked by a session, and cannot be renamed. Nothing was changed.`);
+  const sources = new Map(entries.map((entry) => [entry.Key, entry]));
+  const copied = await alreadyCopied(job, sources);
+  try {
+    await copyRest(job, sources, copied);
+    if (renames) for (const some of groups(copied.filter((entry) => !entry.Session))) await deleteUnchanged(dc, some);
+  } catch (error) {
+    throw new Error(`No key is lost: each is in ${from} or ${to}. Do it again to go on. Cause: ${messageOf(error)}`);
+  }
+  if (!copied.length) throw new Error(`There is nothing to copy in ${from}.`);
+  const left = renames ? (await listed(job, from)).length : 0;
+  if (left) notify(`Copied to ${to}. ${plural(left, "key")} of ${from} changed meanwhile and stayed there.`, "warning");
+  else notify(`${renames ? "Renamed" : "Copied"} to ${to}`);
+  if (location.pathname === page) go(keyAddress(dc, to, isFolder ? "" : "edit"));
+}
+
+function NewName({ dc, from, isFolder, renames, filtered, end }) {
+  const [input, setInput] = useState(from);
+  const to = isFolder ? input.replace(/\/*$/, "/") : input;
+  const may = usePermissions(dc, [["key", "write", to]]);
+  const intoItself = isFolder && to !== from && to.startsWith(from);
+  const verb = renames ? "Rename" : "Copy";
+  const label = renames ? `New name of the ${isFolder ? "folder" : "key"}` : "Name of the copy";
+  const submit = (event) => {
+    event.preventDefault();
+    end(to);
+  };
+  return html`<${Modal} label=${`${verb} ${from}`} onClose=${() => end("")}><form method="post" onSubmit=${submit}>
+    <h2>${verb} ${from}</h2>
+    <p class="soft">Values, flags and times of expiry are kept, and no other key is overwritten.
+      ${!renames && " Locks are not copied."}${filtered && " Only keys that your token may read are copied."}</p>
+    <label class="field">${label}
+      <input required autofocus value=${input} onInput=${(event) => setInput(event.target.value)} /></label>
+    ${intoItself && html`<p class="problem">A folder cannot be copied into itself.</p>`}
+    ${to !== from && html`<${Missing} permission=${may} />`}
+    <div class="actions"><button type="button" onClick=${() => end("")}>Cancel</button>
+      <button class="main" disabled=${to === from || intoItself || !may.all}>${verb}</button></div></form><//>`;
+}
+
+// The two buttons. needs: the permissions to delete the old keys. unavailable, notRenamed: why both, or one, are disabled.
+export function CopyAndRename({ dc, from, isFolder, needs, unavailable, notRenamed, filtered }) {
+  const [question, setQuestion] = useState(null);
+  const run = (renames) => async () => {
+    const to = await new Promise((end) => setQuestion({ renames, end }));
+    setQuestion(null);
+    if (to) await copy({ dc, from, to, isFolder }, renames);
+  };
+  return html`<${Action} dc=${dc} kind="quiet" unavailable=${unavailable} run=${run(false)}>Copy…<//>
+    <${Action} dc=${dc} kind="quiet" needs=${needs} unavailable=${unavailable || notRenamed} run=${run(true)}>Rename…<//>
+    ${question && html`<${NewName} dc=${dc} from=${from} isFolder=${isFolder} filtered=${filtered} ...${question} />`}`;
 }

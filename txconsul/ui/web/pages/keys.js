@@ -3,10 +3,12 @@ import { html, useEffect } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
 import { useLive } from "../live.js";
 import { Loaded } from "../parts.js";
-import { go, keyAddress } from "../router.js";
+import { go, keyAddress, useRoute } from "../router.js";
 import { loadStyles } from "../styles.js";
 import { Folder } from "./folder.js";
 import { Key } from "./key.js";
+import { DeletedKeys } from "./key_history.js";
+import { NewKey } from "./new_key.js";
 
 await loadStyles("keys");
 
@@ -21,13 +23,14 @@ function KeyOrFolder({ dc, name }) {
 }
 
 export function Keys({ dc, parts }) {
+  const { tab } = useRoute().query;
   const last = parts.at(-1);
   const before = parts.slice(0, -1).join("/");
   if (last === "edit" && before) return html`<${Key} key=${before} dc=${dc} name=${before} />`;
   if (last === "create")
-    return html`<${Key} key="create" dc=${dc}
-    folder=${before && `${before.replace(/\/$/, "")}/`} />`;
+    return html`<${NewKey} key=${before} dc=${dc} folder=${before && `${before.replace(/\/$/, "")}/`} />`;
   const path = parts.join("/");
   if (path && !path.endsWith("/")) return html`<${KeyOrFolder} key=${path} dc=${dc} name=${path} />`;
+  if (tab === "deleted") return html`<${DeletedKeys} key=${path} dc=${dc} folder=${path} />`;
   return html`<${Folder} key=${path} dc=${dc} folder=${path} />`;
 }

@@ -1,0 +1,154 @@
+// The history of a key, and the deleted keys of a folder, as far as a server has them.
+import { html, useMemo, useState } from "../vendor/preact-htm.js";
+import { Action } from "../action.js";
+import { bytesOf, url, withQuery } from "../api.js";
+import { notify } from "../dialog.js";
+import { Diff, reviewThenSave } from "../diff.js";
+import { Icon } from "../icons.js";
+import { List } from "../list.js";
+import { readEvenIfStale } from "../live.js";
+import { Heading, Loaded, size } from "../parts.js";
+import { go, keyAddress } from "../router.js";
+import { Ago } from "../time.js";
+import { keptOf } from "./key_editor.js";
+import { comparable, historyAddress, sizeOf, trailOf, useParts } from "./key_parts.js";
+import { putKey } from "./key_requests.js";
+
+const EMPTY_PARTS_MAX = 5; // that are read one after the other without a question
+const TYPES = { put: "Written", lock: "Locked", unlock: "Unlocked", delete: "Deleted", expire: "Expired" };
+
+const isDeletion = (change) => change.Type === "delete" || change.Type === "expire";
+
+function useHistory(path, version) {
+  const readPart = (previous, signal) =>
+    readEvenIfStale(withQuery(path, `before=${previous?.Before || 0}`), { signal }).catch((error) => {
+      if (error.status === 404) return { unsupported: true };
+      throw error;
+    });
+  const goesOn = (parts) => {
+    const { Before, Changes } = parts.at(-1);
+    return Before > 0 && !Changes?.length && parts.length % EMPTY_PARTS_MAX > 0;
+  };
+  return useParts(`${path} ${version}`, readPart, { goesOn });
+}
+
+// How far back the history has been read, and whether there is more.
+function Reach({ result, none }) {
+  const { Before } = result.data.at(-1);
+  const since = result.data.findLast((part) => part.Since)?.Since;
+  if (!since)
+    return html`<p class="soft below">The server's history has just begun. What happened before is not known.</p>`;
+  const time = html`${new Date(since).toLocaleString()} (<${Ago} time=${since} />)`;
+  const rest = Before ? "The server has more." : "The server keeps nothing older.";
+  return html`<div class="key-pages below" role="status">
+    <span class="soft">${none ? `No ${none} since ` : "This goes back to "}${time}. ${rest}</span>
+    ${Before > 0 && html`<button aria-disabled=${result.busy} onClick=${result.more}>Look further back</button>`}</div>`;
+}
+
+// children: a function of the changes, which is called if there are any. what: is missing otherwise.
+function Changes({ result, what, children }) {
+  const show = (parts) => {
+    if (parts[0].unsupported) {
+      return html`<p class="soft below">The history is not known: the servers run Consul or an earlier txconsul.</p>`;
+    }
+    if (!parts[0].Enabled) {
+      return html`<p class="soft below">To keep a history of keys, set <code>kv_events { enabled = true }</code> at all servers.</p>`;
+    }
+    const changes = parts.flatMap((part) => part.Changes || []);
+    const { Enabled } = parts.at(-1);
+    return html`${changes.length > 0 && children(changes)}
+      ${
+        Enabled
+          ? html`<${Reach} result=${result} none=${!changes.length && what} />`
+          : html`<p class="soft below">Older changes are not known: a server without a history has responded.</p>`
+      }`;
+  };
+  return html`<${Loaded} of=${result} what="The history">${show}<//>`;
+}
+
+// version: {Value, Flags}. Its flags are undefined if they are not known.
+async function restore({ dc, name, entry, expires }, version) {
+  const Flags = version.Flags ?? entry?.Flags ?? "0";
+  const flags = Flags === (entry?.Flags ?? "0") ? "" : ` Its flags become ${Flags}.`;
+  const save = async () => {
+    const target = { Key: name, Flags, ModifyIndex: entry?.ModifyIndex };
+    const saved = await putKey(dc, target, bytesOf(version.Value), entry && name);
+    if (!saved) notify("Not restored: the key was changed meanwhile.", "warning");
+    return saved;
+  };
+  const restored = await reviewThenSave({
+    title: `Restore this version of ${name}?`,
+    text: (entry ? keptOf(entry, expires) : "The key is created again. It will not expire, and has no lock.") + flags,
+    ...comparable(entry?.Value, version.Value),
+    label: "Now → restored",
+    action: "Restore",
+    save,
+  });
+  if (!restored) return;
+  notify(`Restored ${name}`);
+  go(keyAddress(dc, name, "edit"));
+}
+
+function Details({ of, change }) {
+  const texts = useMemo(() => comparable(change.OldValue, change.Value), [change.OldValue, change.Value]);
+  const version = { Value: isDeletion(change) ? change.OldValue : change.Value, Flags: change.Flags };
+  const { entry } = of;
+  const isPresent = entry && entry.Value === version.Value && entry.Flags === (version.Flags ?? entry.Flags);
+  return html`<div class="key-version"><${Diff} ...${texts} label=${change.Type ? "Before → after" : "Value"} />
+    <div class="actions">
+      ${change.Session && html`<span class="soft">Session <code>${change.Session}</code></span>`}<i class="space"></i>
+      <${Action} dc=${of.dc} needs=${[["key", "write", of.name]]} run=${() => restore(of, version)}
+        unavailable=${isPresent && "The key has this value now."}>
+        ${isDeletion(change) ? "Restore the deleted value…" : "Restore this version…"}<//></div></div>`;
+}
+
+function Version({ of, change, isFirst }) {
+  const [open, setOpen] = useState(isFirst);
+  const facts = [
+    change.Index && `index ${change.Index}`,
+    Number(change.Flags) > 0 && `flags ${change.Flags}`,
+    size(sizeOf(isDeletion(change) ? change.OldValue : change.Value)),
+  ];
+  return html`<li><button class="row key-change" aria-expanded=${open} onClick=${() => setOpen(!open)}>
+      <strong>${TYPES[change.Type] || "Earlier value"}</strong>
+      <span>${change.Time ? html`<${Ago} time=${change.Time} />` : "time not known"}
+        ${isFirst && change.Index === of.entry?.ModifyIndex && html` <span class="tag yours">current</span>`}</span>
+      <span class="soft">${facts.filter(Boolean).join(" · ")}</span></button>
+    ${open && html`<${Details} of=${of} change=${change} />`}</li>`;
+}
+
+// of: {dc, name, entry, expires}; entry is null for a key that does not exist.
+export function History(of) {
+  // To read the history costs the server much, so it does not follow a key that changes often.
+  const index = of.entry?.ModifyIndex || 0;
+  const [readAt, setReadAt] = useState(index);
+  const result = useHistory(url`/v1/txconsul/kv/history?dc=${of.dc}&key=${of.name}`, readAt);
+  const versions = (changes) => {
+    const oldest = changes.at(-1);
+    const all = oldest.OldValue && !isDeletion(oldest) ? [...changes, { Value: oldest.OldValue }] : changes;
+    const rowOf = (change, i) =>
+      html`<${Version} key=${`${change.Index} ${i}`} of=${of} change=${change} isFirst=${i === 0} />`;
+    return html`<${List} items=${all} row=${rowOf} />`;
+  };
+  return html`${
+    readAt !== index &&
+    result.data?.[0].Enabled &&
+    html`<div class="note warning"><span>The key has changed since this history was read.</span>
+      <button onClick=${() => setReadAt(index)}>Read it again</button></div>`
+  }
+    <${Changes} result=${result} what="change of this key">${versions}<//>`;
+}
+
+export function DeletedKeys({ dc, folder }) {
+  const result = useHistory(url`/v1/txconsul/kv/deletions?dc=${dc}&prefix=${folder}`);
+  const rowOf = ({ Key, Type, Time }) => html`<li key=${Key}><a class="row key" href=${historyAddress(dc, Key)}>
+    <${Icon} name="key" /><strong>${Key.slice(folder.length) || Key}</strong>
+    <span class="soft">${TYPES[Type].toLowerCase()}</span><span class="soft key-size"><${Ago} time=${Time} /></span></a></li>`;
+  const lastOfEach = (changes) => {
+    const seen = new Set();
+    return html`<${List} items=${changes.filter(({ Key }) => !seen.has(Key) && seen.add(Key))} row=${rowOf} />`;
+  };
+  return html`<${Heading} title="Deleted keys" trail=${trailOf(dc, `${folder}deleted`)}
+      note="Open one to restore it. Some may exist again by now." />
+    <${Changes} result=${result} what="deletion of a key that you may read">${lastOfEach}<//>`;
+}

@@ -1,0 +1,118 @@
+// Requests that list and change keys. Each change is a check-and-set.
+import { bytesOf, parseBody, read, send, url, write } from "../api.js";
+
+export const OPERATIONS_MAX = 64; // in one transaction, as in older versions of Consul
+const PAGE_KEYS = 1000;
+
+export const groups = (all, size = OPERATIONS_MAX) =>
+  Array.from({ length: Math.ceil(all.length / size) }, (_, i) => all.slice(i * size, (i + 1) * size));
+
+// The entries of those keys that are there.
+export async function stored(dc, keys) {
+  if (!keys.length) return [];
+  const operations = keys.map((Key) => ({ KV: { Verb: "get-or-empty", Key } }));
+  const response = await write("PUT", url`/v1/txn?dc=${dc}`, operations, { changes: false });
+  return (response.Results || []).map(({ KV }) => KV).filter((entry) => entry.ModifyIndex);
+}
+
+// Carry out all operations, or none. Returns the errors.
+export async function transact(dc, operations) {
+  // Flags are text here, and a number there.
+  const texts = operations.map((operation) =>
+    JSON.stringify({ KV: operation }).replace(/"Flags":"(\d+)"/, '"Flags":$1'),
+  );
+  try {
+    await write("PUT", url`/v1/txn?dc=${dc}`, `[${texts}]`);
+    return [];
+  } catch (error) {
+    if (error.status !== 409) throw error;
+    return JSON.parse(error.message).Errors;
+  }
+}
+
+// Delete the keys that still have these indexes. Returns how many of them stay.
+export async function deleteUnchanged(dc, entries) {
+  let left = entries.map(({ Key, ModifyIndex }) => ({ Verb: "delete-cas", Key, Index: ModifyIndex }));
+  while (left.length) {
+    const errors = await transact(dc, left);
+    if (!errors.length) break;
+    const denied = errors.find((error) => /^Permission denied/.test(error.What));
+    if (denied) throw new Error(denied.What);
+    left = left.filter((_, i) => !errors.some((error) => error.OpIndex === i));
+  }
+  return entries.length - left.length;
+}
+
+// A page of keys, with the agent's time as "now". Null at Consul's servers, where no key expires.
+async function pageOf(dc, prefix, limit, after = "") {
+  try {
+    const response = await send(url`/v1/txconsul/kv?dc=${dc}&prefix=${prefix}&limit=${limit}&after=${after}`);
+    return { ...parseBody(await response.text()), now: Date.parse(response.headers.get("Date")) || Date.now() };
+  } catch (error) {
+    if (/servers run Consul/.test(error.message)) return null;
+    throw error;
+  }
+}
+
+export const namesBelow = (dc, folder, options) =>
+  read(url`/v1/kv/${folder}?dc=${dc}&keys`, options).catch((error) => {
+    if (error.status === 404) return [];
+    throw error;
+  });
+
+// All keys below a folder, without values. check: is called with their number first, and may throw.
+export async function entriesBelow(dc, folder, check = () => {}) {
+  let page = await pageOf(dc, folder, PAGE_KEYS);
+  if (!page) return entriesAtConsul(dc, folder, check);
+  check(page.Count);
+  const entries = page.Keys;
+  while (page.After) {
+    // JSON cannot say where a page has ended if that name is not UTF-8.
+    if (page.After.includes("\ufffd")) throw new Error(`The name of the key ${page.After} is not text.`);
+    page = await pageOf(dc, folder, PAGE_KEYS, page.After);
+    if (!page) return entriesAtConsul(dc, folder, check);
+    entries.push(...page.Keys);
+  }
+  return entries;
+}
+
+async function entriesAtConsul(dc, folder, check) {
+  const names = await namesBelow(dc, folder);
+  check(names.length);
+  const entries = [];
+  for (const some of groups(names)) entries.push(...(await stored(dc, some)).map(({ Value, ...entry }) => entry));
+  return entries;
+}
+
+// The entry of a key without its value, with ExpiresAt if it expires. Null at Consul's servers, or without such a key.
+export async function expiryOf(dc, key) {
+  const page = await pageOf(dc, key, 1);
+  return page?.Keys[0]?.Key === key ? { ...page.Keys[0], now: page.now } : null;
+}
+
+// Write a key if it has this ModifyIndex; 0 for a new key. Resolves to whether it was written.
+// value: text, or bytes. expiresWith: the key whose time of expiry it gets, which may be itself.
+export async function putKey(dc, { Key, Flags = 0, ModifyIndex = 0 }, value, expiresWith) {
+  const put = async (route, more = "") => {
+    const path = route + url`/${Key}?dc=${dc}&cas=${ModifyIndex}&flags=${Flags}` + more;
+    return (await send(path, { method: "PUT", body: value })).json();
+  };
+  if (!expiresWith) return put("/v1/kv");
+  try {
+    return await put("/v1/txconsul/kv", url`&ttl_of=${expiresWith}`);
+  } catch (error) {
+    if (error.status !== 404) throw error;
+  }
+  // An earlier leader takes only a duration, and Consul's none.
+  const { ExpiresAt, now } = (await expiryOf(dc, expiresWith)) || {};
+  return ExpiresAt ? put("/v1/txconsul/kv", `&ttl=${Math.max(ExpiresAt - now, 1)}ms`) : put("/v1/kv");
+}
+
+// The text of a value in base64, or null if it is no text.
+export function textOf(value) {
+  try {
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytesOf(value));
+  } catch {
+    return null;
+  }
+}
