@@ -99,6 +99,10 @@ class KeyTests(KeyTestCase):
             self.until(lambda page: page.find_elements("css selector", ".checked .problem"))
             self.fill("Value", {"JSON": "{}", "YAML": "a: [1]", "HCL": 'a "b" { c = [1] }'}[language])
             self.sees("valid")
+        self.fill("Value", "a {")
+        self.click("Save…")
+        self.sees("This is not valid HCL")
+        self.click("Cancel")
         self.click("History")
         self.sees("To keep a history of keys, set kv_events { enabled = true }")
 
@@ -177,7 +181,7 @@ class KeyTests(KeyTestCase):
         self.fill("Value", "new")
         self.save()
         self.sees("Saved lease")
-        self.assertAlmostEqual(self.entry("lease")["ExpiresAt"], expires, delta=600_000)
+        self.assertApproximates(self.entry("lease")["ExpiresAt"], expires, 600_000)
 
 
 class HistoryTests(KeyTestCase):
@@ -205,14 +209,13 @@ class HistoryTests(KeyTestCase):
         for button in ("Delete", "Rename…", "Save…"):
             self.is_disabled(button, 'key:write for "a/x"')
         self.click("History")
+        self.is_disabled("Undo this change…", 'key:write for "a/x"')
         self.click_at("li:nth-child(2) .key-change")
-        self.click_at("[aria-expanded=true].key-change")
         self.is_disabled("Restore this version…", 'key:write for "a/x"')
 
         self.open("dc1/kv/a/b/edit?tab=history")
         self.sees("current", "ff 00", "The server keeps nothing older.")
-        self.click_at("li:nth-child(2) .key-change")
-        self.click_at("li:nth-child(2) .actions button")
+        self.click("Undo this change…")
         self.sees("Its flags become 18446744073709551615.")
         self.click("Restore")
         self.sees("Restored a/b", "2 bytes that are not text")

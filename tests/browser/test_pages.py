@@ -38,6 +38,8 @@ PAGES = {
     "dc1/kv/a/": "New key",
     "dc1/kv/a/b": "Rename…",
     "dc1/kv/a/b/edit": "Rename…",
+    "dc1/kv/a/b/edit?tab=history": "kv_events",
+    "dc1/kv/a/?filter=x&in=values": "1 key found",
     "dc1/kv/a/create": "in a/",
     "dc1/intentions": "db",
     "dc1/intentions/create": "New intention",

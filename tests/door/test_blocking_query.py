@@ -49,6 +49,7 @@ from txconsul.records.catalog.requests import (
 from txconsul.records.catalog.usage import OperatorUsageRequest
 from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, ConfigEntryQuery
 from txconsul.records.consul_rpc_bodies import ServiceDumpBody
+from txconsul.records.kv.browsing import KeyFolderRequest, KeySearchRequest
 from txconsul.records.kv.keys import KeyListRequest, KeyPageRequest, KeyRequest
 from txconsul.records.kv.sessions import SessionSpecificRequest
 from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest
@@ -98,6 +99,8 @@ REQUESTS: dict[type[Record], list[Any]] = {
     OperatorUsageRequest: [OperatorUsageRequest()],
     KeyListRequest: [KeyListRequest(prefix=prefix) for prefix in (b"", b"a/")],
     KeyPageRequest: [KeyPageRequest(limit=1), KeyPageRequest(prefix=b"a/", limit=9, values=True)],
+    KeyFolderRequest: [KeyFolderRequest(limit=1), KeyFolderRequest(prefix=b"a/", limit=9)],
+    KeySearchRequest: [KeySearchRequest(name=b"a"), KeySearchRequest(prefix=b"a/")],
     PeeringQuery: [PeeringQuery(), PeeringQuery(name="a")],
     PreparedQuerySpecificRequest: [PreparedQuerySpecificRequest(query_id=id) for id in ALL_QUERIES],
     ServiceConfigRequest: [ServiceConfigRequest(name="web")],

@@ -6,6 +6,7 @@ import { asTyped, withLineEnds } from "../compare.js";
 import { notify } from "../dialog.js";
 import { Diff, reviewThenSave } from "../diff.js";
 import { Restored } from "../draft.js";
+import { languageOf, problemOf } from "../languages.js";
 import { size } from "../parts.js";
 import { Missing, usePermissions } from "../permission_checks.js";
 import { go, keyAddress } from "../router.js";
@@ -18,7 +19,7 @@ function Binary({ value }) {
   const total = sizeOf(value);
   return html`<div class="card"><p class="key-binary">${size(total)} that are not text. They can be copied, renamed and
     deleted here, not edited.</p>
-    <pre class="output" tabindex="0">${hexOf(bytesOf(value).subarray(0, BYTES_SHOWN))}${total > BYTES_SHOWN && "…"}</pre></div>`;
+    <pre class="output key-bytes" tabindex="0">${hexOf(bytesOf(value).subarray(0, BYTES_SHOWN))}${total > BYTES_SHOWN && "…"}</pre></div>`;
 }
 
 function Conflict({ base, entry, draft }) {
@@ -34,6 +35,13 @@ function Conflict({ base, entry, draft }) {
 const Gone = ({ draft }) => html`<div class="note warning" role="alert">
   <span>The key was deleted or has expired. Your text is still here; to save it creates the key again.</span>
   <button onClick=${draft.done}>Discard mine</button></div>`;
+
+// A sentence if a text is not valid in the language that it seems to have.
+async function syntaxWarning(name, text) {
+  const language = languageOf(name, text);
+  const problem = text && (await problemOf(language, text));
+  return problem ? `This is not valid ${language.toUpperCase()}: ${problem}. ` : "";
+}
 
 // What a save does to the parts of a key that the form does not have.
 export function keptOf(entry, expires) {
@@ -55,15 +63,19 @@ export function Editor({ dc, entry, expires, draft }) {
   const type = (typed) => (typed === unchanged && entry ? draft.done() : draft.set({ text: typed, base: from }));
   const save = async (value) => {
     const saved = await (entry ? putKey(dc, from, value, from.Key) : putKey(dc, { ...from, ModifyIndex: 0 }, value));
-    if (!saved) notify("Not saved: the key was changed meanwhile.", "warning");
-    return saved;
+    if (saved) return true;
+    notify("Not saved: the key was changed meanwhile.", "warning");
+    scrollTo(0, 0); // to the other change
+    return false;
   };
   const review = async () => {
     const after = withLineEnds(stored, text);
     const question = entry
       ? { title: `Save ${from.Key}?`, text: keptOf(entry, expires), before: stored }
       : { title: `Create ${from.Key} again?`, text: "It will not expire, and has no lock.", before: "" };
-    if (!(await reviewThenSave({ ...question, after, save: () => save(after) }))) return;
+    const warning = await syntaxWarning(from.Key, text);
+    if (!(await reviewThenSave({ ...question, text: `${warning}${question.text}`, after, save: () => save(after) })))
+      return;
     draft.done();
     notify(`Saved ${from.Key}`);
     go(keyAddress(dc, parentOf(from.Key)));
@@ -74,7 +86,7 @@ export function Editor({ dc, entry, expires, draft }) {
     (entry && text === unchanged && "Nothing was changed.");
   return html`${newer && html`<${Conflict} base=${base} entry=${entry} draft=${draft} />`}
     ${!entry && html`<${Gone} draft=${draft} />`}
-    <div class="card key-editor"><${Restored} draft=${draft} />
+    <div class="card"><${Restored} draft=${draft} />
       <${Value} name=${from.Key} text=${text} readonly=${!may.all} onChange=${type} />
       <${Missing} permission=${may} />
       <div class="actions"><a class="button" href=${keyAddress(dc, parentOf(from.Key))}>Back</a>

@@ -89,32 +89,40 @@ async function restore({ dc, name, entry, expires }, version) {
   go(keyAddress(dc, name, "edit"));
 }
 
-function Details({ of, change }) {
+const versionOf = (change) => ({ Value: isDeletion(change) ? change.OldValue : change.Value, Flags: change.Flags });
+
+// older: the change before it, if it is known.
+function Details({ of, change, older }) {
   const texts = useMemo(() => comparable(change.OldValue, change.Value), [change.OldValue, change.Value]);
-  const version = { Value: isDeletion(change) ? change.OldValue : change.Value, Flags: change.Flags };
-  const { entry } = of;
-  const isPresent = entry && entry.Value === version.Value && entry.Flags === (version.Flags ?? entry.Flags);
+  const { dc, name, entry } = of;
+  const isPresent = ({ Value, Flags }) => entry && entry.Value === Value && entry.Flags === (Flags ?? entry.Flags);
+  const undoes = change.Index === entry?.ModifyIndex && older && !isDeletion(older);
+  const version = versionOf(undoes ? older : change);
+  const verb = undoes
+    ? "Undo this change…"
+    : isDeletion(change)
+      ? "Restore the deleted value…"
+      : "Restore this version…";
   return html`<div class="key-version"><${Diff} ...${texts} label=${change.Type ? "Before → after" : "Value"} />
     <div class="actions">
       ${change.Session && html`<span class="soft">Session <code>${change.Session}</code></span>`}<i class="space"></i>
-      <${Action} dc=${of.dc} needs=${[["key", "write", of.name]]} run=${() => restore(of, version)}
-        unavailable=${isPresent && "The key has this value now."}>
-        ${isDeletion(change) ? "Restore the deleted value…" : "Restore this version…"}<//></div></div>`;
+      <${Action} dc=${dc} needs=${[["key", "write", name]]} run=${() => restore(of, version)}
+        unavailable=${isPresent(version) && "The key has that value now."}>${verb}<//></div></div>`;
 }
 
-function Version({ of, change, isFirst }) {
+function Version({ of, change, older, isFirst }) {
   const [open, setOpen] = useState(isFirst);
   const facts = [
     change.Index && `index ${change.Index}`,
     Number(change.Flags) > 0 && `flags ${change.Flags}`,
-    size(sizeOf(isDeletion(change) ? change.OldValue : change.Value)),
+    size(sizeOf(versionOf(change).Value)),
   ];
   return html`<li><button class="row key-change" aria-expanded=${open} onClick=${() => setOpen(!open)}>
       <strong>${TYPES[change.Type] || "Earlier value"}</strong>
       <span>${change.Time ? html`<${Ago} time=${change.Time} />` : "time not known"}
         ${isFirst && change.Index === of.entry?.ModifyIndex && html` <span class="tag yours">current</span>`}</span>
       <span class="soft">${facts.filter(Boolean).join(" · ")}</span></button>
-    ${open && html`<${Details} of=${of} change=${change} />`}</li>`;
+    ${open && html`<${Details} of=${of} change=${change} older=${older} />`}</li>`;
 }
 
 // of: {dc, name, entry, expires}; entry is null for a key that does not exist.
@@ -127,11 +135,14 @@ export function History(of) {
     const oldest = changes.at(-1);
     const all = oldest.OldValue && !isDeletion(oldest) ? [...changes, { Value: oldest.OldValue }] : changes;
     const rowOf = (change, i) =>
-      html`<${Version} key=${`${change.Index} ${i}`} of=${of} change=${change} isFirst=${i === 0} />`;
+      html`<${Version} key=${`${change.Index} ${i}`} of=${of} change=${change} older=${all[i + 1]} isFirst=${i === 0} />`;
     return html`<${List} items=${all} row=${rowOf} />`;
   };
+  const newest = result.data?.[0].Changes?.[0];
+  const hasPresent = newest && (of.entry ? newest.Index >= index : isDeletion(newest));
   return html`${
     readAt !== index &&
+    !hasPresent &&
     result.data?.[0].Enabled &&
     html`<div class="note warning"><span>The key has changed since this history was read.</span>
       <button onClick=${() => setReadAt(index)}>Read it again</button></div>`

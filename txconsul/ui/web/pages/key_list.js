@@ -21,7 +21,7 @@ const ORDERS = {
 
 // detailed: whether the servers tell size, lock and expiry.
 export function choicesOf(detailed) {
-  const kinds = { "": "Keys and folders", key: "Keys", folder: "Folders" };
+  const kinds = { "": "Any kind", key: "Keys", folder: "Folders" };
   const orders = { "Kind:asc": "Folders first", "Key:asc": "A to Z", "Key:desc": "Z to A" };
   if (detailed) {
     Object.assign(kinds, { locked: "Locked keys", expiring: "Expiring keys" });
