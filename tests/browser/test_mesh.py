@@ -17,7 +17,7 @@ EDGES = "return [...document.querySelectorAll('.graph .edge')].map((edge) => edg
 #: Replaces the editor's text, as pasting does.
 PASTE = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"
 EXAMPLES = """
-import("/ui/mesh/entry_kinds.js").then(({KINDS}) => arguments[0](Object.fromEntries(KINDS)))
+import("/ui/pages/mesh/entry_kinds.js").then(({KINDS}) => arguments[0](Object.fromEntries(KINDS)))
 """
 
 

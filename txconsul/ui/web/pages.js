@@ -17,12 +17,12 @@ const PAGES = [
 
   ["kv/*", "keys", "Keys"],
 
-  ["intentions", "intentions", "Intentions"],
-  ["intentions/:id", "intention", "Intention"],
-  ["routing-config/:name", "routing", "RoutingConfig"],
-  ["config", "config_entries", "ConfigEntries"],
-  ["config/create", "config_entry", "ConfigEntry"],
-  ["config/:kind/:name", "config_entry", "ConfigEntry"],
+  ["intentions", "mesh/intentions", "Intentions"],
+  ["intentions/:id", "mesh/intention", "Intention"],
+  ["routing-config/:name", "mesh/routing", "RoutingConfig"],
+  ["config", "mesh/config_entries", "ConfigEntries"],
+  ["config/create", "mesh/config_entry", "ConfigEntry"],
+  ["config/:kind/:name", "mesh/config_entry", "ConfigEntry"],
 
   ["acls", "access/tokens", "Tokens"],
   ["acls/tokens", "access/tokens", "Tokens"],

@@ -6,11 +6,11 @@ import { dashboardOf, options } from "../options.js";
 import { Heading, Loaded, Nothing, Tabs, Tags, plural } from "../parts.js";
 import { address, serviceAddress } from "../router.js";
 import { InstanceList, useCheckTimes } from "./catalog_rows.js";
-import { Graphs } from "./graphs.js";
-import { IntentionList } from "./intentions.js";
+import { Graphs } from "./mesh/metrics.js";
+import { IntentionList } from "./mesh/intentions.js";
 import { Linked } from "./linked.js";
-import { Routing } from "./routing.js";
-import { Topology } from "./topology.js";
+import { Routing } from "./mesh/routing.js";
+import { Topology } from "./mesh/topology.js";
 
 function Instances({ dc, peer, name, instances }) {
   const timeOf = useCheckTimes(peer ? null : dc, { service: name });

@@ -1,5 +1,5 @@
 // What a form shows when somebody else has changed the thing that it edits.
-import { html, useEffect, useRef } from "../vendor/preact-htm.js";
+import { html, useEffect, useRef } from "../../vendor/preact-htm.js";
 
 // keep: the text of the button that goes on with what the user has typed.
 export function ConflictNote({ title, keep, onKeep, onDiscard, children }) {

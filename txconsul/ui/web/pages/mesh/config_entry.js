@@ -1,19 +1,19 @@
 // Create, edit and delete one config entry.
-import { html, useEffect, useState } from "../vendor/preact-htm.js";
-import { Action } from "../action.js";
-import { askToConfirm, notify } from "../dialog.js";
-import { Diff, reviewThenSave } from "../diff.js";
-import { Restored, useFields } from "../draft.js";
-import { useLive } from "../live.js";
-import { ConflictNote } from "../mesh/conflict.js";
-import { Editor, isJSON, useValidation } from "../mesh/entry_editor.js";
-import { KINDS, nameOfEntry, permissionsToWrite } from "../mesh/entry_kinds.js";
-import { Conflict, changeEntry, entryPath, primaryFor, readEntry, textOf, validate } from "../mesh/entry_requests.js";
-import { parseExactly } from "../mesh/exact_json.js";
-import { Empty, Heading, Loaded } from "../parts.js";
-import { Missing, usePermissions } from "../permission_checks.js";
-import { address, go, setQuery, useRoute } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { html, useEffect, useState } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { askToConfirm, notify } from "../../dialog.js";
+import { Diff, reviewThenSave } from "../../diff.js";
+import { Restored, useFields } from "../../draft.js";
+import { useLive } from "../../live.js";
+import { ConflictNote } from "./conflict.js";
+import { Editor, isJSON, useValidation } from "./entry_editor.js";
+import { KINDS, nameOfEntry, permissionsToWrite } from "./entry_kinds.js";
+import { Conflict, changeEntry, entryPath, primaryFor, readEntry, textOf, validate } from "./entry_requests.js";
+import { parseExactly } from "./exact_json.js";
+import { Empty, Heading, Loaded } from "../../parts.js";
+import { Missing, usePermissions } from "../../permission_checks.js";
+import { address, go, setQuery, useRoute } from "../../router.js";
+import { loadStyles } from "../../styles.js";
 
 await loadStyles("mesh");
 

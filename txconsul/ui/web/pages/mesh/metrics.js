@@ -1,7 +1,7 @@
 // Graphs of a service, from the metrics that its Envoy proxies send to Prometheus.
-import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
-import { read, url } from "../api.js";
-import { Loaded, Nothing } from "../parts.js";
+import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
+import { read, url } from "../../api.js";
+import { Loaded, Nothing } from "../../parts.js";
 
 const SPAN_SECONDS = 15 * 60;
 const STEP_SECONDS = 10;
@@ -75,7 +75,7 @@ function Plot({ data, lines }) {
   useEffect(() => {
     let current = true;
     const fit = () => plot.current?.setSize({ width: place.current.clientWidth, height: 220 });
-    import("../vendor/uplot.js").then(({ default: uPlot }) => {
+    import("../../vendor/uplot.js").then(({ default: uPlot }) => {
       if (!current) return;
       const axis = { stroke: colour("--soft"), grid: { stroke: colour("--line"), width: 1 }, ticks: { show: false } };
       const times = { ...axis, values: (_, ticks) => ticks.map((tick) => CLOCK.format(tick * 1000)) };

@@ -1,10 +1,10 @@
 // The health of the instances that the mesh sends requests to.
-import { html, useEffect, useState } from "../vendor/preact-htm.js";
-import { send, url } from "../api.js";
-import { readEvenIfStale } from "../live.js";
-import { allowingStale, outageFor } from "../live_query.js";
-import { followsChanges } from "../settings.js";
-import { storedToken } from "../token.js";
+import { html, useEffect, useState } from "../../vendor/preact-htm.js";
+import { send, url } from "../../api.js";
+import { readEvenIfStale } from "../../live.js";
+import { allowingStale, outageFor } from "../../live_query.js";
+import { followsChanges } from "../../settings.js";
+import { storedToken } from "../../token.js";
 
 const REFRESH_MS = 10000;
 const TARGETS_MAX = 40; // whose health is asked for

@@ -1,5 +1,5 @@
 // The conditions of routes and of intentions' permissions, in words. Different conditions never read the same.
-import { html } from "../vendor/preact-htm.js";
+import { html } from "../../vendor/preact-htm.js";
 
 // How a header or a query parameter is compared: [field, words, words with Invert].
 export const COMPARISONS = [

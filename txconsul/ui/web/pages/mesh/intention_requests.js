@@ -1,6 +1,6 @@
 // Changes one intention. It is a source in the service-intentions entry of its destination, whose other parts stay.
-import { url, write } from "../api.js";
-import { askToConfirm } from "../dialog.js";
+import { url, write } from "../../api.js";
+import { askToConfirm } from "../../dialog.js";
 import { Conflict, changeEntry, primaryFor, readEntry, textOf } from "./entry_requests.js";
 
 const KIND = "service-intentions";

@@ -1,12 +1,12 @@
 // Which services call this one, and which it calls.
-import { html, useState } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { Filters, matches } from "../list.js";
-import { useLive } from "../live.js";
-import { Graph, Legend } from "../mesh/graph.js";
-import { TargetHealth, useTargetHealth } from "../mesh/target_health.js";
-import { Loaded } from "../parts.js";
-import { address, serviceAddress, useRoute } from "../router.js";
+import { html, useState } from "../../vendor/preact-htm.js";
+import { url } from "../../api.js";
+import { Filters, matches } from "../../list.js";
+import { useLive } from "../../live.js";
+import { Graph, Legend } from "./graph.js";
+import { TargetHealth, useTargetHealth } from "./target_health.js";
+import { Loaded } from "../../parts.js";
+import { address, serviceAddress, useRoute } from "../../router.js";
 import { idOf } from "./intentions.js";
 
 const SHOWN = 8; // neighbours on each side, at first

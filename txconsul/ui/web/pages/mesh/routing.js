@@ -1,15 +1,15 @@
 // How requests to a service are routed: its compiled discovery chain, as a graph.
-import { html } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { useLive } from "../live.js";
-import { columnsOf, graphOf } from "../mesh/chain.js";
-import { Conditions, Value } from "../mesh/conditions.js";
-import { Graph, Legend } from "../mesh/graph.js";
-import { outlineOf, rowsOf } from "../mesh/layout.js";
-import { TargetHealth, useTargetHealth } from "../mesh/target_health.js";
-import { Heading, Loaded, plural } from "../parts.js";
-import { address, serviceAddress } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { html } from "../../vendor/preact-htm.js";
+import { url } from "../../api.js";
+import { useLive } from "../../live.js";
+import { columnsOf, graphOf } from "./chain.js";
+import { Conditions, Value } from "./conditions.js";
+import { Graph, Legend } from "./graph.js";
+import { outlineOf, rowsOf } from "./layout.js";
+import { TargetHealth, useTargetHealth } from "./target_health.js";
+import { Heading, Loaded, plural } from "../../parts.js";
+import { address, serviceAddress } from "../../router.js";
+import { loadStyles } from "../../styles.js";
 
 await loadStyles("mesh");
 

@@ -1,5 +1,5 @@
 // Boxes with edges between them. The boxes are HTML in a grid; the edges are drawn where the browser has put them.
-import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
+import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
 import { branches, curves, groupBy } from "./layout.js";
 
 const BOX_WIDTH_MIN = 150; // where the columns would be narrower, there is only one

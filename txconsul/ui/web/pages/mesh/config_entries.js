@@ -1,12 +1,12 @@
 // The config entries of all kinds.
-import { html } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { Filters, List, matches } from "../list.js";
-import { useLive } from "../live.js";
-import { KINDS, nameOfEntry } from "../mesh/entry_kinds.js";
-import { Heading, Loaded, Nothing, plural } from "../parts.js";
-import { address, useRoute } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { html } from "../../vendor/preact-htm.js";
+import { url } from "../../api.js";
+import { Filters, List, matches } from "../../list.js";
+import { useLive } from "../../live.js";
+import { KINDS, nameOfEntry } from "./entry_kinds.js";
+import { Heading, Loaded, Nothing, plural } from "../../parts.js";
+import { address, useRoute } from "../../router.js";
+import { loadStyles } from "../../styles.js";
 
 await loadStyles("mesh");
 

@@ -1,17 +1,17 @@
 // Create, edit and delete one intention.
-import { html, useMemo, useState } from "../vendor/preact-htm.js";
-import { Action } from "../action.js";
-import { url } from "../api.js";
-import { attempt, notify } from "../dialog.js";
-import { Restored, useFields } from "../draft.js";
-import { useLive } from "../live.js";
-import { Conditions } from "../mesh/conditions.js";
-import { ConflictNote } from "../mesh/conflict.js";
-import { Conflict } from "../mesh/entry_requests.js";
-import { changeIntention, ruleOf, sameRule } from "../mesh/intention_requests.js";
-import { Empty, Heading, Loaded } from "../parts.js";
-import { Missing, usePermissions } from "../permission_checks.js";
-import { address, go, useRoute } from "../router.js";
+import { html, useMemo, useState } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { url } from "../../api.js";
+import { attempt, notify } from "../../dialog.js";
+import { Restored, useFields } from "../../draft.js";
+import { useLive } from "../../live.js";
+import { Conditions } from "./conditions.js";
+import { ConflictNote } from "./conflict.js";
+import { Conflict } from "./entry_requests.js";
+import { changeIntention, ruleOf, sameRule } from "./intention_requests.js";
+import { Empty, Heading, Loaded } from "../../parts.js";
+import { Missing, usePermissions } from "../../permission_checks.js";
+import { address, go, useRoute } from "../../router.js";
 import { Access, PermissionList, accessOf, nameOf, sourceOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";
 

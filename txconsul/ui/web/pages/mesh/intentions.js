@@ -1,13 +1,13 @@
 // Intentions, in the order in which they apply.
-import { html } from "../vendor/preact-htm.js";
-import { Action } from "../action.js";
-import { url } from "../api.js";
-import { Filters, List, matches } from "../list.js";
-import { useLive } from "../live.js";
-import { Conditions } from "../mesh/conditions.js";
-import { Heading, Loaded, Nothing } from "../parts.js";
-import { address, go, useRoute } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { html } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { url } from "../../api.js";
+import { Filters, List, matches } from "../../list.js";
+import { useLive } from "../../live.js";
+import { Conditions } from "./conditions.js";
+import { Heading, Loaded, Nothing } from "../../parts.js";
+import { address, go, useRoute } from "../../router.js";
+import { loadStyles } from "../../styles.js";
 
 await loadStyles("mesh");
 

@@ -1,6 +1,6 @@
 // The permissions of an intention that looks at HTTP requests. The first that fits a request decides.
-import { html, useState } from "../vendor/preact-htm.js";
-import { COMPARISONS, Conditions, PATHS, comparisonOf } from "../mesh/conditions.js";
+import { html, useState } from "../../vendor/preact-htm.js";
+import { COMPARISONS, Conditions, PATHS, comparisonOf } from "./conditions.js";
 
 const without = (object, names) => Object.fromEntries(Object.entries(object).filter(([name]) => !names.includes(name)));
 const fieldsOf = (table) => table.map(([field]) => field);
