@@ -90,6 +90,10 @@ class BrowsingTests(SynchronousTestCase):
             self.assertGreater(len(parts), 3, limit)
             self.assertEqual([change["Flags"] for part in parts for change in part["Changes"]], [7, 6, 5, 4, 3, 2, 1])
             patch.restore()
+        self.json("DELETE", "/v1/kv/a/?recurse")
+        self.patch(history, "ENTRY_CHANGES_MAX", 1)
+        part = self.json("GET", f"{ROUTE}/deletions?prefix=a/")
+        self.assertEqual(([change["Key"] for change in part["Changes"]], part["Omitted"]), (["a/bb"], 1))
 
     def test_keepExpiry(self) -> None:
         """A key and its copy get the newest time of expiry. The key keeps its lock."""

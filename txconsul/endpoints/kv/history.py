@@ -27,7 +27,9 @@ if TYPE_CHECKING:
 #: A part ends after the log entry with which it has so many changes, or bytes of values.
 CHANGES_MAX = 50
 VALUE_BYTES_MAX = 2 << 20
-#: It also ends when so many log entries, or bytes, were looked at.
+#: The most changes of one log entry. The deletion of a tree may have more.
+ENTRY_CHANGES_MAX = 300
+#: A part also ends when so many log entries, or bytes, were looked at.
 SEARCHED_ENTRIES_MAX = 100_000
 SEARCHED_BYTES_MAX = 32 << 20
 
@@ -51,20 +53,21 @@ def _read_backwards(feed: Feed, request: KeyHistoryRequest, authorizer: Authoriz
     end = feed.last() + 1
     first = before = min(request.before or end, end)
     changes: list[KeyChange] = []
-    since, searched, size = None, 0, 0
+    since, searched, size, omitted = None, 0, 0, 0
     while entries := feed.history.entries_before(before):
         for entry in reversed(entries):
             is_full = len(changes) >= CHANGES_MAX or size >= VALUE_BYTES_MAX
             if is_full or first - before >= SEARCHED_ENTRIES_MAX or searched >= SEARCHED_BYTES_MAX:
-                return KeyHistory(enabled=True, changes=tuple(changes), since=since, before=before)
+                return KeyHistory(enabled=True, changes=tuple(changes), since=since, before=before, omitted=omitted)
             before, since = entry.index, entry.appended_at
             searched += len(entry.data or b"")
             if entry.data and request.key in entry.data:
                 found = yield from _changes_of(entry, request, authorizer)
                 size += sum([len(change.value or b"") + len(change.old_value or b"") for change in found])
-                changes += found
+                changes += found[:ENTRY_CHANGES_MAX]
+                omitted += len(found[ENTRY_CHANGES_MAX:])
         yield
-    return KeyHistory(enabled=True, changes=tuple(changes), since=since)
+    return KeyHistory(enabled=True, changes=tuple(changes), since=since, omitted=omitted)
 
 
 def _changes_of(entry: Entry, request: KeyHistoryRequest, authorizer: Authorizer) -> long_reads.Steps[list[KeyChange]]:

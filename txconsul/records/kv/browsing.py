@@ -130,9 +130,11 @@ class KeyHistory(Record, frozen=True):
     @ivar enabled: whether the server keeps events.
     @ivar since: the time of the oldest log entry that was looked at; None if there was none.
     @ivar before: where the next part starts; 0 if the server has nothing older.
+    @ivar omitted: how many changes of its oldest log entry are left out, because they are too many.
     """
 
     enabled: bool = False
     changes: tuple[KeyChange, ...] = ()
     since: Annotated[bytes | None, TIME] = None
     before: Uint = 0
+    omitted: Annotated[int, OMIT_JSON] = 0

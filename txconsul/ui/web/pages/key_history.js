@@ -5,21 +5,22 @@ import { bytesOf, url, withQuery } from "../api.js";
 import { notify } from "../dialog.js";
 import { Diff, reviewThenSave } from "../diff.js";
 import { Icon } from "../icons.js";
-import { List } from "../list.js";
+import { Filters, List } from "../list.js";
 import { readEvenIfStale } from "../live.js";
-import { Heading, Loaded, size } from "../parts.js";
-import { go, keyAddress } from "../router.js";
+import { Heading, Loaded, plural, size } from "../parts.js";
+import { go, keyAddress, useRoute } from "../router.js";
 import { Ago } from "../time.js";
 import { keptOf } from "./key_editor.js";
 import { comparable, historyAddress, sizeOf, trailOf, useParts } from "./key_parts.js";
 import { putKey } from "./key_requests.js";
 
 const EMPTY_PARTS_MAX = 5; // that are read one after the other without a question
+const WAIT_MS = 400; // while a name is typed
 const TYPES = { put: "Written", lock: "Locked", unlock: "Unlocked", delete: "Deleted", expire: "Expired" };
 
 const isDeletion = (change) => change.Type === "delete" || change.Type === "expire";
 
-function useHistory(path, version) {
+function useHistory(path, { version, wait }) {
   const readPart = (previous, signal) =>
     readEvenIfStale(withQuery(path, `before=${previous?.Before || 0}`), { signal }).catch((error) => {
       if (error.status === 404) return { unsupported: true };
@@ -29,7 +30,7 @@ function useHistory(path, version) {
     const { Before, Changes } = parts.at(-1);
     return Before > 0 && !Changes?.length && parts.length % EMPTY_PARTS_MAX > 0;
   };
-  return useParts(`${path} ${version}`, readPart, { goesOn });
+  return useParts(`${path} ${version}`, readPart, { goesOn, wait });
 }
 
 // How far back the history has been read, and whether there is more.
@@ -130,7 +131,7 @@ export function History(of) {
   // To read the history costs the server much, so it does not follow a key that changes often.
   const index = of.entry?.ModifyIndex || 0;
   const [readAt, setReadAt] = useState(index);
-  const result = useHistory(url`/v1/txconsul/kv/history?dc=${of.dc}&key=${of.name}`, readAt);
+  const result = useHistory(url`/v1/txconsul/kv/history?dc=${of.dc}&key=${of.name}`, { version: readAt });
   const versions = (changes) => {
     const oldest = changes.at(-1);
     const all = oldest.OldValue && !isDeletion(oldest) ? [...changes, { Value: oldest.OldValue }] : changes;
@@ -151,7 +152,10 @@ export function History(of) {
 }
 
 export function DeletedKeys({ dc, folder }) {
-  const result = useHistory(url`/v1/txconsul/kv/deletions?dc=${dc}&prefix=${folder}`);
+  const { filter = "" } = useRoute().query;
+  const path = url`/v1/txconsul/kv/deletions?dc=${dc}&prefix=${folder + filter}`;
+  const result = useHistory(path, { wait: filter ? WAIT_MS : 0 });
+  const omitted = (result.data || []).reduce((sum, part) => sum + (part.Omitted || 0), 0);
   const rowOf = ({ Key, Type, Time }) => html`<li key=${Key}><a class="row key" href=${historyAddress(dc, Key)}>
     <${Icon} name="key" /><strong>${Key.slice(folder.length) || Key}</strong>
     <span class="soft">${TYPES[Type].toLowerCase()}</span><span class="soft key-size"><${Ago} time=${Time} /></span></a></li>`;
@@ -161,5 +165,11 @@ export function DeletedKeys({ dc, folder }) {
   };
   return html`<${Heading} title="Deleted keys" trail=${trailOf(dc, `${folder}deleted`)}
       note="Open one to restore it. Some may exist again by now." />
+    <${Filters} placeholder="Beginning of the name" />
+    ${
+      omitted > 0 &&
+      html`<p class="note warning">Many keys were deleted at once. To find one of the ${plural(omitted, "other")}, type
+        the beginning of its name.</p>`
+    }
     <${Changes} result=${result} what="deletion of a key that you may read">${lastOfEach}<//>`;
 }
