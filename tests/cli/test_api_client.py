@@ -56,6 +56,11 @@ class RequestTests(SynchronousTestCase):
         error = self.assertRaises(StatusError, agent.connect(Settings()).call, "GET", "/v1/x")
         self.assertEqual((str(error), error.status), ("Unexpected response code: 403 (no)", 403))
 
+    def test_forwardedError(self) -> None:
+        """The prefix that each forwarding agent adds to an error is shown once."""
+        error = StatusError(500, "rpc error making call: rpc error making call: EOF")
+        self.assertEqual(str(error), "Unexpected response code: 500 (rpc error making call: EOF)")
+
     def test_redirects(self) -> None:
         """Redirects to the same agent are followed, but not without end."""
         moved = answer("moved", 301, Location="/v1/y?a=b")

@@ -49,6 +49,7 @@ class StatusError(ApiError):
     """The response has an unexpected status."""
 
     def __init__(self, status: int, text: str, error_prefix: str = "") -> None:
+        text = re.sub("(rpc error making call: ){2,}", r"\1", text)  # each server that forwards a call adds it
         super().__init__(f"Unexpected response code: {status} ({text})", error_prefix)
         self.status = status
 

@@ -2,7 +2,7 @@
 HTTP requests over sockets.
 
 A connection is used again when its response was read to the end, for commands with many requests, such as C{kv import}.
-Responses have no time limit, since blocking queries may take long. TLS is imported only if it is configured.
+Responses have no time limit, but a L{Watchdog} notices a paused agent. TLS is imported only if it is configured.
 """
 
 from __future__ import annotations
@@ -17,11 +17,13 @@ from io import BufferedReader
 from txconsul.cli.api_client import Client, Request, Response, TransportFailed
 from txconsul.cli.connection import dial, endpoints
 from txconsul.cli.http_messages import ResponseReader, encode_request
+from txconsul.cli.watchdog import Watchdog
 from txconsul.net.http.agent_settings import Settings
 from txconsul.net.os_errors import system_error
 
 #: Bytes to read at once.
 _READ_BYTES = 1 << 16
+_PAUSED = "the agent does not respond: it accepts connections, but its process is paused or overloaded"
 
 
 def connect(settings: Settings) -> Client:
@@ -60,12 +62,20 @@ class _Sockets:
         """Send a request, and return its response. See L{txconsul.cli.api_client.Transport}."""
         sock = self._get_connection()
         file = _reader_of(sock)
+        is_blocking = "&index=" in "&" + request.target.partition("?")[2]
+        watchdog = None if is_blocking else Watchdog(sock, self._open_connection, self._settings.host)
         try:
             return self._send_and_receive(sock, file, request)
-        except BaseException:
+        except BaseException as error:
             file.close()
             sock.close()
+            if watchdog is not None and watchdog.gave_up and isinstance(error, TransportFailed):
+                hint = "" if request.method == "GET" else ". It may still carry out this request"
+                raise TransportFailed(_PAUSED + hint) from None
             raise
+        finally:
+            if watchdog is not None:
+                watchdog.stop()
 
     def _get_connection(self) -> socket.socket:
         sock, self._idle = self._idle, None

@@ -68,7 +68,7 @@ class DoctorTests(ProcessTestCase):
         """
         self.start_three(self.consul, self.consul, self.consul)
         text = self.finds("Nothing is wrong", 0)
-        self.assertEqual(text.count("Not examined"), 1)
+        self.assertEqual(text.count("not those of Consul"), 1)
         self.assertIn("permissions of s1, s2, s3.", text)
         for name in ("s1", "s2", "s3"):
             self.assertNotIn("can't find method", self.processes[name].output)
@@ -84,7 +84,7 @@ class DoctorTests(ProcessTestCase):
         self.start_three(self.consul, AGENT, self.consul)
         self.assertIn("permissions of s1, s3.", self.finds("Nothing is wrong", 0))
         self.processes["s3"].kill()
-        self.assertNotIn("2. ", self.finds("1. Server s3 ", 2))
+        self.assertNotIn("2. ", self.finds("1. CRITICAL: Server s3 ", 2))
 
     def test_mixedWithOlder(self) -> None:
         """A server of ours cannot follow a leader of an old release, and both the doctor and the log say it."""

@@ -12,6 +12,7 @@ from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
 #: The exit status if something is wrong.
 TROUBLE = 2
 _WIDTH = 80
+_OLDER_AGENT = "jobs, failed clients, removed servers, and the details of Consul's servers: this agent is an older one"
 
 
 @command(*CLIENT_FLAGS, DATACENTER_FLAG)
@@ -54,7 +55,7 @@ def run(call: Call) -> int:
         if since := finding.get("Since"):
             call.print(f"{indent}Since {since}.")
         call.print(_paragraph(indent, str(finding.get("Action"))))
-    _print_list(call, "Not checked:", diagnosis.get("NotChecked") or [])
+    _print_list(call, "Not checked:", diagnosis.get("NotChecked", [_OLDER_AGENT]) or [])
     return TROUBLE if findings else 0
 
 
