@@ -68,7 +68,7 @@ class DoctorTests(SynchronousTestCase):
             self.assertIn(b"Nothing is wrong. Examined: " + agent.name.encode(), outcome.out)
             for server in cluster.servers:
                 self.assertIn(server.name.encode(), outcome.out)
-            self.assertIn(b"Checked:\n- quorum, leader and 3 servers\n- failed client agents\n", outcome.out)
+            self.assertIn(b"Checked:\n- quorum, leader and 3 servers\n- gossip status of client agents\n", outcome.out)
             self.assertIn(b"Not checked:\n- backups: the leader has no snapshot_agent", outcome.out)
 
     def test_slowDisk(self) -> None:

@@ -24,6 +24,7 @@ ACL = {
     "enable_token_replication": True,
     "tokens": {"initial_management": ROOT, "agent": ROOT, "replication": ROOT},
 }
+KEY = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s="
 PATH = "/v1/txconsul/diagnosis"
 #: The longest time for a response, and for a finding to come or go.
 RESPONSE_SECONDS, NOTICE_SECONDS = 5.1, 30.0
@@ -68,9 +69,9 @@ class OutageTestCase(SynchronousTestCase):
         """The other servers that run."""
         return [server for server in self.cluster.servers if server.is_up and not server.leads]
 
-    def put(self, path: str, body: Any = b"", agent: MemoryAgent | None = None) -> Any:
+    def put(self, path: str, body: Any = b"", agent: MemoryAgent | None = None, method: str = "PUT") -> Any:
         """Write with the management token."""
-        response = (agent or self.leader).ask("PUT", f"/v1/{path}", body, {"X-Consul-Token": ROOT})
+        response = (agent or self.leader).ask(method, f"/v1/{path}", body, {"X-Consul-Token": ROOT})
         self.assertEqual(response.status, 200, response.text)
         return response.json() if response.text else None
 
@@ -165,6 +166,17 @@ class ServerTests(OutageTestCase):
         self.assertEqual(self.watch(5)[-1], ["two-voters"])
         response = self.client.ask("PUT", f"/v1/agent/force-leave/{killed.name}", b"", {"X-Consul-Token": ROOT})
         self.assertEqual(response.status, 500)
+
+    def test_prune(self) -> None:
+        """C{force-leave -prune} ends the finding by gossip alone, as from an agent of Consul."""
+        self.start()
+        killed = self.followers[0]
+        killed.kill()
+        self.cluster.advance(40)
+        self.assertEqual(problems(self.diagnosis()), ["removed-server"])
+        assert self.client.agent is not None
+        self.cluster.result(self.client.agent.pools.force_leave(killed.name, prune=True))
+        self.assertEqual(self.watch(5)[-1], ["two-voters"])
 
     def test_forceLeaveFirst(self) -> None:
         """A failed server that the operator removes, not autopilot, is not missed."""
@@ -275,6 +287,46 @@ class ClientTests(OutageTestCase):
         self.assertEqual(self.watch(15), [[]])
 
 
+class JobTests(OutageTestCase):
+    """Jobs of the leader fail, and are repaired."""
+
+    def test_backup(self) -> None:
+        """The directory of the backups is gone."""
+        folder = Path(self.mktemp()).absolute()
+        folder.mkdir(parents=True)
+        self.start(snapshot_agent={"snapshot": {"interval": "10s"}, "local_storage": {"path": str(folder)}})
+        self.assertIn("backups", self.diagnosis()["Checked"])
+        away = folder.rename(folder.with_name("away"))
+        self.assertEqual(self.watch(), [[], ["failing-job"]])
+        diagnosis = self.diagnosis()
+        (finding,) = diagnosis["Findings"]
+        self.assertEqual((finding["Area"], finding["Job"], finding["Severity"]), ("backups", "backup", "critical"))
+        self.assertIn("No such file or directory", finding["Cause"])
+        (job,) = [job for job in diagnosis["Summary"]["Jobs"] if job["Name"] == "backup"]
+        self.assertEqual((job["Node"], job["State"]), (self.leader.name, "failing"))
+        self.cluster.advance(3)
+        self.assertEqual(self.diagnosis()["Findings"][0]["Since"], finding["Since"])
+        away.rename(folder)
+        self.assertEqual(self.watch(), [["failing-job"], []])
+
+    def test_peer(self) -> None:
+        """The server of a peer is killed. Only a token with C{peering:read} learns the peer's name."""
+        self.start(1, 1, ("dc1", "dc2"), encrypt=KEY)
+        blind, peer = self.new_token('operator = "read" peering = "deny"'), self.cluster["dc2-server1"]
+        token = self.put("peering/token", {"PeerName": "hush"}, method="POST")["PeeringToken"]
+        self.put("peering/establish", {"PeerName": "one", "PeeringToken": token}, peer, "POST")
+        self.assertEqual(self.watch(5), [[]])
+        peer.kill()
+        self.assertEqual(self.watch(), [[], ["failing-job"]])
+        (finding,) = self.diagnosis()["Findings"]
+        self.assertEqual((finding["Area"], finding["Subject"]), ("peers", "hush"))
+        hidden = self.diagnosis(blind)
+        self.assertEqual(problems(hidden), ["failing-job"])
+        self.assertNotIn("hush", str(hidden))
+        peer.start()
+        self.assertEqual(self.watch()[-1], [])
+
+
 class PollingTests(OutageTestCase):
     """Many requests."""
 
@@ -313,7 +365,7 @@ class DatacenterTests(OutageTestCase):
 
     def test_other(self) -> None:
         """A server of the other datacenter checks the token and examines, also without a leader."""
-        self.start(3, 1, ("dc1", "dc2"), encrypt="pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=")
+        self.start(3, 1, ("dc1", "dc2"), encrypt=KEY)
         self.cluster.advance(20)
         diagnosis = self.diagnosis(query="?dc=dc2")
         self.assertEqual((diagnosis["Datacenter"], problems(diagnosis)), ("dc2", []))

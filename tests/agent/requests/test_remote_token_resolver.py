@@ -141,9 +141,10 @@ class RemoteTokensTests(SynchronousTestCase):
         """When a server is available again, tokens are resolved within a moment."""
         tokens = self.make()
         self.servers.problem = NoKnownServers()
-        self.assertFalse(self.known(tokens).may("read", "key", "a"))
+        for _ in range(2):
+            self.assertFalse(self.known(tokens).may("read", "key", "a"))
+            self.clock.advance(1)
         self.servers.problem = None
-        self.clock.advance(1)
         self.assertTrue(self.known(tokens).may("read", "key", "a"))
 
     def test_disabled(self) -> None:

@@ -7,12 +7,17 @@ from collections.abc import Iterator
 from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
 from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
-from txconsul.records.operator.doctor import Examination, Summary
-from txconsul.records.operator.jobs import BACKUPS, PEERS, REPLICATION
+from txconsul.records.operator.doctor import PEERING_JOB, Examination, Summary
+from txconsul.records.operator.jobs import BACKUPS
 
 _OF_AGENTS = "disk, clock, certificate files, connections, jobs and permissions"
-#: What the jobs of the leader are for, by their areas.
-_OF_LEADER = {BACKUPS: "backups", REPLICATION: "replication", PEERS: "cluster peers"}
+#: Jobs that are named, since operators look for them.
+_NAMED_JOBS = {
+    "backup": "backups",
+    "replication": "replication from the primary datacenter",
+    "kv_replication": "replication of keys",
+    PEERING_JOB: "cluster peers",
+}
 
 
 def checked(examination: Examination, summary: Summary) -> Iterator[str]:
@@ -20,13 +25,13 @@ def checked(examination: Examination, summary: Summary) -> Iterator[str]:
     if best_report(examination).address:
         yield f"quorum, leader and {_count(len(summary.servers), 'server')}"
     if witnesses_of_clients(examination):
-        yield "failed client agents"
+        yield "gossip status of client agents"
     names = [report.node for report in examination.reports if not report.partial]
     yield f"disk, clock, connections and permissions of {join_names(names)}"
     if summary.certificates:
         yield _count(len(summary.certificates), "certificate")
-    areas = {job.area for job in summary.jobs}
-    yield from [words for area, words in _OF_LEADER.items() if area in areas]
+    present = {job.name for job in summary.jobs}
+    yield from [words for name, words in _NAMED_JOBS.items() if name in present]
     if summary.jobs:
         yield _count(len(summary.jobs), "background job")
 
@@ -47,7 +52,7 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
     elif all(job.area != BACKUPS for job in summary.jobs):
         yield "backups: the leader has no snapshot_agent"
     if not best.address:
-        yield "failed client agents and removed servers: no server responds"
+        yield "client agents and removed servers: no server responds"
     elif all(report.jobs is None for report in reports if report.address):
         yield "servers that were removed: no server reports them"
     if examination.ignoring_error:

@@ -35,7 +35,7 @@ def check_servers(examination: Examination, servers: Sequence[ServerSummary]) ->
                 yield _server_down(examination, server, severity)
     removed = [server for server in servers if server.role == REMOVED]
     for server in removed:
-        yield _removed_server(server, len(voters_of(servers)), severity)
+        yield _removed_server(server, len(voters_of(servers)) if outage is None else 0, severity)
     if not removed:
         yield from _check_two_voters(examination, servers)
     yield from _check_followers(examination)
@@ -140,13 +140,16 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
 
 
 def _removed_server(server: ServerSummary, voters: int, severity: str) -> Finding:
+    """@param voters: how many remain; 0 during an outage, whose finding counts them."""
     command = f"txconsul force-leave {server.name}"
-    remaining = "1 voting server remains" if voters == 1 else f"{voters} voting servers remain"
+    cause = f"Server {_describe(server)} has failed, and was removed from the Raft group."
+    if voters:
+        cause += " 1 voting server remains" if voters == 1 else f" {voters} voting servers remain"
+        cause += ", and the cluster cannot lose another one." if severity == CRITICAL else "."
     return Finding(
         problem="removed-server",
         title=f"Server {server.name} has failed and was removed",
-        cause=f"Server {_describe(server)} has failed, and was removed from the Raft group. {remaining}"
-        + (", and the cluster cannot lose another one." if severity == CRITICAL else "."),
+        cause=cause,
         action=f"Start {server.name}, or another server in its place. If it is no longer needed: {command}",
         commands=(command,),
         severity=severity,

@@ -1,0 +1,62 @@
+"""Which authorities the doctor watches."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.net.tls.test_contexts import CA, authority, certificate_pem
+from txconsul.agent.doctor.certificates import authorities_in_use, lifetime, mesh_certificates
+from txconsul.connect.certificate_parsing import root_record, signing_key_id
+from txconsul.records.operator.doctor import MESH_INTERMEDIATE, MESH_ROOT
+
+KEY = ec.generate_private_key(ec.SECP256R1())
+
+
+def certificate(subject: str, issuer: str, year: int) -> x509.Certificate:
+    """One that ends in a year."""
+    builder = x509.CertificateBuilder(
+        issuer_name=x509.Name.from_rfc4514_string(f"CN={issuer}"),
+        subject_name=x509.Name.from_rfc4514_string(f"CN={subject}"),
+        public_key=KEY.public_key(),
+        serial_number=1,
+    )
+    builder = builder.not_valid_before(datetime(2000, 1, 1, tzinfo=UTC))
+    return builder.not_valid_after(datetime(year, 1, 1, tzinfo=UTC)).sign(KEY, hashes.SHA256())
+
+
+class AuthorityTests(SynchronousTestCase):
+    """The authorities in C{ca_file}."""
+
+    old, new = certificate("old", "old", 2010), certificate("new", "new", 2040)
+
+    def test_issuers(self) -> None:
+        """The issuers of the agent's certificate count, whichever others are trusted."""
+        middle = certificate("middle", "old", 2020)
+        chain = [certificate("agent", "middle", 2030), middle]
+        self.assertEqual(authorities_in_use(chain, [self.new, self.old]), [middle, self.old])
+        self.assertEqual(authorities_in_use([certificate("agent", "new", 2030)], [self.new, self.old]), [self.new])
+
+    def test_renewed(self) -> None:
+        """Of two with the same name, the one that ends later counts."""
+        renewed = certificate("old", "old", 2030)
+        self.assertEqual(authorities_in_use([certificate("agent", "old", 2030)], [renewed, self.old]), [renewed])
+
+    def test_noCertificate(self) -> None:
+        """An agent without a certificate depends at least on the authority that ends last."""
+        self.assertEqual(authorities_in_use([], [self.new, self.old]), [self.new])
+        self.assertEqual(authorities_in_use([], []), [])
+
+    def test_mesh(self) -> None:
+        """An intermediate certificate of the mesh counts only if it signs."""
+        middle = authority("middle", CA, ca=True)[0]
+        root = root_record(certificate_pem(CA[0]).decode(), "consul", "cluster")
+        root = replace(root, active=True, intermediate_certs=(certificate_pem(middle).decode(),))
+        self.assertEqual([*mesh_certificates([replace(root, active=False), root])], [lifetime(MESH_ROOT, CA[0])])
+        signing = replace(root, signing_key_id=signing_key_id(middle))
+        self.assertEqual([*mesh_certificates([signing])][1:], [lifetime(MESH_INTERMEDIATE, middle)])

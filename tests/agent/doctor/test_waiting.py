@@ -1,0 +1,72 @@
+"""How the doctor waits."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import CancelledError, Deferred, fail, succeed
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.doctor.waiting import AllFailed, SharedResults, first_result
+from txconsul.errors import PermissionDenied, Unreachable
+
+
+class FirstResultTests(SynchronousTestCase):
+    def test_headStart(self) -> None:
+        """Others are asked when the first is slow. The first result cancels the rest, and leaves no timer."""
+        clock, slow = Clock(), Deferred[str]()
+        first = first_result([lambda: slow, lambda: succeed("b"), lambda: succeed("c")], 5, clock, 1)
+        self.assertNoResult(first)
+        clock.advance(1)
+        self.assertEqual((self.successResultOf(first), slow.called, clock.getDelayedCalls()), ("b", True, []))
+
+    def test_failures(self) -> None:
+        """A refused token ends the attempts at once; other errors only when all have failed, or the time is over."""
+        clock = Clock()
+        self.failureResultOf(first_result([Deferred, lambda: fail(PermissionDenied())], 5, clock), PermissionDenied)
+        self.failureResultOf(first_result([lambda: fail(Unreachable())] * 2, 5, clock), AllFailed)
+        self.failureResultOf(first_result([], 5, clock), AllFailed)
+        waiting = first_result([Deferred, lambda: fail(Unreachable())], 5, clock)
+        self.assertNoResult(waiting)
+        clock.advance(5)
+        self.assertEqual([type(error) for error in self.failureResultOf(waiting).value.errors], [Unreachable])
+
+
+class SharedResultsTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.clock = Clock()
+        self.shared = SharedResults[int](self.clock, lambda _: 2, 5)
+        self.started: list[Deferred[int]] = []
+
+    def get(self, key: str = "a") -> Deferred[int]:
+        def work() -> Deferred[int]:
+            self.started.append(Deferred())
+            return self.started[-1]
+
+        return self.shared.get(key, work)
+
+    def test_shared(self) -> None:
+        """Equal keys share the work and its result, even if the first request is cancelled."""
+        cancelled, second, other = self.get(), self.get(), self.get("b")
+        cancelled.cancel()
+        self.failureResultOf(cancelled, CancelledError)
+        self.started[0].callback(1)
+        self.assertEqual((self.successResultOf(second), self.successResultOf(self.get())), (1, 1))
+        self.assertNoResult(other)
+        self.clock.advance(2)
+        self.assertNoResult(self.get())
+
+    def test_failure(self) -> None:
+        """A failure is not kept."""
+        first = self.get()
+        self.started[0].errback(Unreachable())
+        self.failureResultOf(first, Unreachable)
+        self.assertNoResult(self.get())
+
+    def test_paused(self) -> None:
+        """Work that a pause of the process has delayed is not used for new requests."""
+        old = self.get()
+        self.clock.advance(60)
+        new = self.get()
+        self.started[0].callback(1)
+        self.started[1].callback(2)
+        self.assertEqual([self.successResultOf(one) for one in (old, new, self.get())], [1, 2, 2])
