@@ -11,7 +11,8 @@ CAUSE = "return document.querySelector('.banner')?.dataset.cause ?? ''"
 #: Calls a function of a module of the UI, and returns its result or the message of its error.
 CALL = """
 const [module, name, values, done] = arguments;
-import(new URL(module, document.baseURI)).then((loaded) => loaded[name](...values))
+const version = document.querySelector("meta[name=version]").content;
+import(`${document.baseURI}assets/${version}/${module}`).then((loaded) => loaded[name](...values))
   .then(done, (error) => done(error.message));
 """
 #: Keeps the addresses of the requests that are under way in window.waiting.
@@ -21,6 +22,18 @@ const original = fetch;
 window.fetch = (address, options) => {
   waiting.push(String(address));
   return original(address, options).finally(() => waiting.splice(waiting.indexOf(String(address)), 1));
+};
+"""
+#: The agent refuses further reads of the services. A query's pauses of the given lengths are noted, and shortened.
+REFUSE_SERVICES = """
+const [timeout, passOn, expected] = [setTimeout, fetch, arguments[0]];
+window.pauses = [];
+window.fetch = async (address, options) =>
+  address.includes("/ui/services") ? new Response("limit reached", {status: 429}) : passOn(address, options);
+window.setTimeout = (end, pause) => {
+  if (!expected.includes(pause) || !new Error().stack.includes("#pause")) return timeout(end, pause);
+  pauses.push(pause);
+  return timeout(end, 20);
 };
 """
 BLOCKING = "return waiting.filter((address) => address.includes('index=')).length"
@@ -49,10 +62,10 @@ class ConnectionTests(BrowserTestCase):
         """Wait for the banner with a cause; for none, if it is empty."""
         self.until(lambda page: page.execute_script(CAUSE) == cause, f"the banner {cause!r}")
 
-    def test_pausedAgent(self) -> None:
+    def test_agentAway(self) -> None:
         """
         The banner names the agent, and the data stay. A write that times out is uncertain. A page that was not loaded
-        before appears when the agent is back.
+        before appears when the agent is back, also after it was killed.
         """
         self.pause(self.process)
         self.banner("agent")
@@ -65,6 +78,15 @@ class ConnectionTests(BrowserTestCase):
         self.sees("global-management")
         self.banner("")
 
+        self.process.kill()
+        self.click_at("aside a[href$='/acls/roles']")
+        self.sees("The agent cannot be reached", "Waiting for the agent")
+        self.run_agent("-config-file", str(self.directory / "client.json"))
+        self.sees("New role")
+        self.banner("")
+
+    @task("choose a datacenter")
+    @task("log in with a token")
     def test_noServer(self) -> None:
         """Another datacenter is named. Without servers, the user stays logged in, and a login says why it fails."""
         self.open("dc9/services")
@@ -85,6 +107,16 @@ class ConnectionTests(BrowserTestCase):
         self.fill("Secret ID", MANAGER)
         self.click_at("dialog button.main")
         self.sees("The token cannot be checked now")
+
+    def test_tooManyRequests(self) -> None:
+        """An agent that limits requests does not take away what is shown. It is asked more and more rarely."""
+        expected = [2000, 4000, 8000, 16000, 30000]
+        self.browser.execute_script(REFUSE_SERVICES, expected)
+        self.register("search")  # ends the request that waits for a change
+        self.banner("request")
+        self.sees("limit reached", "What you see may be old", "billing")
+        self.until(lambda page: 30000 in page.execute_script("return pauses"))
+        self.assertEqual(self.browser.execute_script("return pauses.slice(0, 5)"), expected)
 
     @task("follow changes without reloading")
     def test_windows(self) -> None:

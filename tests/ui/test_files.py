@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from hashlib import sha256
 from pathlib import Path
@@ -36,14 +37,41 @@ class WebTests(SynchronousTestCase):
         return answer.body.decode()
 
     def test_page(self) -> None:
-        """The page contains its base path. Every path without a file returns the page."""
+        """Every path without a file returns the page, which says how many segments follow the path of the UI."""
         asking = self.serve()
         page = self.page(asking.ask("GET", "/panel/"))
-        self.assertIn('<base href="/panel/">', page)
+        self.assertNotIn("panel", page)
         self.assertIn('content="dc&lt;1&gt;"', page)
         self.assertNotIn("{{", page)
-        for path in ("/panel/dc1/services", "/panel/dc1/kv/a/b"):
-            self.assertEqual(self.page(asking.ask("GET", path)), page)
+        for path, depth in {"dc1/services": 2, "dc1/kv/a/b/": 4, "dc1/kv/a%2F%2Fb/edit": 5, "index.html": 1}.items():
+            expected = page.replace('"depth" content="0"', f'"depth" content="{depth}"')
+            self.assertEqual(self.page(asking.ask("GET", f"/panel/{path}")), expected)
+        start = asking.ask("GET", "/panel/dc1/services?txconsul-start")
+        self.assertEqual(start.body, (WEB / "start.js").read_bytes())
+
+    def test_upgrade(self) -> None:
+        """A browser may keep the files of a version. They never change, and other versions do not exist."""
+        root = Path(self.mktemp()).resolve()
+        root.mkdir()
+        (root / "index.html").write_text("{{version}}")
+        (root / "app.js").write_text("old")
+        self.patch(routes_ui_files, "_OWN", root)
+        asking = self.serve()
+        page = asking.ask("GET", "/panel/")
+        self.assertIn(b"Cache-Control: no-cache\r\n", page.head)
+        old = self.page(page)
+        (root / "app.js").write_text("newer")
+        module = asking.ask("GET", f"/panel/assets/{old}/app.js")
+        self.assertEqual(module.body, b"old")
+        self.assertIn(b"immutable", module.head)
+        new = self.page(asking.ask("GET", "/panel/"))
+        for agent in (asking, self.serve()):  # also one that has not been asked for the page
+            self.assertEqual(agent.ask("GET", f"/panel/assets/{new}/app.js").body, b"newer")
+            self.assertEqual(agent.ask("GET", f"/panel/assets/{old}/app.js").status, 404)
+            self.assertEqual(agent.ask("GET", f"/panel/assets/{new}/other.js").status, 404)
+        about = self.serve().ask("GET", "/v1/txconsul/ui/a%2F%2Fb").body
+        assert isinstance(about, bytes)
+        self.assertEqual(json.loads(about), {"Version": new, "Path": "a//b"})
 
     def test_files(self) -> None:
         """All files of the page exist, and none is loaded from another host."""
@@ -56,7 +84,7 @@ class WebTests(SynchronousTestCase):
 
     def test_modules(self) -> None:
         """Every module that is imported is there, and what is vendored is as its list says."""
-        for module in [*WEB.glob("*.js"), *WEB.glob("pages/*.js")]:
+        for module in set(WEB.rglob("*.js")) - set(WEB.glob("vendor/*")):
             for name in re.findall(r'^import .* from "(.*)";$', module.read_text("utf-8"), re.M):
                 self.assertTrue((module.parent / name).is_file(), f"{module.name} imports {name}")
         vendored = (WEB / "vendor" / "README.md").read_text("utf-8")
@@ -69,6 +97,7 @@ class WebTests(SynchronousTestCase):
         asking = self.serve()
         answer = asking.ask("GET", "/")
         self.assertEqual((answer.status, answer.body), (301, b'<a href="/panel/">Moved Permanently</a>.\n\n'))
+        self.assertIn(b"Location: /panel/?a=b\r\n", asking.ask("GET", "/panel?a=b").head)
         self.assertEqual(asking.ask("GET", "/ui/").status, 404)
         self.assertEqual(asking.ask("GET", "/v1/status/leader").status, 200)
 

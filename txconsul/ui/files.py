@@ -2,7 +2,8 @@
 The files of the web UI, if it is enabled: ours, or those of C{ui_config.dir}.
 
 The page reads its data from the API, in the browser. Every path below the UI that is not a file returns the page, which
-shows what belongs to that path.
+shows what belongs to that path. A reverse proxy may add a prefix that the agent does not know, so the page contains no
+absolute address: C{start.js} finds them in the browser.
 
 Source: Consul's documentation of C{ui_config}.
 """
@@ -11,24 +12,39 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Callable, Mapping
 from html import escape
-from pathlib import Path
+from pathlib import Path, PurePosixPath
+from typing import Protocol, TypeVar
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_resolver import NotAPath
 from txconsul.api.request_target import Redirected
-from txconsul.api.responses import UI_DISABLED
+from txconsul.api.responses import UI_DISABLED, json_value
 from txconsul.api.route_definition import IGNORED, Action, Call, Route, decode_path
 from txconsul.http.request import Request
 from txconsul.http.response import Response
+from txconsul.ui.own_files import VERSION_LENGTH, Files, read_files
+
+T = TypeVar("T")
 
 #: The files of this program.
 _OWN = Path(__file__).parent / "web"
 _INDEX = "index.html"
+_NOT_FOUND = "404 page not found\n"
+#: The path of a file of one version.
+_VERSIONED = re.compile(f"assets/([0-9a-f]{{{VERSION_LENGTH}}})/(.*)", re.DOTALL)
+#: With this parameter, every path returns C{start.js}. It is the only address that the page knows at first.
+_START = "txconsul-start"
+#: The system's table of types is not used: a browser refuses modules if it is wrong.
+_TYPES = {".html": b"text/html", ".js": b"text/javascript", ".css": b"text/css"}
+_KEEP = b"Cache-Control: max-age=31536000, immutable\r\n"
+_DO_NOT_KEEP = b"Cache-Control: no-cache\r\n"
 #: Only the program's own files are loaded, the page has no inline script, and other pages cannot embed it. So
 #: registered names cannot become code.
 _POLICY = (
@@ -39,12 +55,118 @@ _POLICY = (
 _log = Logger("txconsul.http")
 
 
+class RunBlocking(Protocol):
+    """Calls a function that reads files, in a thread."""
+
+    def __call__(self, function: Callable[[], T], /) -> Deferred[T]: ...
+
+
 class _RedirectToUI(Redirected):
     """The redirection from the root to the page."""
 
     status = 301
     phrase = "Moved Permanently"
     with_headers = True
+
+
+def _as_not_found(failure: Failure) -> Response:
+    failure.trap(OSError)
+    _log.warn("Failed to read the files of the web UI: error={error}", error=failure.value)
+    raise NotAPath(_NOT_FOUND)
+
+
+class _OwnUI:
+    """Serves the program's files. They are read again when the page is requested, if they have changed."""
+
+    def __init__(self, placeholders: Mapping[str, str], run_blocking: RunBlocking) -> None:
+        self._placeholders = placeholders
+        self._run_blocking = run_blocking
+        self._files: Files | None = None
+
+    def serve(self, api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+        """A file, or the page."""
+        path = "start.js" if call.target.has(_START) else decode_path(call.path_suffix)
+        if self._files is not None and (path == "start.js" or _VERSIONED.fullmatch(path)):
+            return self._respond(self._files, api, path)
+        return self._read().addCallback(self._respond, api, path).addErrback(_as_not_found)
+
+    def describe(self, api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+        """
+        The version of the files, and the rest of the path as it has arrived. By this the page finds the API, and
+        learns that the agent responds, that it was upgraded, or that a proxy changes paths.
+        """
+
+        def respond(files: Files) -> Response:
+            value = {"Version": files.version, "Path": call.path_suffix.decode("utf-8", "replace")}
+            return json_value(api.settings, value, call.pretty)
+
+        return respond(self._files) if self._files else self._read().addCallback(respond).addErrback(_as_not_found)
+
+    def _read(self) -> Deferred[Files]:
+        def keep(files: Files) -> Files:
+            self._files = files
+            return files
+
+        return self._run_blocking(lambda: read_files(_OWN, self._files)).addCallback(keep)
+
+    def _respond(self, files: Files, api: API, path: str) -> Response:
+        versioned = _VERSIONED.fullmatch(path)
+        name = versioned[2] if versioned else path
+        data = files.contents.get(name) if name != _INDEX else None
+        if versioned and (data is None or versioned[1] != files.version):
+            raise NotAPath(_NOT_FOUND)
+        if data is None:
+            name, data = _INDEX, self._page(files, path)
+        kind = _TYPES.get(PurePosixPath(name).suffix, b"text/plain")
+        head = b"Content-Type: %b; charset=utf-8\r\nVary: Accept-Encoding\r\n" % kind
+        return Response(200, api.settings.index_head + _POLICY + (_KEEP if versioned else _DO_NOT_KEEP) + head, data)
+
+    def _page(self, files: Files, path: str) -> bytes:
+        depth = len([segment for segment in path.split("/") if segment])
+        values = {**self._placeholders, "version": files.version, "depth": str(depth)}
+        return re.sub(r"{{(\w+)}}", lambda name: escape(values[name[1]]), files.contents[_INDEX].decode()).encode()
+
+
+def _directory_action(root: Path, run_blocking: RunBlocking) -> Action:
+    """Serves the files of C{ui_config.dir} as they are."""
+    from mimetypes import guess_type  # only for an agent with such a directory
+
+    def read(head: bytes, path: str) -> Response:
+        """The file for a path, if there is one in the directory; else the page. Guessing a type reads files too."""
+        file = Path(os.path.normpath(root / path.lstrip("/")))
+        if not (path and file.is_relative_to(root) and file.is_file()):
+            file = root / _INDEX
+        kind = guess_type(file.name)[0] or "application/octet-stream"
+        charset = "; charset=utf-8" if kind.startswith("text/") else ""
+        return Response(200, head + f"Content-Type: {kind}{charset}\r\n".encode(), file.read_bytes())
+
+    def serve(api: API, call: Call, request: Request) -> Deferred[Response]:
+        head, path = api.settings.index_head, decode_path(call.path_suffix)
+        return run_blocking(lambda: read(head, path)).addErrback(_as_not_found)
+
+    return Action(serve, tenancy=IGNORED)
+
+
+def _redirect_routes(content_path: bytes) -> list[Route]:
+    """
+    From the root, and from the UI's path without its last slash. A browser gets a relative address, which keeps the
+    prefix of a proxy. Other clients get the same as from Consul.
+    """
+
+    def is_browser(request: Request) -> bool:
+        return b"text/html" in (request.header(b"accept") or b"")
+
+    def from_root(api: API, call: Call, request: Request) -> Response:
+        raise _RedirectToUI(content_path[1:] if is_browser(request) else content_path, b"")
+
+    def add_slash(api: API, call: Call, request: Request) -> Response:
+        relative = content_path.split(b"/")[-2] + b"/"
+        raise Redirected(relative if is_browser(request) else content_path, request.target.partition(b"?")[2])
+
+    return [
+        Route(b"/", {"*": Action(from_root, tenancy=IGNORED)}),
+        Route(content_path[:-1], {"*": Action(add_slash, tenancy=IGNORED)}),
+    ]
 
 
 def disabled_routes(content_path: str) -> list[Route]:
@@ -61,7 +183,7 @@ def web_routes(
     directory: str,
     datacenter: str,
     options: Mapping[str, object] | None = None,
-    run_blocking: Callable[..., Deferred[tuple[Path, bytes, str]]] = maybeDeferred,
+    run_blocking: RunBlocking = maybeDeferred,
 ) -> list[Route]:
     """
     The routes of the UI, which have priority over others with the same path.
@@ -70,49 +192,14 @@ def web_routes(
     @param directory: contains files that replace the program's own; empty for none.
     @param datacenter: the datacenter that the page shows first.
     @param options: what else the page needs from the configuration.
-    @param run_blocking: calls a function that reads files with its arguments, in a thread.
     """
-    from mimetypes import guess_type  # only for an agent with the UI
-
-    root = Path(directory) if directory else _OWN
-    head = b"" if directory else _POLICY
-    placeholders = {
-        "{{content_path}}": escape(content_path),
-        "{{datacenter}}": escape(datacenter),
-        "{{options}}": escape(json.dumps(options or {})),
-    }
-
-    def find(path: str) -> Path:
-        """The file for a path, if there is one in the directory; else the page."""
-        candidate = Path(os.path.normpath(root / path.lstrip("/")))
-        return candidate if path and candidate.is_relative_to(root) and candidate.is_file() else root / _INDEX
-
-    def read(path: str) -> tuple[Path, bytes, str]:
-        """The file for a path, its content and its type. The first search for a type reads files too."""
-        file = find(path)
-        return file, file.read_bytes(), guess_type(file.name)[0] or "application/octet-stream"
-
-    def serve(api: API, call: Call, request: Request) -> Deferred[Response]:
-        return Deferred.fromCoroutine(respond(api, decode_path(call.path_suffix)))
-
-    async def respond(api: API, path: str) -> Response:
-        try:
-            file, data, kind = await run_blocking(read, path)
-        except OSError as error:
-            _log.warn("Failed to read the files of the web UI: error={error}", error=error)
-            raise NotAPath("404 page not found\n") from None
-        if file.name == _INDEX and not directory:
-            page = data.decode()
-            for name, value in placeholders.items():
-                page = page.replace(name, value)
-            data = page.encode()
-        charset = "; charset=utf-8" if kind.startswith("text/") else ""
-        return Response(200, api.settings.index_head + head + f"Content-Type: {kind}{charset}\r\n".encode(), data)
-
-    def redirect(api: API, call: Call, request: Request) -> Response:
-        raise _RedirectToUI(content_path.encode(), b"")
-
-    routes = [Route(content_path.encode(), {"*": Action(serve, tenancy=IGNORED)})]
-    if content_path != "/":
-        routes.append(Route(b"/", {"*": Action(redirect, tenancy=IGNORED)}))
-    return routes
+    path = content_path.encode()
+    redirects = _redirect_routes(path) if content_path != "/" else []
+    if directory:
+        return [Route(path, {"*": _directory_action(Path(directory), run_blocking)}), *redirects]
+    ui = _OwnUI({"datacenter": datacenter, "options": json.dumps(options or {})}, run_blocking)
+    return [
+        Route(path, {"*": Action(ui.serve, tenancy=IGNORED)}),
+        Route(b"/v1/txconsul/ui/", {"GET": Action(ui.describe, tenancy=IGNORED)}),
+        *redirects,
+    ]

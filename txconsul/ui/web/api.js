@@ -1,10 +1,13 @@
 // Requests to the HTTP API. Each has a time limit.
+import { apiPrefix } from "./options.js";
 import { inSlot } from "./request_slots.js";
 import { Signal } from "./signal.js";
 import { storedToken } from "./token.js";
 
 // Longer than the 7 seconds for which an agent waits for a leader, so that its own error arrives first.
 export const LIMIT_SECONDS = 15;
+// {Version, Path}: the version of the UI's files, and the rest of the path as the agent has received it.
+export const ABOUT_UI = "/v1/txconsul/ui/";
 const GATEWAY_STATUSES = [502, 504];
 // Errors of servers after which a write may still be committed.
 const UNCERTAIN = /leadership lost|i\/o deadline reached|EOF$|stream closed|session shutdown|timed out/i;
@@ -79,8 +82,8 @@ async function exchange(path, { method, body, signal, secret, seconds = LIMIT_SE
     timer = setTimeout(abort, seconds * 1000);
   };
   // Without no-store, a browser lets a request wait for an equal one of another window.
-  const run = async () =>
-    receive(await fetch(path, { method, body, headers, signal: request.signal, cache: "no-store" }), restartTimer);
+  const options = { method, body, headers, signal: request.signal, cache: "no-store" };
+  const run = async () => receive(await fetch(apiPrefix + path, options), restartTimer);
   signal?.throwIfAborted();
   signal?.addEventListener("abort", abort);
   restartTimer();
@@ -102,10 +105,18 @@ function markIfUncertain(error) {
   error.message = `${message.replace(/\.$/, "")}. The change may or may not have happened. Check before you repeat it.`;
 }
 
+// Some proxies decode a path and then clean it. A request for the key a//b would read or delete a/b.
+async function refuseIfProxyChanges(path) {
+  if (!/(\/|%2F)(\/|%2F|\.\.?(\/|%2F|$))/i.test(path.split("?")[0])) return;
+  if ((await read(`${ABOUT_UI}a%2F%2Fb`)).Path === "a//b") return;
+  throw new APIError(400, "The proxy in front of the agent would change this name. It must pass paths unchanged.");
+}
+
 // Send a request and return the response, whose body has arrived. A failure is an APIError.
 // options: method, body, signal, secret (instead of the user's token), seconds (how long nothing may arrive),
 // changes (false for a POST that only reads).
 export async function send(path, { method = "GET", changes = method !== "GET", ...options } = {}) {
+  if (!path.startsWith(ABOUT_UI)) await refuseIfProxyChanges(path);
   try {
     const response = await exchange(path, { method, ...options });
     if (!response.ok) throw await errorOf(response);

@@ -7,27 +7,35 @@ import { startKeyboard } from "./keyboard.js";
 import { Guarded, Lazy } from "./lazy.js";
 import { Login, useTokenVersion } from "./login.js";
 import { pageFor } from "./pages.js";
+import { PaletteIfOpen } from "./palette_button.js";
 import { startRouter, useRoute } from "./router.js";
 import { colours, setColours } from "./settings.js";
 import { Sidebar } from "./sidebar.js";
+
+// The link alone would leave the page, since it is relative to the base address.
+function skipMenu(event) {
+  event.preventDefault();
+  document.getElementById("main").focus();
+}
 
 function App() {
   const { dc, parts, peer } = useRoute();
   const version = useTokenVersion();
   useEffect(() => watchDatacenter(dc), [dc]);
   const { module, component, properties } = pageFor(parts);
-  const at = ["acls", "overview"].includes(parts[0]) ? parts.slice(0, 2).join("/") : parts[0] || "services";
-  return html`<a class="skip" href="#main" target="_self">Skip to the page</a>
-    <${Guarded} what="The menu"><${Sidebar} key=${version} dc=${dc} at=${at} /><//>
+  return html`<a class="skip" href="#main" onClick=${skipMenu}>Skip to the page</a>
+    <${Guarded} what="The menu"><${Sidebar} key=${version} dc=${dc} /><//>
     <main id="main" tabindex="-1">
       <${Banner} />
       <${Lazy} key=${`${version} ${peer} ${dc} ${component} ${properties.name || properties.id || ""}`}
         module=${`./pages/${module}.js`} component=${component} properties=${{ ...properties, dc, peer }} /></main>
-    <${Login} /><${Dialogs} />`;
+    <${Login} /><${PaletteIfOpen} dc=${dc} /><${Dialogs} />`;
 }
 
-setColours(colours());
-startRouter();
-startKeyboard();
-startProbes();
-render(html`<${App} />`, document.body);
+export function startApp() {
+  setColours(colours());
+  startRouter();
+  startKeyboard();
+  startProbes();
+  render(html`<${App} />`, document.body);
+}

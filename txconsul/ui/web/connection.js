@@ -1,6 +1,6 @@
 // Whether the agent, the servers and their leader respond. A blocking query cannot tell: silence is its normal state.
 // So a small read that needs the leader is repeated while the page is visible. If it fails, others find the cause.
-import { send, url } from "./api.js";
+import { ABOUT_UI, send, url } from "./api.js";
 import { homeDatacenter } from "./options.js";
 import { Signal, useSignal } from "./signal.js";
 
@@ -55,7 +55,7 @@ async function withoutLeader(dc, detail) {
 
 // What is wrong, from the nearest part to the farthest; null if nothing is.
 async function findCause(dc) {
-  let { error, response } = await probe(new URL("robots.txt", document.baseURI).pathname);
+  let { error, response } = await probe(ABOUT_UI);
   if (error) return { cause: "agent", title: "The agent does not respond", detail: error.message };
   ({ error, response } = await probe("/v1/status/leader"));
   if (error) {
@@ -66,7 +66,7 @@ async function findCause(dc) {
     if (error) return { cause: "datacenter", title: `The datacenter ${dc} cannot be reached`, detail: error.message };
   }
   const leader = (await response?.text())?.replaceAll('"', "").trim();
-  if (leader === "") return withoutLeader(dc, "Most of its servers must be running and reach each other to elect one.");
+  if (leader === "") return withoutLeader(dc, "An election needs a majority of its servers.");
   if (await leaderResponds(dc)) return null;
   return { cause: "leader", title: `The leader of ${dc} does not respond`, detail: "" };
 }

@@ -50,22 +50,23 @@ function startQuery(key, path, options) {
     if (query.result.value.data !== undefined) results.set(key, { result: query.result.value, time: query.time });
     if (results.size > CACHED_MAX) results.delete(results.keys().next().value);
   });
-  collectStale();
   return query;
 }
 
 // Returns the function that ends it.
 function follow(key, path, options, show) {
   const query = queries.get(key) || startQuery(key, path, options);
-  query.users.add(options);
+  query.join(options);
+  collectStale();
   const stopListening = query.result.listen(show);
   show(query.result.value);
   return () => {
     stopListening();
     query.users.delete(options);
-    if (query.users.size) return;
-    queries.delete(key);
-    query.stop();
+    if (!query.users.size) {
+      queries.delete(key);
+      query.stop();
+    }
     collectStale();
   };
 }

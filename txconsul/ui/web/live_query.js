@@ -63,6 +63,13 @@ export class LiveQuery {
     }
   }
 
+  // Another component shows it. A pause that is too long for that one ends.
+  join(options) {
+    const before = this.#every;
+    this.users.add(options);
+    if (this.#every < before) this.#endPause();
+  }
+
   stop() {
     this.#stopped = true;
     this.restart();

@@ -1,8 +1,14 @@
 // What the page needs from the agent's configuration: metrics, dashboard, accessControl.
 export const options = JSON.parse(document.querySelector("meta[name=options]").content);
 
+const meta = (name) => document.querySelector(`meta[name=${name}]`).content;
+
 // The datacenter of the agent.
-export const homeDatacenter = document.querySelector("meta[name=datacenter]").content;
+export const homeDatacenter = meta("datacenter");
+// The version of the files that this page has loaded.
+export const filesVersion = meta("version");
+// What stands before /v1/ behind a reverse proxy. start.js has found it.
+export const apiPrefix = meta("api-prefix");
 
 // Fill {{Service.Name}} and {{Datacenter}} into the address of a dashboard. Values are encoded.
 export function dashboardOf(service, datacenter) {

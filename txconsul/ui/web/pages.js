@@ -11,6 +11,8 @@ const PAGES = [
 
   ["services", "services", "Services"],
   ["services/:name/instances/:node/:id/:tab?", "instance", "Instance"],
+  ["services/:name/intentions/:id", "intention", "Intention"],
+  ["services/:name/:node/:id", "instance", "Instance"],
   ["services/:name/:tab?/*", "service", "Service"],
   ["nodes", "nodes", "Nodes"],
   ["nodes/:name/:tab?", "node", "Node"],

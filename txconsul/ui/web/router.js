@@ -24,7 +24,8 @@ function current() {
     if (first.startsWith(":")) peer = first.slice(1);
   }
   const [dc, ...parts] = segments;
-  if (dc === "settings") return { dc: home, parts: [dc], peer, query: {} };
+  if (dc === "settings" || dc === "setting") return { dc: home, parts: ["settings"], peer, query: {} };
+  if (dc === "unavailable") return { dc: home, parts: [], peer, query: {} }; // where Consul's UI goes in an outage
   return { dc: dc || home, parts, peer, query: Object.fromEntries(new URLSearchParams(location.search)) };
 }
 

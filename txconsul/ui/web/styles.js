@@ -7,7 +7,11 @@ export function loadStyles(name) {
   if (!loads.has(name)) {
     const href = new URL(`styles/${name}.css`, import.meta.url);
     const link = Object.assign(document.createElement("link"), { rel: "stylesheet", href });
-    loads.set(name, new Promise((done) => Object.assign(link, { onload: done, onerror: done })));
+    const loaded = new Promise((done, fail) => {
+      link.onload = done;
+      link.onerror = () => fail(new Error(`Failed to load ${href}`));
+    });
+    loads.set(name, loaded);
     document.head.append(link);
   }
   return loads.get(name);

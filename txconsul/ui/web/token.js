@@ -1,7 +1,9 @@
 // The token of the user who is logged in. It is kept where Consul's UI keeps it.
+import { apiPrefix } from "./options.js";
 import { forget, keep, load } from "./storage.js";
 
-export const TOKEN = "consul:token"; // its name in localStorage
+// Its name in localStorage. Another prefix at the same host may be another cluster, which must not get the token.
+export const TOKEN = `consul:token${apiPrefix}`;
 
 export function storedToken() {
   const token = load("localStorage", TOKEN);

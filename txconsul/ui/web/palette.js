@@ -1,0 +1,114 @@
+// The command palette: finds a page, a service, a node, a key or a datacenter by a part of its name.
+import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "./vendor/preact-htm.js";
+import { Icon } from "./icons.js";
+import { KINDS, bestOf, indexed, readFirstAllowed } from "./palette_search.js";
+import { plural } from "./parts.js";
+import { go } from "./router.js";
+import { loadStyles } from "./styles.js";
+
+await loadStyles("palette");
+
+// {items, texts}, {error}, {} while it is read, or null if it is not needed.
+function useList(kind, dc, search) {
+  const paths = kind.paths?.(dc, search) || [];
+  const [list, setList] = useState({});
+  useEffect(() => {
+    let current = true;
+    if (paths.length) readFirstAllowed(kind, paths).then((found) => current && setList(found));
+    return () => {
+      current = false;
+    };
+  }, [paths.join(" ")]);
+  if (kind.items) return indexed(kind, kind.items(dc));
+  return paths.length ? list : null;
+}
+
+function groupOf(kind, list, dc, search) {
+  const { best, count } = bestOf(list, search.toLowerCase().split(/\s+/));
+  const options = best.map(({ item }) => kind.describe(dc, item));
+  if (count > best.length && kind.all) {
+    const name = `Show all ${count.toLocaleString("en")} ${kind.title.toLowerCase()}`;
+    options.push({ name, isMore: true, to: `${kind.all(dc)}?filter=${encodeURIComponent(search)}` });
+  }
+  return { title: kind.title, options, count, score: Math.floor(best[0]?.score) };
+}
+
+// The kind with the best match comes first. Without a search, there are the pages.
+function groupsOf(lists, dc, search) {
+  if (!search) return [{ title: KINDS[0].title, options: lists[0].items, count: lists[0].items.length }];
+  return KINDS.flatMap((kind, i) => (lists[i]?.items ? [groupOf(kind, lists[i], dc, search)] : []))
+    .filter((group) => group.count)
+    .sort((a, b) => a.score - b.score);
+}
+
+// How many were found, and what has not been searched.
+function summaryOf(lists, groups, search) {
+  if (!search) return "Type to find a service, a node or a key.";
+  const count = groups.reduce((sum, group) => sum + group.count, 0);
+  const gaps = KINDS.map(({ title }, i) => {
+    if (!lists[i]) return `${title} are searched from two letters.`;
+    if (lists[i].error) return `${title} cannot be searched: ${lists[i].error.message.replace(/\.$/, "")}.`;
+    return lists[i].items ? "" : `${title} are being read.`;
+  });
+  return [`${plural(count, "result")}.`, ...gaps].filter(Boolean).join(" ");
+}
+
+function Marked({ text, search }) {
+  const word = search.toLowerCase().split(/\s+/)[0];
+  const at = word ? text.toLowerCase().indexOf(word) : -1;
+  if (at < 0) return text;
+  return html`${text.slice(0, at)}<mark>${text.slice(at, at + word.length)}</mark>${text.slice(at + word.length)}`;
+}
+
+const Option = ({ id, option, search, isActive, onPoint, onChoose }) => html`<div role="option" id=${id}
+  class=${option.isMore ? "more" : ""} aria-selected=${isActive} onPointerMove=${onPoint} onClick=${onChoose}>
+  <${Icon} name=${option.icon} /><span><${Marked} text=${option.name} search=${option.isMore ? "" : search} /></span>
+  ${option.note && html`<small>${option.note}</small>`}</div>`;
+
+// typed: {text} that was typed before the palette was shown.
+export function Palette({ dc, typed, onClose }) {
+  const dialog = useRef();
+  const [text, setText] = useState(typed.text);
+  const [chosen, setChosen] = useState(null); // by its address, since results that arrive later move it
+  const search = text.trim();
+  const lists = KINDS.map((kind) => useList(kind, dc, search));
+  const groups = useMemo(() => groupsOf(lists, dc, search), [search, ...lists.slice(1)]);
+  const options = groups.flatMap((group) => group.options);
+  const active = options.find((option) => option.to === chosen) || options[0];
+  const idOf = (option) => `palette-option-${options.indexOf(option)}`;
+  useLayoutEffect(() => dialog.current.showModal(), []);
+  useEffect(() => {
+    dialog.current.querySelector("[aria-selected=true]")?.scrollIntoView({ block: "nearest" });
+  }, [active?.to]);
+
+  const choose = (option) => {
+    dialog.current.close();
+    go(option.to);
+  };
+  const onKeyDown = (event) => {
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (!active || event.isComposing || (!step && event.key !== "Enter")) return;
+    event.preventDefault();
+    if (step) setChosen(options.at((options.indexOf(active) + step) % options.length).to);
+    else choose(active);
+  };
+  const onInput = (event) => {
+    setText(event.target.value);
+    setChosen(null);
+  };
+  const row = (option) => html`<${Option} key=${option.to} id=${idOf(option)} option=${option} search=${search}
+    isActive=${option === active} onPoint=${() => setChosen(option.to)} onChoose=${() => choose(option)} />`;
+  const section = (group) => html`<div role="group" aria-label=${group.title} key=${group.title}>
+    <div class="title" aria-hidden="true">${group.title}</div>${group.options.map(row)}</div>`;
+
+  return html`<dialog ref=${dialog} class="palette" aria-label="Search" onClose=${onClose}
+    onClick=${(event) => event.target === dialog.current && dialog.current.close()}>
+    <input role="combobox" aria-label=${`Search ${dc}`} placeholder=${`Search ${dc}`} autocomplete="off"
+      autocapitalize="off" spellcheck=${false} aria-autocomplete="list" aria-controls="palette-options"
+      aria-expanded=${Boolean(active)} aria-activedescendant=${active && idOf(active)}
+      value=${text} onInput=${onInput} onKeyDown=${onKeyDown} />
+    <div id="palette-options" role="listbox" aria-label="Results" hidden=${!active}>${groups.map(section)}</div>
+    <footer><span role="status">${summaryOf(lists, groups, search)}</span>
+      <span class="keys" aria-hidden="true"><kbd>↑↓</kbd> move <kbd>Enter</kbd> open <kbd>Esc</kbd> close</span></footer>
+  </dialog>`;
+}
