@@ -89,9 +89,10 @@ async function exchange(path, { method, body, signal, secret, seconds = LIMIT_SE
   restartTimer();
   try {
     return await (isProbe ? run() : inSlot(request.signal, run));
-  } catch {
+  } catch (error) {
     signal?.throwIfAborted();
-    throw new APIError(0, request.signal.aborted ? `No response within ${seconds} s.` : "The agent cannot be reached.");
+    if (request.signal.aborted) throw new APIError(0, `No response within ${seconds} s.`);
+    throw new APIError(0, `The agent cannot be reached: ${error.message.replace(/\.$/, "")}.`);
   } finally {
     clearTimeout(timer);
     signal?.removeEventListener("abort", abort);
