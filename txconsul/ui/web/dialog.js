@@ -8,10 +8,6 @@ let showNote = () => {};
 export const askToConfirm = (title, text, action) =>
   new Promise((answer) => showQuestion({ title, text, action, answer }));
 
-// Ask for a text. Resolves to null if the user cancels.
-export const askForText = (title, value, action) =>
-  new Promise((answer) => showQuestion({ title, value, action, answer }));
-
 export const notify = (text, kind = "passing") => showNote({ text, kind });
 
 export const messageOf = (error) => error.message;
@@ -34,22 +30,16 @@ export function Modal({ onClose, children, label }) {
   return html`<dialog ref=${dialog} aria-label=${label} onClose=${onClose}>${children}</dialog>`;
 }
 
-function Question({ title, text, value, action, end }) {
-  const forText = value !== undefined;
+function Question({ title, text, action, end }) {
   const submit = (event) => {
     event.preventDefault();
-    end(forText ? event.target.elements.answer.value : true);
+    end(true);
   };
-  return html`<${Modal} label=${title} onClose=${() => end(forText ? null : false)}>
+  return html`<${Modal} label=${title} onClose=${() => end(false)}>
     <form method="post" onSubmit=${submit}>
     <h2>${title}</h2>${text && html`<p>${text}</p>`}
-    ${
-      forText &&
-      html`<label class="field"><input name="answer" aria-label=${title} required autofocus
-      defaultValue=${value} /></label>`
-    }
-    <div class="actions"><button type="button" onClick=${() => end(forText ? null : false)}>Cancel</button>
-      <button class=${forText ? "main" : "danger strong"}>${action}</button></div></form><//>`;
+    <div class="actions"><button type="button" onClick=${() => end(false)}>Cancel</button>
+      <button class="danger strong">${action}</button></div></form><//>`;
 }
 
 export function Dialogs() {
