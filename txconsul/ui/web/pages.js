@@ -11,7 +11,7 @@ const PAGES = [
 
   ["services", "services", "Services"],
   ["services/:name/instances/:node/:id/:tab?", "instance", "Instance"],
-  ["services/:name/intentions/:id", "intention", "Intention"],
+  ["services/:name/intentions/:id", "mesh/intention", "Intention"],
   ["services/:name/:node/:id", "instance", "Instance"],
   ["services/:name/:tab?/*", "service", "Service"],
   ["nodes", "nodes", "Nodes"],
