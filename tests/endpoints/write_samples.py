@@ -133,6 +133,12 @@ class Samples:
         entry = DirEntry(key=key, value=b"%d" % self.number(), session=session)
         return KVSRequest(op=self.pick("set", "cas", "lock", "lock", "unlock", "delete", "delete-tree"), dir_ent=entry)
 
+    def key_check_and_set(self) -> KVSRequest:
+        """A write of a key, with the index that the key has."""
+        entry = self.key_write().dir_ent
+        index = next((row.modify_index for row in self.rows("kvs") if row.key == entry.key), 0)
+        return KVSRequest(op="cas", dir_ent=DirEntry(key=entry.key, value=entry.value, modify_index=index))
+
     def operation(self) -> TxnOp:
         """An operation of a transaction."""
         verb, write = self.pick("set", "set", "set", "cas", "delete", "get"), self.key_write()
@@ -279,6 +285,7 @@ FIELDS: dict[str, Callable[[Samples], dict[str, Any]]] = {
     },
     "KVS.Apply": lambda s: {"op": (write := s.key_write()).op, "dir_ent": write.dir_ent},
     "KVS.ApplyExpiring": lambda s: {"write": s.key_write(), "ttl": _HOUR},
+    "KVS.ApplyKeepingExpiry": lambda s: {"write": s.key_check_and_set(), "source": s.pick(*KEYS).encode()},
     "Operator.AutopilotSetConfiguration": lambda s: {"config": AutopilotConfig(max_trailing_logs=s.number())},
     "Peering.Delete": lambda s: {"name": s.pick("near", "dialed")},
     "Peering.Establish": lambda s: {"peer_name": "dialed", "peering_token": _peering_token(s)},
