@@ -8,6 +8,8 @@ from tests.browser.browser import BrowserTestCase
 from tests.browser.test_pages import AXE, FAULTS
 
 FIRST_PAGE_BYTES_MAX = 150_000
+#: The modifier in Chromium's protocol.
+CTRL = 2
 #: The bytes that were transferred for each address. What is polled counts once.
 TRANSFERRED = """
 return Object.fromEntries(performance.getEntries().filter((entry) => entry.transferSize)
@@ -41,7 +43,8 @@ class FrameTests(BrowserTestCase):
 
     def search(self, text: str) -> None:
         """Open the palette with the keyboard, and type."""
-        self.browser.switch_to.active_element.send_keys("\ue009", "k")  # Ctrl
+        for kind in ("keyDown", "keyUp"):
+            self.browser.execute_cdp_cmd("Input.dispatchKeyEvent", {"type": kind, "key": "k", "modifiers": CTRL})
         self.fill("Search dc1", text)
 
     def test_palette(self) -> None:

@@ -83,6 +83,7 @@ export function Palette({ dc, typed, onClose }) {
 
   const choose = (option) => {
     dialog.current.close();
+    onClose(); // the event comes a frame later, when the palette may have been opened again
     go(option.to);
   };
   const onKeyDown = (event) => {
@@ -101,7 +102,7 @@ export function Palette({ dc, typed, onClose }) {
   const section = (group) => html`<div role="group" aria-label=${group.title} key=${group.title}>
     <div class="title" aria-hidden="true">${group.title}</div>${group.options.map(row)}</div>`;
 
-  return html`<dialog ref=${dialog} class="palette" aria-label="Search" onClose=${onClose}
+  return html`<dialog ref=${dialog} class="palette" aria-label="Search" onClose=${(event) => event.target.isConnected && onClose()}
     onClick=${(event) => event.target === dialog.current && dialog.current.close()}>
     <input role="combobox" aria-label=${`Search ${dc}`} placeholder=${`Search ${dc}`} autocomplete="off"
       autocapitalize="off" spellcheck=${false} aria-autocomplete="list" aria-controls="palette-options"
