@@ -17,7 +17,7 @@ const PAGES = [
   ["nodes", "nodes", "Nodes"],
   ["nodes/:name/:tab?", "node", "Node"],
 
-  ["kv/*", "keys", "Keys"],
+  ["kv/*", "keys/keys", "Keys"],
 
   ["intentions", "mesh/intentions", "Intentions"],
   ["intentions/:id", "mesh/intention", "Intention"],

@@ -1,9 +1,9 @@
 // What several pages of keys are made of.
-import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
-import { bytesOf } from "../api.js";
-import { LANGUAGES, languageOf, problemOf } from "../languages.js";
-import { keyAddress } from "../router.js";
-import { duration } from "../time.js";
+import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
+import { bytesOf } from "../../api.js";
+import { LANGUAGES, languageOf, problemOf } from "../../languages.js";
+import { keyAddress } from "../../router.js";
+import { duration } from "../../time.js";
 import { textOf } from "./key_requests.js";
 
 const BYTES_IN_LINE = 16;

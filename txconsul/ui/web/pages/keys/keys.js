@@ -1,10 +1,10 @@
 // Keys: which part of the tree an address shows.
-import { html, useEffect } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { useLive } from "../live.js";
-import { Loaded } from "../parts.js";
-import { go, keyAddress, useRoute } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { html, useEffect } from "../../vendor/preact-htm.js";
+import { url } from "../../api.js";
+import { useLive } from "../../live.js";
+import { Loaded } from "../../parts.js";
+import { go, keyAddress, useRoute } from "../../router.js";
+import { loadStyles } from "../../styles.js";
 import { Folder } from "./folder.js";
 import { Key } from "./key.js";
 import { DeletedKeys } from "./key_history.js";

@@ -1,12 +1,12 @@
 // Copies or renames a key or a folder. All keys are copied first; a rename then deletes the old ones that have not
 // changed. So an interruption leaves keys in both places, never in none, and the same again goes on from there.
-import { html, useState } from "../vendor/preact-htm.js";
-import { Action } from "../action.js";
-import { bytesOf } from "../api.js";
-import { Modal, messageOf, notify } from "../dialog.js";
-import { plural } from "../parts.js";
-import { Missing, usePermissions } from "../permission_checks.js";
-import { go, keyAddress } from "../router.js";
+import { html, useState } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { bytesOf } from "../../api.js";
+import { Modal, messageOf, notify } from "../../dialog.js";
+import { plural } from "../../parts.js";
+import { Missing, usePermissions } from "../../permission_checks.js";
+import { go, keyAddress } from "../../router.js";
 import {
   OPERATIONS_MAX,
   deleteUnchanged,

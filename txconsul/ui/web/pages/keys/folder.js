@@ -1,12 +1,12 @@
 // A folder of keys. A search looks at all keys below it, at any depth.
-import { html } from "../vendor/preact-htm.js";
-import { Action } from "../action.js";
-import { url } from "../api.js";
-import { askToConfirm, messageOf, notify } from "../dialog.js";
-import { Filters } from "../list.js";
-import { useLive } from "../live.js";
-import { Heading, Loaded, Nothing, plural } from "../parts.js";
-import { go, keyAddress, setQuery, useRoute } from "../router.js";
+import { html } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { url } from "../../api.js";
+import { askToConfirm, messageOf, notify } from "../../dialog.js";
+import { Filters } from "../../list.js";
+import { useLive } from "../../live.js";
+import { Heading, Loaded, Nothing, plural } from "../../parts.js";
+import { go, keyAddress, setQuery, useRoute } from "../../router.js";
 import { CopyAndRename } from "./copy_keys.js";
 import { KeyList, choicesOf } from "./key_list.js";
 import { parentOf, trailOf } from "./key_parts.js";

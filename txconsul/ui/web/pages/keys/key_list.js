@@ -1,9 +1,9 @@
 // The rows of keys and folders, with their size, lock and expiry.
-import { html } from "../vendor/preact-htm.js";
-import { Icon } from "../icons.js";
-import { List, byText, select } from "../list.js";
-import { Empty, plural, size } from "../parts.js";
-import { keyAddress, useRoute } from "../router.js";
+import { html } from "../../vendor/preact-htm.js";
+import { Icon } from "../../icons.js";
+import { List, byText, select } from "../../list.js";
+import { Empty, plural, size } from "../../parts.js";
+import { keyAddress, useRoute } from "../../router.js";
 import { Expiry } from "./key_parts.js";
 
 const isFolder = (row) => row.Key.endsWith("/");
