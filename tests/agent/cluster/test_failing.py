@@ -111,6 +111,15 @@ class FailingTests(SynchronousTestCase):
         self.assertEqual(columns(self.failing("node=a")["Checks"], "CheckID"), [("db",), ("web-proxy",)])
         self.assertEqual(ask(self.client, "GET", f"{ROUTE}?limit=1001").status, 400)
 
+    def test_aliasCheck(self) -> None:
+        """If an instance and its sidecar fail, the instance's check is the cause, whichever was written first."""
+        self.sidecar("a", "web", "critical")
+        self.cluster.advance(1)
+        self.register("a", "web", "critical")
+        for query in ("", "service=web", "node=A", "node=a&service=web"):
+            found = self.failing(query)["Services"]
+            self.assertEqual(columns(found, "Check", "Instances", "Sidecars"), [("web responds", 1, 0)], query)
+
     def test_permissions(self) -> None:
         """Neither names nor numbers show what the token may not read."""
         for node in ("open", "secret"):
@@ -130,17 +139,21 @@ class FailingTests(SynchronousTestCase):
         )
         for query in ("service=vault", "node=secret"):
             self.assertEqual(columns([self.failing(query, secret=secret)], "Services", "Checks"), [([], [])])
+        self.register("open", "web")
+        self.sidecar("open", "web", "passing")
+        headers = ask(self.client, "GET", f"{ROUTE}?service=web", secret=secret).headers
+        self.assertNotIn("x-consul-results-filtered-by-acls", headers)  # it would tell that something else is failing
         self.assertEqual(self.failing(secret="")["Services"], [])
 
     def test_since(self) -> None:
-        """The time is that of the first failure, until the check passes. A refused write does not change it."""
+        """The time is that of the last change of the status. A new output or a refused write does not change it."""
         self.register("a", "first", "critical")
         start = seconds(self.failing()["Services"][0])
-        self.register("a", "web")
-        self.cluster.advance(60)
         self.register("a", "web", "warning")
         self.cluster.advance(60)
         self.register("a", "web", "critical")
+        self.cluster.advance(60)
+        self.node_check("a", "web", ServiceID="web", Output="Another text")
         passing = {"Check": {"Verb": "set", "Check": {"Node": "a", "CheckID": "web", "Status": "passing"}}}
         refused = {"KV": {"Verb": "check-index", "Key": "none", "Index": 1}}
         self.assertEqual(ask(self.client, "PUT", "txn", [passing, refused]).status, 409)
@@ -150,6 +163,17 @@ class FailingTests(SynchronousTestCase):
         self.register("a", "web")
         self.register("a", "web", "critical")
         self.assertApproximates(seconds(self.failing("service=web")["Checks"][0]) - start, 120, 1)
+
+    def test_sessionCheck(self) -> None:
+        """A check that follows a session fails when the session ends, though it keeps its index."""
+        self.register("a", "web", "critical")
+        start = seconds(self.failing()["Services"][0])
+        self.node_check("a", "lock", Type="session", Definition={"SessionName": "lock"})
+        session = self.put("session/create", {"Node": "a", "Name": "lock", "NodeChecks": []})["ID"]
+        self.assertEqual(self.failing()["Nodes"], [])
+        self.cluster.advance(30)
+        self.put(f"session/destroy/{session}")
+        self.assertApproximates(seconds(self.failing()["Nodes"][0]) - start, 30, 1)
 
     def test_serversAgree(self) -> None:
         """A server that was down has the same time, also without a leader."""
@@ -180,6 +204,22 @@ class FailingTests(SynchronousTestCase):
         [service] = self.failing()["Services"]
         self.assertTrue(service["AtLeast"])
         self.assertApproximates(seconds(service) - start, 60, 5)
+
+    def test_restartedFromSnapshot(self) -> None:
+        """Of a check in its snapshot, a server knows the time of the first write after it, not that of its restart."""
+        self.register("a", "web", "critical")
+        start = seconds(self.failing()["Services"][0])
+        self.put("snapshot", ask(self.client, "GET", "snapshot").body)
+        self.put("kv/first")
+        self.cluster.advance(30)
+        self.put("kv/last")
+        follower = next(server for server in self.cluster.servers if not server.leads)
+        follower.kill()
+        follower.start()
+        self.cluster.advance(15)
+        [service] = self.failing("stale", follower)["Services"]
+        self.assertTrue(service["AtLeast"])
+        self.assertApproximates(seconds(service), start, 5)
 
     def test_blocks(self) -> None:
         """A blocking query returns when a check fails."""

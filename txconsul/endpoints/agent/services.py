@@ -36,14 +36,13 @@ from txconsul.records.agent import (
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, Weights
 from txconsul.records.filter import filter_for, select_untyped
-from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING, HealthCheck
+from txconsul.records.health import CRITICAL, MAINTENANCE, MAINTENANCE_IDS, PASSING, WARNING, HealthCheck
 
 R = TypeVar("R", bound=Record)
 
 _KINDS_WITH_PROXY = frozenset(
     {"connect-proxy", "mesh-gateway", "terminating-gateway", "ingress-gateway", "api-gateway"}
 )
-_MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 
 
 def _local_services(server: DoorContext) -> LocalServices:
@@ -184,7 +183,7 @@ def aggregate_status(checks: list[HealthCheck]) -> str:
     >>> aggregate_status([])
     'passing'
     """
-    if any(check.check_id.startswith(_MAINTENANCE_IDS) for check in checks):
+    if any(check.check_id.startswith(MAINTENANCE_IDS) for check in checks):
         return MAINTENANCE
     statuses = {check.status for check in checks}
     return next((status for status in (CRITICAL, WARNING) if status in statuses), PASSING)

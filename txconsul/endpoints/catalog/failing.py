@@ -1,19 +1,21 @@
 """
 Health.Failing: the services and nodes that are not passing, and since when. Consul has no such method.
 
-It starts from the checks that are not passing, so it costs little while most are. The web UI applies the same rules to
-the instances of one service: see C{instances.js}.
+It starts from the checks that are not passing, so it costs little while most are. For one service or node, it reads
+only their rows. The web UI applies the same rules to the instances of one service: see C{instances.js}.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from collections import defaultdict
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import Struct
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.long_reads import Steps, in_steps
+from txconsul.door.long_reads import STEP_ROWS, Steps, in_steps
 from txconsul.door.method_registry import Row, read
 from txconsul.endpoints.acl import filters
 from txconsul.errors import InvalidRequest
@@ -30,12 +32,11 @@ from txconsul.records.catalog.failing import (
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, MAINTENANCE, MAINTENANCE_IDS, SERF_HEALTH, WARNING, HealthCheck
 from txconsul.state.db.watches import table
+from txconsul.state.schema.names import mesh_name
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Pair
     from txconsul.state.store import Store
-
-R = TypeVar("R", bound=FailingNode)
 
 _PROXY = "connect-proxy"
 #: The most characters of a check's name, output or reason.
@@ -46,7 +47,7 @@ _LIST_ORDER = {FAILED: 0, CRITICAL: 1, WARNING: 2, MAINTENANCE: 3}
 _CAUSE_ORDER = {MAINTENANCE: 0, FAILED: 1, CRITICAL: 2, WARNING: 3}
 
 
-class _Cause(NamedTuple):
+class _Cause(Struct, order=True, gc=False):
     """A check that is not passing. Of several, the smallest is the one to show: the worst, and then the oldest."""
 
     order: int
@@ -75,89 +76,175 @@ def _cause(store: Store, key: Pair, check: HealthCheck) -> _Cause:
     return _Cause(_CAUSE_ORDER[status], time, key, status, at_least, check)
 
 
-class _Search:
+class _Members(NamedTuple):
+    """The instances of a service, and the sidecars of each."""
+
+    instances: dict[Pair, NodeService]
+    sidecars: dict[Pair, list[Pair]]
+
+
+class _Counts(Struct, gc=False):
     """
-    The work for one request. The state may change between its steps, so each row may be gone when it is looked up.
+    The instances of a service by their status. Only those services that are listed get a record.
 
-    @ivar causes: by C{(node, service id)}; the id is empty for the checks of the node.
+    @ivar example: any instance.
+    @ivar cause: the oldest of the worst; C{pause}: the oldest maintenance.
     """
 
-    def __init__(self, store: Store, request: FailingRequest, authorizer: Authorizer) -> None:
-        self._store = store
-        self._tables = store.tables
-        self._authorizer = authorizer
-        self._node = request.node.lower()
-        self.causes: dict[Pair, list[_Cause]] = {}
-        #: The first of each list in C{causes}.
-        self._shown: dict[Pair, _Cause] = {}
+    name: str
+    example: NodeService
+    instances: int
+    critical: int = 0
+    warning: int = 0
+    maintenance: int = 0
+    sidecars: int = 0
+    cause: _Cause | None = None
+    pause: _Cause | None = None
 
-    def find_checks(self) -> Steps[None]:
-        """Fill L{causes} with the checks that the token may read."""
-        tables, authorizer = self._tables, self._authorizer
-        by_status = tables.checks_by_status
-        for keys in in_steps(by_status.unsorted_keys(CRITICAL) + by_status.unsorted_keys(WARNING)):
-            rows = [(key, tables.checks.rows.get(key)) for key in keys if self._node in ("", key[0])]
-            present = [(key, check) for key, check in rows if check and check.status.lower() in (CRITICAL, WARNING)]
-            for key, check in authorizer.filter_readable(present, lambda token, row: filters.check(token, row[1])):
-                owner, cause = (key[0], check.service_id.lower()), _cause(self._store, key, check)
-                self.causes.setdefault(owner, []).append(cause)
-                self._shown[owner] = min(self._shown.get(owner, cause), cause)
-            yield
+    def add(self, cause: _Cause, only_sidecar: bool) -> None:
+        """Count an instance that is not passing."""
+        if cause.status == MAINTENANCE:
+            self.maintenance += 1
+            self.pause = min(self.pause or cause, cause)
+            return
+        self.sidecars += only_sidecar
+        if cause.status == WARNING:
+            self.warning += 1
+        else:
+            self.critical += 1
+        if self.cause is None or _age(cause) < _age(self.cause):
+            self.cause = cause
 
-    def _may_read(self, key: Pair, service: NodeService) -> bool:
-        authorizer, node = self._authorizer, self._tables.nodes.rows.get(key[0])
-        if authorizer.reads_catalog:
-            return True
-        return node is not None and filters.node(authorizer, node) and filters.service_name(authorizer, service.service)
+    @property
+    def status(self) -> str:
+        return CRITICAL if self.critical else WARNING if self.warning else MAINTENANCE
 
-    def _instances(self, keys: Iterable[Pair]) -> Steps[dict[Pair, NodeService]]:
-        """Those of these instances that the token may read."""
-        rows, found = self._tables.services.rows, {}
-        for batch in in_steps(keys):
-            for key in batch:
-                service = rows.get(key)
-                if service is not None and self._node in ("", key[0]) and self._may_read(key, service):
-                    found[key] = service
-            yield
-        return found
+    def order(self) -> tuple[int, float, str]:
+        """The worst is first, then the one with the larger share of such instances."""
+        return _LIST_ORDER[self.status], -(self.critical or self.warning) / self.instances, self.name
 
-    def affected_services(self) -> Steps[list[str]]:
-        """The names, in lower case, of the services that the checks belong to. Proxies stand for their destinations."""
-        on_node = self._tables.services_by_node.unsorted_keys
-        keys = (key for node, id in self.causes for key in ([(node, id)] if id else on_node(node)))
-        instances = yield from self._instances(keys)
-        names = yield from long_reads.map_rows(_listed_name, instances.values())
-        return [*{*names}]
-
-    def node(self, key: str) -> Steps[FailingNode]:
-        """The summary of a node that has a cause."""
-        cause = self._shown[key, ""]
-        instances = yield from self._instances(self._tables.services_by_node.unsorted_keys(key))
-        return FailingNode(
-            name=cause.check.node,
-            status=cause.status,
-            instances=sum([service.kind != _PROXY for service in instances.values()]),
+    def record(self) -> FailingService:
+        cause, example = self.cause or self.pause, self.example
+        assert cause is not None
+        is_own = example.service.lower() == self.name
+        return FailingService(
+            name=example.service if is_own else example.proxy.destination_service_name,
+            kind=example.kind if is_own else "",
+            status=self.status,
+            instances=self.instances,
+            critical=self.critical,
+            warning=self.warning,
+            maintenance=self.maintenance,
+            sidecars=self.sidecars,
+            node=cause.check.node,
             check=cause.check.name[:_TEXT_MAX],
             output=cause.check.output[:_TEXT_MAX],
-            reason=cause.reason,
+            reason=self.pause.reason if self.pause else "",
             since=cause.since,
             at_least=cause.at_least,
         )
 
-    def members(self, name: str) -> Steps[tuple[dict[Pair, NodeService], dict[Pair, list[Pair]]]]:
-        """
-        The instances of a service, and the sidecars of each. A proxy that names no instance is the sidecar of all on
-        its node. One without any is an instance itself.
-        """
-        tables = self._tables
-        instances = yield from self._instances(tables.services_by_name.unsorted_keys(name))
-        proxies = yield from self._instances(tables.services_by_mesh_name.unsorted_keys(name))
+
+def _age(cause: _Cause) -> tuple[bool, int, Pair]:
+    """The order among the instances of a service: critical ones first, then the oldest."""
+    return cause.status == WARNING, cause.time, cause.key
+
+
+class _Search:
+    """
+    The work for one request. The state may change between its steps, so each row may be gone when it is looked up.
+
+    @ivar causes: all that were found.
+    @ivar shown: the first cause of each C{(node, service id)}; the id is empty for the checks of the node.
+    """
+
+    def __init__(self, store: Store, authorizer: Authorizer) -> None:
+        self._store = store
+        self._tables = store.tables
+        self._authorizer = authorizer
+        self._named: Callable[[str], list[Pair]] = store.tables.services_by_name.unsorted_keys
+        self._in_mesh: Callable[[str], list[Pair]] = store.tables.services_by_mesh_name.unsorted_keys
+        self.causes: list[_Cause] = []
+        self.shown: dict[Pair, _Cause] = {}
+
+    def limit_to_node(self, node: str) -> Steps[None]:
+        """From now on, a service has only its instances on this node."""
+        named: defaultdict[str, list[Pair]] = defaultdict(list)
+        in_mesh: defaultdict[str, list[Pair]] = defaultdict(list)
+        instances = yield from self._instances(self._tables.services_by_node.unsorted_keys(node))
+        for batch in in_steps(instances.items()):
+            for key, service in batch:
+                named[service.service.lower()].append(key)
+                in_mesh[(mesh_name(service) or "").lower()].append(key)
+            yield
+        self._named, self._in_mesh = named.__getitem__, in_mesh.__getitem__
+
+    def find_causes(self, checks: list[Pair]) -> Steps[None]:
+        """Note those of these checks that are not passing, and that the token may read."""
+        rows, shown = self._tables.checks.rows, self.shown
+        for keys in in_steps(checks):
+            found = [
+                (key, check) for key in keys if (check := rows.get(key)) and check.status.lower() in (CRITICAL, WARNING)
+            ]
+            for key, check in self._authorizer.filter_readable(found, lambda token, row: filters.check(token, row[1])):
+                owner, cause = (key[0], check.service_id.lower()), _cause(self._store, key, check)
+                self.causes.append(cause)
+                if owner not in shown or cause < shown[owner]:
+                    shown[owner] = cause
+            yield
+
+    def checks_of(self, members: _Members) -> Steps[list[Pair]]:
+        """The checks of some instances, of their nodes and of their sidecars."""
+        of_owner = self._tables.checks_by_instance.unsorted_keys
+        seen: set[Pair] = set()
+        checks: list[Pair] = []
+        for keys in in_steps(members.instances):
+            for key in keys:
+                for owner in (key, (key[0], ""), *members.sidecars.get(key, ())):
+                    if owner not in seen:
+                        seen.add(owner)
+                        checks += of_owner(owner)
+            yield
+        return checks
+
+    def _may_read(self, key: Pair, service: NodeService) -> bool:
+        authorizer, node = self._authorizer, self._tables.nodes.rows.get(key[0])
+        return node is not None and filters.node(authorizer, node) and filters.service_name(authorizer, service.service)
+
+    def _instances(self, keys: list[Pair]) -> Steps[dict[Pair, NodeService]]:
+        """Those of these instances that the token may read."""
+        rows, reads_all, found = self._tables.services.rows, self._authorizer.reads_catalog, {}
+        for position, key in enumerate(keys, 1):
+            service = rows.get(key)
+            if service is not None and (reads_all or self._may_read(key, service)):
+                found[key] = service
+            if position % STEP_ROWS == 0:
+                yield
+        return found
+
+    def affected_services(self) -> Steps[list[str]]:
+        """The names, in lower case, of the services that the causes belong to. Proxies stand for their destinations."""
+        on_node = self._tables.services_by_node.unsorted_keys
+        keys: list[Pair] = []
+        for owners in in_steps(self.shown):
+            for owner in owners:
+                keys += [owner] if owner[1] else on_node(owner[0])
+            yield
+        instances = yield from self._instances(keys)
+        return [*{*(yield from long_reads.map_rows(_listed_name, instances.values()))}]
+
+    def members(self, name: str) -> Steps[_Members]:
+        """A proxy that names no instance is the sidecar of all on its node. One without any is an instance itself."""
+        instances = yield from self._instances(self._named(name))
+        sidecars: dict[Pair, list[Pair]] = {}
+        if not (in_mesh := self._in_mesh(name)):
+            return _Members(instances, sidecars)
+        proxies = yield from self._instances(in_mesh)
         on_node: defaultdict[str, list[Pair]] = defaultdict(list)
-        for keys in in_steps([*instances] if proxies else ()):
+        for keys in in_steps(instances):
             for key in keys:
                 on_node[key[0]].append(key)
             yield
-        sidecars: dict[Pair, list[Pair]] = {}
         for batch in in_steps(proxies.items()):
             for key, proxy in batch:
                 if proxy.kind != _PROXY or key in instances:
@@ -169,55 +256,57 @@ class _Search:
                 if not served:
                     instances[key] = proxy
             yield
-        return instances, sidecars
+        return _Members(instances, sidecars)
 
-    def service(self, name: str) -> Steps[FailingService | None]:
-        """The summary of a service; None if all its instances are passing."""
-        instances, sidecars = yield from self.members(name)
-        shown, counts, by_sidecar = self._shown, Counter[str](), 0
-        first: dict[str, _Cause] = {}
-        for keys in in_steps(instances):
-            for key in keys:
-                own = [shown[owner] for owner in (key, (key[0], "")) if owner in shown]
-                causes = own + [shown[owner] for owner in sidecars.get(key, ()) if owner in shown]
-                if causes:
-                    cause = min(causes)
-                    status = CRITICAL if cause.status == FAILED else cause.status
-                    counts[status] += 1
-                    by_sidecar += not own and status != MAINTENANCE
-                    first[status] = min(first.get(status, cause), cause, key=lambda one: (one.time, one.key))
-            yield
-        if not first:
-            return None
-        status = min(first, key=_LIST_ORDER.__getitem__)
-        cause, example = first[status], next(iter(instances.values()))
-        is_own = example.service.lower() == name
-        return FailingService(
-            name=example.service if is_own else example.proxy.destination_service_name,
-            kind=example.kind if is_own else "",
-            status=status,
-            instances=len(instances),
-            critical=counts[CRITICAL],
-            warning=counts[WARNING],
-            maintenance=counts[MAINTENANCE],
-            sidecars=by_sidecar,
-            node=cause.check.node,
+    def count(self, name: str, members: _Members) -> Steps[list[_Counts]]:
+        """The numbers of a service; none if all its instances are passing."""
+        (instances, sidecars), shown = members, self.shown.get
+        if not instances:
+            return []
+        counts = _Counts(name, next(iter(instances.values())), len(instances))
+        for position, key in enumerate(instances, 1):
+            own, of_node = shown(key), shown((key[0], ""))
+            cause = own = min(own, of_node) if own and of_node else own or of_node
+            for sidecar in sidecars.get(key, ()):
+                other = shown(sidecar)
+                if other and (not cause or other.order < cause.order):  # an alias check only repeats the cause
+                    cause = other
+            if cause:
+                counts.add(cause, only_sidecar=not own)
+            if position % STEP_ROWS == 0:
+                yield
+        return [counts] if counts.cause or counts.pause else []
+
+    def node(self, cause: _Cause) -> Steps[FailingNode]:
+        """The record of a node."""
+        instances = yield from self._instances(self._tables.services_by_node.unsorted_keys(cause.key[0]))
+        yield
+        return FailingNode(
+            name=cause.check.node,
+            status=cause.status,
+            instances=sum([service.kind != _PROXY for service in instances.values()]),
             check=cause.check.name[:_TEXT_MAX],
             output=cause.check.output[:_TEXT_MAX],
-            reason=first[MAINTENANCE].reason if MAINTENANCE in first else "",
+            reason=cause.reason,
             since=cause.since,
             at_least=cause.at_least,
         )
 
-    def owners(self, name: str) -> Steps[dict[Pair, None]]:
-        """The keys in L{causes} that concern a service: of its instances, their nodes and their sidecars."""
-        instances, sidecars = yield from self.members(name)
-        owners: dict[Pair, None] = {}
-        for keys in in_steps(instances):
-            related = [one for key in keys for one in (key, (key[0], ""), *sidecars.get(key, ()))]
-            owners.update([(one, None) for one in related if one in self.causes])
+    def services(self, only: str, node: str) -> Steps[list[_Counts]]:
+        """Find the causes, and count the instances of each service that has one. Both names may be empty."""
+        if node:
+            yield from self.limit_to_node(node)
+        if only:
+            members = yield from self.members(only)
+            yield from self.find_causes((yield from self.checks_of(members)))
+            return (yield from self.count(only, members))
+        by_node, by_status = self._tables.checks_by_node.unsorted_keys, self._tables.checks_by_status.unsorted_keys
+        yield from self.find_causes(by_node(node) if node else by_status(CRITICAL) + by_status(WARNING))
+        services: list[_Counts] = []
+        for name in (yield from self.affected_services()):
+            services += yield from self.count(name, (yield from self.members(name)))
             yield
-        return owners
+        return services
 
     def total_services(self) -> Steps[int]:
         """The number of services, without proxies."""
@@ -234,21 +323,9 @@ def _listed_name(service: NodeService) -> str:
     return (service.proxy.destination_service_name if service.kind == _PROXY else service.service).lower()
 
 
-def _worst_first(rows: list[R]) -> Steps[list[R]]:
-    def order(row: R) -> tuple[int, float, str]:
-        share = (row.critical or row.warning) / row.instances if isinstance(row, FailingService) else 0.0
-        return _LIST_ORDER[row.status], -share, row.name
-
-    return long_reads.sort_rows(rows, order)
-
-
-def _check_rows(causes: list[_Cause], limit: int) -> Steps[list[FailingCheck]]:
-    def row(cause: _Cause) -> FailingCheck:
-        check = cause.check
-        return FailingCheck(node=check.node, check_id=check.check_id, since=cause.since, at_least=cause.at_least)
-
-    ordered = yield from long_reads.sort_rows(causes, lambda cause: cause.key)
-    return (yield from long_reads.map_rows(row, ordered[:limit]))
+def _check_record(cause: _Cause) -> FailingCheck:
+    check = cause.check
+    return FailingCheck(node=check.node, check_id=check.check_id, since=cause.since, at_least=cause.at_least)
 
 
 @read(
@@ -260,32 +337,29 @@ def _check_rows(causes: list[_Cause], limit: int) -> Steps[list[FailingCheck]]:
 )
 def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> long_reads.Rows[Failing]:
     """The services and nodes that are not passing, as far as the token may read them."""
-    limit, only = request.limit, request.service.lower()
+    limit, is_whole = request.limit, not (request.service or request.node)
     if not 0 <= limit <= ROWS_MAX:
         raise InvalidRequest(f"limit: expected a whole number from 0 to {ROWS_MAX}, got {limit}")
-    index, search = store.catalog.everything_index(), _Search(store, request, authorizer)
-    yield from search.find_checks()
-    services, nodes = [], []
-    for name in [only] if only else (yield from search.affected_services()):
-        if service := (yield from search.service(name)):
-            services.append(service)
-    causes: list[_Cause] = []
-    for owners in in_steps((yield from search.owners(only)) if only else search.causes):
-        for node, id in owners:
-            if not id:
-                nodes.append((yield from search.node(node)))
-            if only or request.node:
-                causes += search.causes[node, id]
-        yield
-    paused_services, paused_nodes = ([row.status for row in rows].count(MAINTENANCE) for rows in (services, nodes))
+    index, search = store.catalog.everything_index(), _Search(store, authorizer)
+    services = yield from search.services(request.service.lower(), request.node.lower())
+    services = yield from long_reads.sort_rows(services, _Counts.order)
+    nodes = [cause for (_, id), cause in search.shown.items() if not id]
+    nodes = yield from long_reads.sort_rows(nodes, lambda cause: (_LIST_ORDER[cause.status], cause.key))
+    listed_nodes = []
+    for cause in nodes[:limit]:
+        listed_nodes.append((yield from search.node(cause)))
+    checks = [] if is_whole else (yield from long_reads.sort_rows(search.causes, lambda cause: cause.key))
+    failing_services = sum([counts.cause is not None for counts in services])
+    failing_nodes = sum([cause.status != MAINTENANCE for cause in nodes])
+    has_totals = is_whole and authorizer.reads_catalog
     return index, Failing(
-        services=tuple((yield from _worst_first(services))[:limit]),
-        nodes=tuple((yield from _worst_first(nodes))[:limit]),
-        checks=tuple((yield from _check_rows(causes, limit))),
-        failing_services=len(services) - paused_services,
-        failing_nodes=len(nodes) - paused_nodes,
-        services_in_maintenance=paused_services,
-        nodes_in_maintenance=paused_nodes,
-        total_services=(yield from search.total_services()) if authorizer.reads_catalog else None,
-        total_nodes=len(store.tables.nodes) if authorizer.reads_catalog else None,
+        services=tuple((yield from long_reads.map_rows(_Counts.record, services[:limit]))),
+        nodes=tuple(listed_nodes),
+        checks=tuple((yield from long_reads.map_rows(_check_record, checks[:limit]))),
+        failing_services=failing_services,
+        failing_nodes=failing_nodes,
+        services_in_maintenance=len(services) - failing_services,
+        nodes_in_maintenance=len(nodes) - failing_nodes,
+        total_services=(yield from search.total_services()) if has_totals else None,
+        total_nodes=len(store.tables.nodes) if has_totals else None,
     )

@@ -29,8 +29,8 @@ class FailingRequest(ReadRequest, frozen=True):
 
 class FailingCheck(Record, frozen=True):
     """
-    @ivar since: when it stopped passing; None if that is not known.
-    @ivar at_least: it may have stopped earlier.
+    @ivar since: when it got its status; None if that is not known.
+    @ivar at_least: that may have been earlier.
     """
 
     node: str = ""
@@ -82,7 +82,8 @@ class Failing(Record, frozen=True):
     What is not passing in a datacenter, the worst first. The numbers do not depend on the limit.
 
     @ivar checks: only if the request names a service or a node.
-    @ivar total_services: without proxies; None if the token may not read the whole catalog. C{total_nodes} likewise.
+    @ivar total_services: without proxies; None if the token may not read the whole catalog, or if the request names a
+        service or a node. C{total_nodes} likewise.
     """
 
     services: tuple[FailingService, ...] = ()

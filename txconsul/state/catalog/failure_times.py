@@ -1,9 +1,9 @@
 """
-Since when each check has not been passing.
+Since when each check that is not passing has had its status.
 
 This is no part of the replicated state: no command reads it, and no snapshot has it. The times are those that the
 leader wrote into the log entries. So servers agree on them, also one that applies an entry late, or again after a
-restart. Of a check that was failing in a snapshot, it is only known that it has been since the first entries after it.
+restart. Of a check that was failing in a snapshot, it is only known that it has been since the first entry after it.
 """
 
 from __future__ import annotations
@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 #: A Unix time in ns, and whether the real time may be earlier.
 Since = tuple[int, bool]
+
+#: Rows of the index table that most commands set to their index.
+_BUSY = ("checks", "coordinates", "kvs", "nodes", "services", "sessions")
 
 
 class FailureTimes:
@@ -35,17 +38,21 @@ class FailureTimes:
         @param index: of its last entry.
         @param time_of: returns the time of the log entry with an index.
         """
-        if self._first_entry is None:
-            self._first_entry = time_of(index)[0], True
-        checks = self._tables.checks
-        for table, key, before, after in self._tables.journal:
-            if table is not checks:
-                continue
-            if after is None or after.status == PASSING:
-                self._times.pop(key, None)
-            elif before is None or before.status == PASSING:
-                self._times[key] = time_of(after.modify_index)
+        tables = self._tables
+        checks, indexes = tables.checks, tables.indexes
+        if self._first_entry is None:  # after a restart, one batch may have the entries of days
+            written = (after for table, key, _, after in tables.journal if table is indexes and key in _BUSY)
+            self._first_entry = time_of(next(filter(None, written), index))[0], True
+        session_index = 0  # a check that follows a session keeps its own index
+        for table, key, before, after in tables.journal:
+            if table is checks:
+                if after is None or after.status == PASSING:
+                    self._times.pop(key, None)
+                elif before is None or before.status != after.status:
+                    self._times[key] = time_of(max(after.modify_index, session_index))
+            elif table is indexes and key == "sessions":
+                session_index = after
 
     def since(self, check: Pair) -> Since | None:
-        """When a check stopped passing; None if that is not known."""
+        """When a failing check got its status; None if that is not known."""
         return self._times.get(check, self._first_entry)
