@@ -6,12 +6,14 @@ from tests.browser.browser import BrowserTestCase, task
 
 EVIL = "<img src=x onerror=document.title='bad'>"
 
-#: The servers run Consul, or an older txconsul.
-OLD_SERVERS = """
-const ask = fetch;
-window.fetch = async (path, options) =>
-  String(path).includes('/health/failing') ? new Response('', {status: 404}) : ask(path, options);
-"""
+
+def refusing(path: str, status: int) -> str:
+    """JavaScript after which each request with this in its path gets a status."""
+    return f"""{{
+        const ask = fetch;
+        window.fetch = async (path, options) =>
+            String(path).includes('{path}') ? new Response('', {{status: {status}}}) : ask(path, options);
+    }}"""
 
 
 class CatalogTests(BrowserTestCase):
@@ -73,13 +75,19 @@ class CatalogTests(BrowserTestCase):
 
     @task("follow changes without reloading")
     def test_live(self) -> None:
-        """A change is shown without a reload."""
+        """A change is shown without a reload. What is old or lacks the sidecars is not called healthy."""
         self.open("dc1/services/web/instances")
         self.sees("No instances")
         self.register("web", "critical", "refused")
         self.sees("refused")
         self.register("web")
         self.sees("all healthy")
+        self.browser.execute_script(refusing("/health/service/", 500))
+        self.register("web", output="ends the blocking query")
+        self.sees("1 instance (may be outdated)")
+        self.run_first(refusing("/health/connect/", 500))
+        self.browser.refresh()
+        self.sees("Instances cannot be shown")
 
     def test_keyboard(self) -> None:
         """A slash goes to the search, arrows move through the list, and Back returns to the chosen row."""
@@ -132,7 +140,7 @@ class CatalogTests(BrowserTestCase):
             self.add(node, "web", "critical")
         self.click("Services")
         self.sees("all 3 critical")
-        self.run_first(OLD_SERVERS)
+        self.run_first(refusing("/health/failing", 404))  # the servers run Consul
         self.open("dc1/services")
         self.sees("web listens", "start not known")
 

@@ -9,6 +9,12 @@ from tests.real.process import fetch
 
 REASON = "New disks & <b>cables</b>"
 
+#: From now on, the node n1 has the checks of a running agent. The leader would remove it if they were in the catalog.
+AGENT_RETURNS = """
+const ask = fetch;
+window.fetch = (path, options) => ask(String(path).replace('/health/node/n1', '/health/node/two'), options);
+"""
+
 
 class ActionTests(BrowserTestCase):
     """The page is served by the agent of the node C{two}. The node C{n1} has no agent."""
@@ -63,6 +69,11 @@ class ActionTests(BrowserTestCase):
             self.sees("web is deregistered")
             self.comes(lambda node=node: self.api("GET", f"/v1/catalog/node/{node}")["Services"], {})
         self.assertEqual(json.loads(self.at_client("GET", "/v1/agent/services")[1]), {})
+        self.open("dc1/nodes/n1")
+        self.click("Deregister")
+        self.browser.execute_script(AGENT_RETURNS)
+        self.click("Deregister the node")
+        self.sees("Nothing was changed: the agent on n1 is running.")
         self.open("dc1/nodes/n1")
         self.click("Deregister")
         self.click("Deregister the node")

@@ -80,19 +80,22 @@ export function ServiceHealth({ service }) {
   if (!all || status === "passing") return html`<${Status} status=${status} />`;
   const count = countsOf(service)[status];
   const share = count < all ? `${count.toLocaleString("en")} of ` : "all ";
+  const words = status === "maintenance" ? "in maintenance" : status;
   const isDown = status === "critical" && count + service.Maintenance === all;
   return html`<span class="health"><span class=${`state ${status}${isDown ? " down" : ""}`}>${
-    all > 1 ? `${share}${all.toLocaleString("en")} ${status}` : status
+    all > 1 ? `${share}${all.toLocaleString("en")} ${words}` : status
   }</span>${all > 1 && html`<${Bar} service=${service} />`}</span>`;
 }
 
-// The note of a list's heading. all: how many there are, as a number or in words. filtered: the token may not read all.
-export function attention(statuses, all, filtered) {
+// The note of a list's heading. all: how many there are, as a number or in words. result: of useLive.
+export function attention(statuses, all, { filtered, stale }) {
   const failing = statuses.filter(isFailing).length;
   const paused = statuses.filter((status) => status === "maintenance").length;
   const total = all.toLocaleString("en");
   const maintenance = paused ? `, ${paused.toLocaleString("en")} in maintenance` : "";
-  const hidden = filtered ? " (as far as you may read)" : "";
-  if (!failing) return `${total}${maintenance || ", all healthy"}${hidden}`;
-  return `${failing.toLocaleString("en")} of ${total} ${failing === 1 ? "needs" : "need"} attention${maintenance}${hidden}`;
+  const limits = [filtered && "as far as you may read", stale && "may be outdated"].filter(Boolean);
+  const caveat = limits.length ? ` (${limits.join("; ")})` : "";
+  const healthy = stale ? "" : ", all healthy";
+  if (!failing) return `${total}${maintenance || healthy}${caveat}`;
+  return `${failing.toLocaleString("en")} of ${total} ${failing === 1 ? "needs" : "need"} attention${maintenance}${caveat}`;
 }

@@ -55,11 +55,11 @@ export function useInstances(dc, peer, name, node) {
   const mesh = useLive(peer ? null : url`/v1/health/connect/${name}` + query);
   return useMemo(() => {
     if (own.data === undefined) return own;
-    if (!peer && mesh.data === undefined && !mesh.error) return {};
+    if (!peer && mesh.data === undefined && mesh.error?.status !== 403) return mesh; // a sidecar may be failing
     const proxies = (mesh.data || []).filter(({ Service }) => isProxy(Service) && Service.Service !== name);
     const filtered = own.filtered || mesh.filtered || Boolean(mesh.error);
-    return { ...own, filtered, data: withSidecars(own.data || [], proxies) };
-  }, [own.data, own.error, own.filtered, mesh.data, mesh.error, mesh.filtered]);
+    return { filtered, stale: own.stale || mesh.stale, data: withSidecars(own.data || [], proxies) };
+  }, [own, mesh]);
 }
 
 // node: as in /v1/internal/ui/node.

@@ -6,7 +6,7 @@
 // An action: {label, needs, orNeeds, question, asksReason, run, done}, or {label, unavailable, command}.
 import { html, useState } from "../vendor/preact-htm.js";
 import { Action } from "../action.js";
-import { url, write } from "../api.js";
+import { read, url, write } from "../api.js";
 import { Modal } from "../dialog.js";
 import { agentState, maintenanceOf, ownChecks } from "../instances.js";
 import { options } from "../options.js";
@@ -22,6 +22,8 @@ const quoted = (word) => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.replaceAll
 const writeToAgent = (path, parameters = "") =>
   write("PUT", path + url`?expect-agent=${`${options.agent.node}.${options.agent.dc}`}` + parameters);
 
+const deregister = (dc, what) => write("PUT", url`/v1/catalog/deregister?dc=${dc}`, what);
+
 // Unlike /v1/catalog/register, a transaction does not bring back a node that is gone.
 async function writeCheck(dc, Verb, Check) {
   try {
@@ -30,6 +32,12 @@ async function writeCheck(dc, Verb, Check) {
     if (error.status === 409) error.message = JSON.parse(error.message).Errors[0].What;
     throw error;
   }
+}
+
+// The page may be old, or the question may have been open for long. A removal would then take working instances away.
+async function refuseIfAgentRuns(dc, node) {
+  const checks = await read(url`/v1/health/node/${node}?dc=${dc}`);
+  if (agentState(checks || []) === "alive") throw new Error(`Nothing was changed: the agent on ${node} is running.`);
 }
 
 // service: null for the node. checks: with those of the node.
@@ -50,6 +58,7 @@ function maintenance(dc, node, service, checks) {
     CheckID: service ? `_service_maintenance:${id}` : "_node_maintenance",
     Name: `${service ? "Service" : "Node"} Maintenance Mode`,
     ServiceID: id,
+    ServiceName: service?.Service, // Consul checks the permission by it
     Status: "critical",
     Type: "maintenance",
   };
@@ -100,9 +109,10 @@ function deregisterInstance(dc, { Node: { Node: node }, Service: service, checks
     ],
     run: async () => {
       if (isLocal) await writeToAgent(url`/v1/agent/service/deregister/${service.ID}`);
-      else
-        for (const { ID } of removed)
-          await write("PUT", url`/v1/catalog/deregister?dc=${dc}`, { Node: node, ServiceID: ID });
+      else {
+        await refuseIfAgentRuns(dc, node);
+        for (const { ID } of removed) await deregister(dc, { Node: node, ServiceID: ID });
+      }
       go(address(dc, "services", service.Service, "instances"));
     },
     done: `${service.ID} is deregistered.`,
@@ -126,7 +136,8 @@ function deregisterNode(dc, node, agent) {
       "Deregister the node",
     ],
     run: async () => {
-      await write("PUT", url`/v1/catalog/deregister?dc=${dc}`, { Node: node });
+      await refuseIfAgentRuns(dc, node);
+      await deregister(dc, { Node: node });
       go(address(dc, "nodes"));
     },
     done: `${node} is deregistered.`,
@@ -152,6 +163,7 @@ function forceLeave(dc, node, isServer) {
       "Force it to leave",
     ],
     run: async () => {
+      await refuseIfAgentRuns(dc, node);
       await write("PUT", url`/v1/agent/force-leave/${node}`);
       go(address(dc, "nodes"));
     },

@@ -37,7 +37,7 @@ function Check({ check, since }) {
   const status = statusOfCheck(check);
   const facts = [ownerOf(check), typeOf(check), check.Interval && `every ${check.Interval}`].filter(Boolean);
   return html`<li class="row check"><div><${Status} status=${status} /></div>
-    <div><strong>${nameOf(check)}</strong> <span class="soft">${facts.join(" · ")}</span>
+    <div><strong>${nameOf(check)}</strong> <span class="soft about">${facts.join(" · ")}</span>
       ${check.Notes && html`<div class="soft">${check.Notes}</div>`}
       ${check.Output && html`<pre class=${`output ${status}`} tabindex="0">${check.Output.trim()}</pre>`}</div>
     <div class="when"><${Since} of=${since} /></div></li>`;
@@ -59,17 +59,15 @@ export function Checks({ checks, timeOf }) {
 }
 
 // What explains everything else on the page of an instance or a node: maintenance, and an agent that has failed.
-export function Notices({ node, checks, timeOf }) {
+export function Notices({ node, checks }) {
   const maintenance = maintenanceOf(checks);
   return html`${
     maintenance &&
     html`<div class="note maintenance"><span>
-      <strong>${maintenance.ServiceID || `Node ${node}`} is in maintenance</strong>${" "}
-      <${Since} of=${timeOf(maintenance)} /><br />${maintenance.Notes}</span></div>`
+      <strong>${maintenance.ServiceID || `Node ${node}`} is in maintenance</strong><br />${maintenance.Notes}</span></div>`
   }${
     agentState(checks) === "failed" &&
-    html`<div class="note critical"><span><strong>The agent on ${node} does not respond</strong>${" "}
-      <${Since} of=${timeOf(checks.find(isGossipCheck))} /><br />
+    html`<div class="note critical"><span><strong>The agent on ${node} does not respond</strong><br />
       Its instances get no requests. Its other checks show what it reported last.</span></div>`
   }`;
 }

@@ -69,7 +69,7 @@ function Details({ dc, peer, name, instance, tab, timeOf }) {
   const tabs = TABS.filter(([part, , , needsProxy]) => !needsProxy || proxies.length || part === at).map(
     ([part, text]) => [part, serviceAddress(peer, dc, name, "instances", node.Node, service.ID, part), text],
   );
-  return html`<${Notices} node=${node.Node} checks=${checks} timeOf=${timeOf} />
+  return html`<${Notices} node=${node.Node} checks=${checks} />
     <${Summary} dc=${dc} peer=${peer} instance=${instance} timeOf=${timeOf} />
     <${Tabs} at=${at} tabs=${tabs} />
     <${Content} dc=${dc} instance=${instance} proxies=${proxies} checks=${checks} timeOf=${timeOf} />`;

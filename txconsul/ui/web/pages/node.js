@@ -53,7 +53,7 @@ function Details({ dc, result, tab }) {
   const instances = useMemo(() => instancesOfNode(node), [node]);
   const page = { dc, result, node, instances, timeOf };
   const [at, , Content] = TABS.find(([part]) => part === tab) || TABS[0];
-  return html`<${Notices} node=${node.Node} checks=${ownChecks(node)} timeOf=${timeOf} /><${Summary} ...${page} />
+  return html`<${Notices} node=${node.Node} checks=${ownChecks(node)} /><${Summary} ...${page} />
     <${Tabs} at=${at} tabs=${TABS.map(([part, text]) => [part, address(dc, "nodes", node.Node, part), text])} />
     <${Content} ...${page} />`;
 }

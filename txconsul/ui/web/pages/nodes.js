@@ -37,8 +37,10 @@ const SEARCH = {
   PeerName: (node) => node.PeerName,
   Meta: (node) => Object.entries(node.Meta || {}).flat(),
 };
+// Failing nodes, those with failing services, and then the rest.
+const groupOf = (node) => (isFailing(node.status) ? 0 : isFailing(node.ofServices) ? 1 : 2);
 const ORDERS = {
-  Status: (a, b) => byStatus(a, b) || rank(a.ofServices) - rank(b.ofServices),
+  Status: (a, b) => groupOf(a) - groupOf(b) || byStatus(a, b) || rank(a.ofServices) - rank(b.ofServices),
   Node: byText((node) => node.Node),
   Version: byText(versionOf),
 };
@@ -71,11 +73,11 @@ function NodeRow({ dc, node, leader, since }) {
     ${!node.causes.length && versionOf(node) && html`<span class="soft">Consul ${versionOf(node)}</span>`}<//>`;
 }
 
-function headingNote(nodes, filtered) {
+function headingNote(nodes, result) {
   const note = attention(
     nodes.map((node) => node.status),
     nodes.length,
-    filtered,
+    result,
   );
   const count = nodes.filter((node) => isFailing(node.ofServices)).length;
   return count ? `${note} · ${count.toLocaleString("en")} with failing services` : note;
@@ -91,7 +93,7 @@ export function Nodes({ dc }) {
   const choices = [STATUS, ...valueChoices("version", "Version", nodes, minorVersions, query), SORT];
   const row = (node) =>
     html`<${NodeRow} key=${node.Node} dc=${dc} node=${node} leader=${leader} since=${times.get(node.Node) || (failing === null && {})} />`;
-  return html`<${Heading} title="Nodes" note=${nodes.length ? headingNote(nodes, result.filtered) : ""} />
+  return html`<${Heading} title="Nodes" note=${nodes.length ? headingNote(nodes, result) : ""} />
     <${Loaded} of=${result} what="Nodes">${() =>
       nodes.length
         ? html`<${FilteredList} items=${nodes} list=${{ choices, search: SEARCH, orders: ORDERS }} row=${row}

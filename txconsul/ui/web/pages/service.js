@@ -69,7 +69,7 @@ export function Service({ dc, peer, name, tab, parts }) {
   ]);
   const statuses = all.map((instance) => instance.status);
   return html`<${Heading} title=${name} trail=${trailOf(dc, peer)}
-      note=${all.length ? attention(statuses, plural(all.length, "instance"), instances.filtered) : ""}>
+      note=${all.length ? attention(statuses, plural(all.length, "instance"), instances) : ""}>
       ${
         options.dashboard &&
         html`<a class="button" href=${dashboardOf(name, dc)} target="_blank" rel="noreferrer">Open dashboard</a>`
