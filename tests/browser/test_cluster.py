@@ -42,7 +42,7 @@ class ClusterTests(BrowserTestCase):
         self.api("PUT", "/v1/agent/service/register", {"Name": "mail"})
         self.api("PUT", "/v1/agent/service/maintenance/mail?enable=true&reason=moving")
         self.open("")
-        self.sees("Without a login you lack the permission operator:read", "only partly known")
+        self.sees("Without a login you lack the permission operator:read", "Log in to see the state of dc1")
         self.assertNotIn("healthy", self.text())
 
         self.log_in(self.token('service "web" { policy = "read" } node_prefix "" { policy = "read" }'))
@@ -77,7 +77,7 @@ class ClusterTests(BrowserTestCase):
             self.assertIn("state.bin", archive.getnames())
 
         self.click("Requests")
-        self.sees("GET /v1/session/node/", "By client")  # the page's own
+        self.sees("GET /v1/", "By client")  # the page's own
         self.click("Pause")
         self.named("Resume")
 

@@ -3,11 +3,11 @@
 // [path behind the datacenter, module in pages/, component]. The first row that matches counts. ":name" becomes a
 // property of the page, ":name?" may be absent, and "*" gives all further segments as the property "parts".
 const PAGES = [
-  ["", "overview", "Overview"],
-  ["overview/server-status", "servers", "Servers"],
-  ["overview/*", "overview", "Overview"],
-  ["members/:pool?", "members", "Members"],
-  ["requests", "requests", "Requests"],
+  ["", "cluster/overview", "Overview"],
+  ["overview/server-status", "cluster/servers", "Servers"],
+  ["overview/*", "cluster/overview", "Overview"],
+  ["members/:pool?", "cluster/members", "Members"],
+  ["requests", "cluster/requests", "Requests"],
 
   ["services", "services", "Services"],
   ["services/:name/instances/:node/:id/:tab?", "instance", "Instance"],

@@ -30,7 +30,7 @@ function onKey(event) {
 export const PaletteButton = () => html`<button class="palette-button" aria-label="Search everything"
   aria-haspopup="dialog" aria-keyshortcuts="Control+K Meta+K" onClick=${open}>
   <svg class="icon" viewBox="0 0 20 20" aria-hidden="true"><path d="M9 14.5a5.5 5.5 0 1 0-.01 0M13 13l4 4" /></svg>
-  Search<kbd aria-hidden="true">${SHORTCUT}</kbd></button>`;
+  Search<kbd aria-hidden="true" data-keys=${SHORTCUT}></kbd></button>`;
 
 export function PaletteIfOpen({ dc }) {
   useEffect(() => {

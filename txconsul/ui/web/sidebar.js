@@ -4,6 +4,7 @@ import { findingsOf, markOfAll, markOfCatalog, markOfFindings, useDiagnosis, use
 import { Icon } from "./icons.js";
 import { useLive } from "./live.js";
 import { Account } from "./login.js";
+import { PaletteButton } from "./palette_button.js";
 import { plural } from "./parts.js";
 import { address, go, keyAddress, useRoute } from "./router.js";
 
@@ -83,6 +84,7 @@ export function Sidebar({ dc }) {
       <button class="menu" aria-expanded=${open} onClick=${() => setOpen(!open)}>
         <${Icon} name="menu" />Menu<${Mark} mark=${marks.overview} /></button></div>
     <div class="sheet"><${Datacenters} dc=${dc} at=${MENU.some(([, path]) => path === at) ? at : "overview"} />
+      <${PaletteButton} />
       <nav aria-label="Pages">
         ${SECTIONS.map((title) => html`<${Section} title=${title} dc=${dc} at=${at} marks=${marks} />`)}</nav>
       <${Account} /><a class="settings" href=${address("settings")} aria-current=${at === "settings" ? "page" : null}>

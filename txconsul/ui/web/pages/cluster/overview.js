@@ -1,10 +1,10 @@
 // The first page: what is wrong, since when, and what to do. It needs no leader.
-import { html } from "../vendor/preact-htm.js";
-import { findingsOf, markOfAll, useDiagnosis, useWorstOfCatalog } from "../diagnosis.js";
-import { openLogin } from "../login.js";
-import { Heading, plural } from "../parts.js";
-import { Ago } from "../time.js";
-import { storedToken } from "../token.js";
+import { html } from "../../vendor/preact-htm.js";
+import { findingsOf, markOfAll, useDiagnosis, useWorstOfCatalog } from "../../diagnosis.js";
+import { openLogin } from "../../login.js";
+import { Heading, plural } from "../../parts.js";
+import { Ago } from "../../time.js";
+import { storedToken } from "../../token.js";
 import { Sign, Tiles, isOld, serversAddress } from "./cluster_parts.js";
 import { Findings } from "./findings.js";
 import { CatalogTile, FailingCatalog } from "./overview_catalog.js";
@@ -36,7 +36,7 @@ function gapsOf(doctor, catalog) {
   else if (catalog.data === null)
     gaps.push("These servers do not summarize services and nodes. Their pages show their health.");
   else if (catalog.data && !readsAll(catalog.data))
-    gaps.push("Only services and nodes that your token may read were checked.");
+    gaps.push("Only services and nodes that your token may read were checked. That needs service:read and node:read.");
   return gaps;
 }
 
@@ -61,6 +61,7 @@ function verdictOf(dc, doctor, catalog, gaps) {
   if (isOld(doctor) || isOld(catalog))
     return ["unknown", `The state of ${dc} is not known now`, "What follows may be outdated"];
   if (isLoading(doctor) || isLoading(catalog)) return ["unknown", `Checking ${dc}…`];
+  if (isDenied(doctor) && !storedToken()) return ["unknown", `Log in to see the state of ${dc}`];
   if (gaps.length)
     return ["unknown", `The state of ${dc} is ${doctor.data || catalog.data ? "only partly" : "not"} known`];
   if (doctor.data.NotChecked?.length)

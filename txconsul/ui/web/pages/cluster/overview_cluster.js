@@ -1,14 +1,15 @@
 // The side of the overview: servers, background jobs and certificates.
-import { html } from "../vendor/preact-htm.js";
-import { plural } from "../parts.js";
-import { usePermissions } from "../permission_checks.js";
-import { address } from "../router.js";
-import { Ago, Elapsed, Until } from "../time.js";
+import { html } from "../../vendor/preact-htm.js";
+import { plural } from "../../parts.js";
+import { usePermissions } from "../../permission_checks.js";
+import { address } from "../../router.js";
+import { Ago, Elapsed, Until } from "../../time.js";
 import { Sign, Tile, serversAddress } from "./cluster_parts.js";
 import { conditionOf, roleOf, signOf } from "./server_state.js";
 
 const SIGNS = { ok: "passing", retrying: "warning", failing: "critical", waiting: "unknown" };
 const ORDER = ["failing", "retrying", "ok", "waiting"];
+const PATH_MAX = 24;
 const SHOWN_MAX = 4; // rows of a group, unless more are unwell
 // By the name of a job. The others have the group "other".
 const GROUPS = { backup: "backups", replication: "replication", kv_replication: "replication", peering: "peers" };
@@ -49,6 +50,12 @@ function resultOf(job) {
   return job.FailingSince ? html`${job.State} for <${Elapsed} time=${milliseconds(job.FailingSince)} />` : job.State;
 }
 
+// A long directory is named by its end.
+function destinationOf({ Subject: destination }) {
+  const end = destination.length > PATH_MAX && destination.match(/^\/.+(\/[^/]+\/[^/]+)$/)?.[1];
+  return { name: html`<span title=${destination}>${end ? `…${end}` : destination}</span>` };
+}
+
 // describe: gives the name, note and address of a job's row.
 function Jobs({ jobs, describe, shown = SHOWN_MAX, ...properties }) {
   const rows = jobs.map((job) => html`<${Row} status=${SIGNS[job.State]} ...${describe(job)}>${resultOf(job)}<//>`);
@@ -69,7 +76,7 @@ function Certificates({ summary }) {
     return html`<${Row} status=${expired ? "critical" : expiring ? "warning" : "passing"} name=${name[0].toUpperCase() + name.slice(1)}
       note=${nodes?.length === 1 && nodes[0]}>${expired ? "ended" : "ends"} <${Until} time=${ends} /><//>`;
   });
-  return html`<${Group} title="Certificates" empty=${summary.Leader ? "Not configured" : "Not known without a leader"}
+  return html`<${Group} title="Certificates" empty=${whyUnknown(summary) || "Not configured"}
     rows=${rows.slice(0, SHOWN_MAX)} more=${rows.slice(SHOWN_MAX)} />`;
 }
 
@@ -79,7 +86,7 @@ export function Cluster({ dc, summary }) {
   const of = (group) => jobsOf(summary, group);
   const bySubject = (job) => ({ name: job.Subject || job.Title });
   return html`<div class="list panel"><${Servers} dc=${dc} summary=${summary} />
-    <${Jobs} title="Backups" jobs=${of("backups")} describe=${bySubject} empty=${unknown || "Not configured"} />
+    <${Jobs} title="Backups" jobs=${of("backups")} describe=${destinationOf} empty=${unknown || "Not configured"} />
     <${Jobs} title="Replication" jobs=${of("replication")} describe=${bySubject} empty=${unknown || "Not configured"} />
     <${Jobs} title="Peers" to=${address(dc, "peers")} jobs=${of("peers")}
       describe=${(job) => ({ ...bySubject(job), to: job.Subject && address(dc, "peers", job.Subject) })}

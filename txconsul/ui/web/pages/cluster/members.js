@@ -1,12 +1,12 @@
 // The members of the gossip pools, with their versions.
-import { html, useState } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { Filters, matches } from "../list.js";
-import { useLive } from "../live.js";
-import { homeDatacenter as home } from "../options.js";
-import { Empty, Heading, Loaded, Nothing, Tabs, plural } from "../parts.js";
-import { address, useRoute } from "../router.js";
-import { Sign, Table } from "./cluster_parts.js";
+import { html, useState } from "../../vendor/preact-htm.js";
+import { url } from "../../api.js";
+import { Filters, matches } from "../../list.js";
+import { useLive } from "../../live.js";
+import { homeDatacenter as home } from "../../options.js";
+import { Empty, Heading, Loaded, Nothing, Tabs, plural } from "../../parts.js";
+import { address, useRoute } from "../../router.js";
+import { Sign, Table, isOld } from "./cluster_parts.js";
 import { ForceLeave } from "./force_leave.js";
 
 const POLL_SECONDS = 5;
@@ -15,7 +15,7 @@ const STEP = 100; // rows that are shown at first, and added on request
 const STATUSES = {
   1: ["alive", "passing", 3],
   2: ["leaving", "warning", 1],
-  3: ["left", "unknown", 4],
+  3: ["left", "left", 4],
   4: ["failed", "critical", 0],
 };
 const COLUMNS = [
@@ -104,7 +104,11 @@ function usePool(dc, wan) {
   const isMember = wan ? own.data !== null : dc === home;
   const remote = useLive(isMember ? null : url`/v1/txconsul/members?dc=${dc}` + (wan ? "&wan" : ""), options);
   if (isMember) return { ...own, isMember };
-  if (remote.data === null) return { error: new Error("Only servers know this pool. Open the web UI of a server.") };
+  if (/can't find method/.test(remote.error?.message)) {
+    return {
+      error: new Error("A server of Consul or of an older release does not tell them. Run txconsul members there."),
+    };
+  }
   const filtered = remote.filtered || remote.data?.Filtered;
   return { ...remote, filtered, data: remote.data && (remote.data.Members || []) };
 }
@@ -122,7 +126,8 @@ export function Members({ dc, pool = "lan" }) {
   ];
   const unavailable = wan && !result.isMember ? "Open the web UI of a server to do this in the WAN pool." : "";
   const list = () => html`<${Filters} placeholder="Name, address or version" choices=${CHOICES} />
-    <${MemberTable} dc=${dc} wan=${wan} members=${members} unavailable=${unavailable} />
+    <div class=${isOld(result) ? "outdated" : ""}>
+      <${MemberTable} dc=${dc} wan=${wan} members=${members} unavailable=${unavailable} /></div>
     <p class="soft below">${versions.join(", ")}${result.filtered && ". Your token may not read the other members."}</p>`;
   return html`<${Heading} title="Gossip members" note=${note.join(", ")} /><${Tabs} tabs=${tabs} at=${wan ? "wan" : "lan"} />
     <${Loaded} of=${result} what="The members">${() =>

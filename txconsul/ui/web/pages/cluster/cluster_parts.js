@@ -1,14 +1,14 @@
 // Parts of the overview, and of the pages of servers, members and requests.
-import { html } from "../vendor/preact-htm.js";
-import { homeDatacenter as home } from "../options.js";
-import { address } from "../router.js";
-import { loadStyles } from "../styles.js";
+import { html } from "../../vendor/preact-htm.js";
+import { homeDatacenter as home } from "../../options.js";
+import { address } from "../../router.js";
+import { loadStyles } from "../../styles.js";
 
 await loadStyles("overview");
 
 const MEANINGS = { passing: "healthy", unknown: "not known" };
 
-// A status as a small sign: critical, warning, passing, maintenance or unknown.
+// A status as a small sign: critical, warning, passing, left or unknown.
 export const Sign = ({ status }) =>
   html`<span class=${`sign ${status}`} role="img" aria-label=${MEANINGS[status] || status}></span>`;
 

@@ -1,8 +1,8 @@
 // The doctor's findings: what is wrong, since when, and what to do.
-import { html } from "../vendor/preact-htm.js";
-import { notify } from "../dialog.js";
-import { address } from "../router.js";
-import { Elapsed, dateOf } from "../time.js";
+import { html } from "../../vendor/preact-htm.js";
+import { notify } from "../../dialog.js";
+import { address } from "../../router.js";
+import { Elapsed, dateOf } from "../../time.js";
 import { Sign, serversAddress } from "./cluster_parts.js";
 
 // Browsers have a clipboard for HTTPS and localhost only. Elsewhere they copy what is selected.

@@ -1,8 +1,8 @@
 // The servers of a diagnosis, in words.
-import { html } from "../vendor/preact-htm.js";
-import { findingsOf, markOfFindings } from "../diagnosis.js";
-import { plural } from "../parts.js";
-import { Ago, dateOf } from "../time.js";
+import { html } from "../../vendor/preact-htm.js";
+import { findingsOf, markOfFindings } from "../../diagnosis.js";
+import { plural } from "../../parts.js";
+import { Ago, dateOf } from "../../time.js";
 import { Tile } from "./cluster_parts.js";
 
 const ROLES = { "read-replica": "read replica", removed: "removed", unknown: "role not known" };
@@ -33,8 +33,14 @@ export function ServersTile({ diagnosis, to, unknown }) {
     return html`<${Tile} title="Servers" status=${mark?.status || "unknown"} value="–" to=${to}
       note=${unknown} />`;
   }
+  const note = toleranceOf(diagnosis.Summary);
+  if (!diagnosis.Summary.Leader) {
+    const alive = servers.filter((server) => server.Status === "alive").length;
+    return html`<${Tile} title="Servers" status="critical" value=${alive} unit=${`of ${servers.length} responding`} to=${to}
+      note=${note} />`;
+  }
   const healthy = servers.filter((server) => server.Healthy).length;
   const status = mark?.status || (healthy === servers.length ? "passing" : "warning");
   return html`<${Tile} title="Servers" status=${status} value=${healthy} unit=${`of ${servers.length} healthy`} to=${to}
-    note=${toleranceOf(diagnosis.Summary)} />`;
+    note=${note} />`;
 }

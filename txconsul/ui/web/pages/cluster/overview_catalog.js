@@ -1,9 +1,9 @@
 // The services and nodes that fail or are in maintenance, for the overview.
-import { html } from "../vendor/preact-htm.js";
-import { markOfCatalog } from "../diagnosis.js";
-import { ServiceHealth, Since, cause } from "../health.js";
-import { Status, plural } from "../parts.js";
-import { address } from "../router.js";
+import { html } from "../../vendor/preact-htm.js";
+import { markOfCatalog } from "../../diagnosis.js";
+import { ServiceHealth, Since, cause } from "../../health.js";
+import { Status, plural } from "../../parts.js";
+import { address } from "../../router.js";
 import { Tile } from "./cluster_parts.js";
 
 const SHOWN_MAX = 6;
@@ -13,7 +13,7 @@ const inMaintenance = (row) => row.Status === "maintenance";
 const listAddress = (dc, kind) => address(dc, kind.toLowerCase());
 
 function noteOf({ failing, resting, isWhole, old }) {
-  if (!isWhole) return "Your token may not read all";
+  if (!isWhole) return "No permission for all";
   if (old) return "May be outdated";
   const notes = [failing && `${number(failing)} failing`, resting && `${number(resting)} in maintenance`];
   return notes.filter(Boolean).join(", ") || "None failing";

@@ -1,7 +1,7 @@
 // The HTTP requests to this agent, by endpoint and by client, as in "txconsul top".
-import { html, useState } from "../vendor/preact-htm.js";
-import { useLive } from "../live.js";
-import { Empty, Heading, Loaded, plural } from "../parts.js";
+import { html, useState } from "../../vendor/preact-htm.js";
+import { useLive } from "../../live.js";
+import { Empty, Heading, Loaded, plural } from "../../parts.js";
 import { OfThisAgent, Table, Tile, Tiles } from "./cluster_parts.js";
 
 const SECONDS = 2; // for which the agent counts before it responds
@@ -27,14 +27,20 @@ function totalsBy(column, rows) {
 
 function Busiest({ column, rows, seconds }) {
   const totals = totalsBy(column, rows);
-  const most = totals[0].cpu || 1;
+  const whole = sum(totals, "cpu") || 1;
   const row = ({ name, requests, blocking, cpu }) => html`<tr key=${name}>
     <th scope="row"><code>${name}</code></th>
     <td class="number">${rate(requests, seconds)}</td>
     <td class="number">${blocking.toLocaleString("en")}</td>
     <td class="number">${percent(cpu, seconds)}</td>
-    <td class="wide share"><i style=${{ width: `${(100 * cpu) / most}%` }}></i></td></tr>`;
-  const columns = [[column], ["Requests/s", "number"], ["Blocking", "number"], ["CPU", "number"], ["Share", "wide"]];
+    <td class="wide share"><i style=${{ width: `${(100 * cpu) / whole}%` }}></i></td></tr>`;
+  const columns = [
+    [column],
+    ["Requests/s", "number"],
+    ["Blocking", "number"],
+    ["CPU", "number"],
+    ["Share of CPU", "wide"],
+  ];
   return html`<section><h2>By ${column.toLowerCase()}</h2>
     <${Table} columns=${columns} kind="requests">${totals.slice(0, ROWS_MAX).map(row)}<//>
     ${totals.length > ROWS_MAX && html`<p class="soft below">and ${totals.length - ROWS_MAX} more</p>`}</section>`;

@@ -1,11 +1,11 @@
 // The servers: leader, voters, health, fault tolerance, versions. It needs no leader.
-import { html } from "../vendor/preact-htm.js";
-import { Action } from "../action.js";
-import { send, url, write } from "../api.js";
-import { findingsOf, useDiagnosis } from "../diagnosis.js";
-import { Empty, Heading, Loaded } from "../parts.js";
-import { address } from "../router.js";
-import { Ago, dateOf, duration } from "../time.js";
+import { html } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { send, url, write } from "../../api.js";
+import { findingsOf, useDiagnosis } from "../../diagnosis.js";
+import { Empty, Heading, Loaded } from "../../parts.js";
+import { address } from "../../router.js";
+import { Ago, dateOf, duration } from "../../time.js";
 import { Sign, Table, Tile, Tiles, isOld, onlyAtHome } from "./cluster_parts.js";
 import { Findings } from "./findings.js";
 import { ForceLeave } from "./force_leave.js";
@@ -61,17 +61,18 @@ function lastContact({ Role: role, LastContact: nanoseconds }) {
 }
 
 function Server({ dc, server, leader }) {
+  const needsLeader = leader || server.Role === "removed" ? "" : "Without a leader, no server can be removed.";
   const name = html`<strong>${server.Name}</strong>`;
   const removed = dateOf(server.RemovedAt) && html`<div class="soft"><${Ago} time=${server.RemovedAt} /></div>`;
   return html`<tr>
     <th scope="row">${server.Role === "removed" ? name : html`<a href=${address(dc, "nodes", server.Name)}>${name}</a>`}
-      <div class="soft">${server.Address}</div><div class="soft narrow">${roleOf(server)} · ${server.Version}</div></th>
+      <div class="soft wide">${server.Address}</div><div class="soft narrow">${roleOf(server)} · ${server.Version}</div></th>
     <td><span class="signed"><${Sign} status=${signOf(server)} /><span>${conditionOf(server, leader)}</span></span></td>
     <td class="wide"><span class=${server.Role === "leader" ? "tag yours" : ""}>${roleOf(server)}</span>${removed}</td>
     <td class="wide">${server.Version || html`<span class="soft">not known</span>`}</td>
     <td class="wide number">${lastContact(server)}</td>
     <td class="end">${server.Role === "voter" && server.Healthy && server.ID && html`<${MakeLeader} dc=${dc} server=${server} />`}
-      ${server.Status === "failed" && html`<${ForceLeave} dc=${dc} name=${server.Name} />`}</td></tr>`;
+      ${server.Status === "failed" && html`<${ForceLeave} dc=${dc} name=${server.Name} unavailable=${needsLeader} />`}</td></tr>`;
 }
 
 function Raft({ diagnosis }) {
