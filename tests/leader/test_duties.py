@@ -88,6 +88,16 @@ class SessionTTLTests(SynchronousTestCase):
         self.served.clock.advance(SESSION_RETRY_SECONDS + 0.1)
         self.assertFalse(self.lives(made))
 
+    def test_refusedForLong(self) -> None:
+        """The attempts do not end, or the session would hold its locks until the next election."""
+        made = self.create("10s")
+        self.served.consensus.refused = DiskFull()
+        for _ in range(50):
+            self.served.clock.advance(100)
+        self.served.consensus.refused = None
+        self.served.clock.advance(100)
+        self.assertEqual((self.lives(made), self.ttl.jobs[0].status(0).state), (False, "ok"))
+
     def test_manyRenewals(self) -> None:
         """The memory for a session does not grow with its renewals."""
         made = [self.create("10s") for _ in range(20)]
