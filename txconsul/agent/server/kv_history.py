@@ -72,20 +72,28 @@ class EventRecorder(Service):
             self._written = history.last
             history.trim()
             self._write()
+        elif self.feed.problem:
+            self._report()
 
     def _write(self) -> Deferred[None]:
-        written: Deferred[int] = self._job.track(self._store.sync())
-        return written.addCallbacks(self._on_written, self._on_write_failure)
+        self._job.started()
+        written: Deferred[int] = self._store.sync()
+        return written.addCallbacks(lambda _: self._report(), self._on_write_failure)
 
-    def _on_written(self, index: int) -> None:
-        self._has_failed = False
+    def _report(self) -> None:
+        """A write may succeed only because the feed has dropped the events that did not fit."""
+        problem = self.feed.problem
+        if not problem:
+            self._job.succeeded()
+        else:
+            self._job.failed(problem)
+            if not self._has_failed:  # once, not every second
+                self._log.error("Cannot write the history of the keys' changes: {error}", error=problem)
+        self._has_failed = bool(problem)
 
     def _on_write_failure(self, failure: Failure) -> None:
-        error = failure.trap(DiskFull, DiskFailed)
-        if not self._has_failed:  # once, not every second
-            self._has_failed = True
-            self._log.error("Cannot write the history of the keys' changes: {error}", error=failure.value)
-        if error is DiskFull:
+        if failure.trap(DiskFull, DiskFailed) is DiskFull:
             self.feed.restart()
         else:
             self.feed.fail(str(failure.value))
+        self._report()

@@ -72,6 +72,7 @@ class Feed:
         if not history.start <= snapshot <= history.last:
             history.start_after(snapshot)
         self._failure = ""
+        self._is_disk_full = False
         #: length of a prefix -> prefix -> readers
         self._waiting: dict[int, dict[bytes, Group]] = {}
 
@@ -97,10 +98,12 @@ class Feed:
         try:
             self.history.add(index, events)
         except DiskFull:
+            self._is_disk_full = True
             self._start_history(index)
         except DiskFailed as error:
             self.fail(str(error))
         else:
+            self._is_disk_full = False
             self._wake(self._due_groups(events) if self._waiting else [])
 
     def replaced(self) -> None:
@@ -129,7 +132,13 @@ class Feed:
 
     def restart(self) -> None:
         """Start a new history, because the disk is full and the newest events were lost."""
+        self._is_disk_full = True
         self._start_history(self._applied_index())
+
+    @property
+    def problem(self) -> str:
+        """Why the newest events were not stored; empty if they were."""
+        return self._failure or (DiskFull.text if self._is_disk_full else "")
 
     # ---- readers ----
 
