@@ -325,6 +325,12 @@ class JobTests(OutageTestCase):
         self.assertNotIn("hush", str(hidden))
         peer.start()
         self.assertEqual(self.watch()[-1], [])
+        peer.disk.full = True  # it refuses updates, which is another job
+        exported = [{"Name": "web", "Consumers": [{"Peer": "hush"}]}]
+        self.put("config", {"Kind": "exported-services", "Name": "default", "Services": exported})
+        self.put("agent/service/register", {"Name": "web"})
+        self.assertEqual(self.watch()[-1], ["failing-job"])
+        self.assertNotIn("hush", str(self.diagnosis(blind)))
 
 
 class PollingTests(OutageTestCase):

@@ -68,6 +68,8 @@ class PeerTests(BesideConsul):
             self.assertEqual(status["State"], "ACTIVE")
             streamed = status["StreamStatus"]
             self.assertEqual((streamed["ImportedServices"], streamed["ExportedServices"]), (["web"], ["web"]))
+        jobs = self.ask("GET", "/v1/txconsul/diagnosis").json()["Summary"]["Jobs"]
+        self.assertEqual([job["Name"] for job in jobs if job["Failures"] and job["Area"] == "peers"], [])
 
     def check_end(self, ends: Ask, other: Ask) -> None:
         """One cluster ends the peering. Both delete the imported data."""

@@ -22,13 +22,12 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
     AUTHORITY,
-    PEERING_JOB,
     AgentReport,
     CertificateLife,
     FailedClient,
     GroupMember,
 )
-from txconsul.records.operator.jobs import CATALOG, JobStatus
+from txconsul.records.operator.jobs import CATALOG, PEERS, JobStatus
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
@@ -196,7 +195,7 @@ class Reporter:
 
     def _readable_job(self, job: JobStatus, authorizer: Authorizer) -> JobStatus:
         """A job, without the subject and the error if these may have names that the token may not read."""
-        if job.name == PEERING_JOB and not authorizer.may("read", "peering"):
+        if job.area == PEERS and job.subject and not authorizer.may("read", "peering"):
             missing = "peering:read"
         elif job.name == "watch" and not authorizer.may("read", "agent", self._configuration.node_name):
             missing = "agent:read"

@@ -100,8 +100,9 @@ class Peers(StateWatcher):
 
     @property
     def jobs(self) -> list[Job]:
-        """One for each active peering, and the deletion of data if there are others."""
+        """Those of each active peering, and the deletion of data if there are others."""
         jobs = [link.job for link in self._links.values()]
+        jobs += [job for link in self._links.values() if link.exchange for job in link.exchange.refusals.jobs]
         return jobs if all(one.is_active for one in self._store.peerings.all()) else [*jobs, self._deletion_job]
 
     def _gauges(self) -> Iterator[Gauge]:
@@ -113,6 +114,11 @@ class Peers(StateWatcher):
             yield Gauge("peering.healthy", int(link is not None and link.exchange is not None), labels)
 
     # ---- start and stop ----
+
+    def startService(self) -> None:
+        """Leadership was gained. The deletion of an earlier term may have failed with its end."""
+        self._deletion_job.reset()
+        super().startService()
 
     def stopService(self) -> None:
         """Leadership was lost: the peers find the next leader."""

@@ -27,6 +27,7 @@ from txconsul.errors import BadRequest, CallTimedOut, InvalidRequest, TxconsulEr
 from txconsul.leader.peering import exports as peer_exports
 from txconsul.leader.peering import imports as peer_imports
 from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUNDLE, ExportedResource, resources_of
+from txconsul.leader.peering.refusals import Refusals
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import (
@@ -137,6 +138,7 @@ class PeerStream:
         self._waits: dict[ExportedResource, Wait] = {}
         self._sent: dict[ExportedResource, Record] = {}
         self._nonce = 0
+        self.refusals = Refusals(Job("peering_updates", clock.seconds, peering.name))
         self._is_over = False
         self._close_timer: IDelayedCall | None = None
         self._opened_at = self._received_at = clock.seconds()
@@ -212,6 +214,7 @@ class PeerStream:
             self._transport.fail(CallTimedOut("heartbeat timeout"))
         elif not self._is_over:
             self._queue.append(_HEARTBEAT)
+            self._due.update(dict.fromkeys(self.refusals.take_retries()))
             self._transport.wake()
 
     # ---- outgoing messages ----
@@ -240,12 +243,14 @@ class PeerStream:
         except InvalidRequest as error:
             self._log.warn("Peer {name} gets no update of {id}: {error}", name=name, id=resource.id, error=str(error))
             return None
-        if self._sent.get(resource, ExportedService() if resource.way_to else None) == state:
+        is_sent = self._sent.get(resource, ExportedService() if resource.way_to else None) == state
+        if is_sent and resource not in self.refusals.exports:
             return None
         self._sent[resource] = state
         value = encode(state)
         if len(value) > MESSAGE_BYTES_MAX:
             self._log.error("Resource is too large to send peer={name} resource={id}", id=resource.id, name=name)
+            self.refusals.not_sent(resource)
             return None
         if isinstance(state, ExportedServiceList):
             self._set_exported_services(state.services)
@@ -258,6 +263,7 @@ class PeerStream:
             resource=Resource(type_url=resource.kind, value=value),
             operation=UPSERT,
         )
+        self.refusals.sent(resource, response.nonce)
         return encode(ReplicationMessage(response=response))
 
     def _resource_changed(self, resource: ExportedResource) -> None:
@@ -273,6 +279,7 @@ class PeerStream:
         """Update the exported services: these, and no others."""
         self._link.status = replace(self._link.status, exported_services=names)
         shared = dict.fromkeys([resource for name in names for resource in resources_of(name)])
+        self.refusals.keep_exports(shared)
         for resource in [sent for sent in self._sent if sent.kind == SERVICE and sent not in shared]:
             del self._sent[resource]
             self._due.pop(resource, None)
@@ -310,7 +317,9 @@ class PeerStream:
         if kind not in KINDS:
             raise BadRequest(f"subscription request to unknown resource URL: {kind}")
         if kind in self._subscribed:
-            if request.error is not None:
+            if request.error is None:
+                self.refusals.accepted(request.response_nonce)
+            elif self.refusals.refused(request.response_nonce, may_pass=request.error.code == _INTERNAL):
                 self._log.warn(
                     "Peer {name} refused a resource: {error}", name=self._peering.name, error=request.error.message
                 )
@@ -341,7 +350,9 @@ class PeerStream:
             problem = Problem(code=_INVALID_ARGUMENT, message=str(error))
         except TxconsulError as error:
             problem = Problem(code=_INTERNAL, message=str(error))
-        if problem is not None:
+        if problem is None:
+            self.refusals.imported(response.resource_url, response.resource_id)
+        elif self.refusals.not_imported(response.resource_url, response.resource_id):
             self._log.warn(
                 "Refused a resource from peer={name} resource={id}: {error}",
                 name=self._peering.name,
@@ -372,6 +383,7 @@ class PeerStream:
         store, name = self._store, self._peering.name
         if isinstance(record, ExportedServiceList):
             self._link.status = replace(self._link.status, imported_services=record.services)
+            self.refusals.keep_imports({one.id for service in record.services for one in resources_of(service)})
             return peer_imports.of_list(store, name, record.services)
         if isinstance(record, ExportedService):
             return peer_imports.of_service(store, name, id, record.nodes)
