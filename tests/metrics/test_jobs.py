@@ -123,6 +123,11 @@ class PublicTextTests(SynchronousTestCase):
             "Vault refuses hvs.CAESIJ-x_1": "Vault refuses <hidden>",
             'Get "https://me:p@ss@host/a?X-Amz-Signature=1": EOF': 'Get "https://<hidden>@host/a?<hidden>": EOF',
             "provider=aws secret_access_key=abc region=eu": "provider=aws secret_access_key=<hidden> region=eu",
+            "Vault refuses s.iyNUhq8Ov4hIAx6snw5mB2nL": "Vault refuses <hidden>",
+            "bad JWT eyJhbGci.eyJzdWIi.c2ln-x here": "bad JWT <hidden> here",
+            "Authorization: Bearer abc is wrong": "Authorization: Bearer <hidden> is wrong",
+            'GET http://host/?sig=1 {"secret_id": "a b"}': 'GET http://host/?<hidden> {"secret_id": <hidden>}',
+            'lacks permission \'key:read\' on "a/\\"b".': "lacks permission 'key:read' on <hidden>.",
             "Is it running? dial tcp 10.0.0.1:8503": "Is it running? dial tcp 10.0.0.1:8503",
         }.items():
             self.assertEqual(public_text(error), text)

@@ -25,6 +25,7 @@ from twisted.python.failure import Failure
 from txconsul.door.long_reads import Steps, in_steps
 from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
@@ -40,6 +41,8 @@ if TYPE_CHECKING:
 PAUSE_SECONDS = 1.0
 #: The longest pause after errors; each error doubles it.
 RETRY_SECONDS_MAX = 64.0
+#: How long a query waits for a change. The primary's C{default_query_time} may be longer than a job may take.
+WAIT_SECONDS = 300
 #: Seconds between two commands, so that other writes are not delayed.
 COMMAND_SECONDS = 0.01
 #: Requests or commands that are in progress at the same time.
@@ -255,8 +258,9 @@ class Replicator(Replication, Generic[Item]):
 
     async def copy(self, min_index: int) -> int:
         server, replicated_type = self._server, self._type
+        options = QueryOptions(allow_stale=True, min_query_index=min_index, max_query_time=WAIT_SECONDS * SECOND)
         try:
-            response = await replicated_type.list_remote(QueryOptions(allow_stale=True, min_query_index=min_index))
+            response = await replicated_type.list_remote(options)
         except TxconsulError as error:
             raise TxconsulError(f"failed to retrieve remote {replicated_type.name}: {error}") from None
         gone, changed = await run_steps(server, self._differences(response.value))

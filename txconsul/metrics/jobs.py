@@ -93,6 +93,11 @@ KINDS = {
         time_limit=10,
         overdue="the peer sends nothing, not even heartbeats",
     ),
+    "peering_updates": JobKind(
+        PEERS,
+        "Exchange of services with a cluster peer",
+        "Correct what the leaders of both clusters log. A peer that runs Consul sends again only what changes.",
+    ),
     "peering_port": JobKind(
         PEERS, "Port for cluster peers", "Check that ports.grpc_tls is free, and that the mesh's authority can sign."
     ),
@@ -149,13 +154,24 @@ KINDS = {
     "audit_log": JobKind(AGENT, "Writing the audit log", "Check the space and the permissions of the audit sink."),
     "metric_sink": JobKind(AGENT, "Sending metrics", "Check the sink's address in telemetry, and that it runs."),
     "reload": JobKind(AGENT, "Reload of the configuration", "Correct the files (txconsul validate), and reload."),
-    "watch": JobKind(AGENT, "Watch", "Check the token and the handler of this entry of watches."),
+    "watch": JobKind(
+        AGENT,
+        "Watch",
+        "Check the token and the handler of this entry of watches. A handler runs again with the next change.",
+        time_limit=1800,
+        overdue="the handler does not end, so later changes wait",
+    ),
 }
 
-#: What may be a secret: a UUID, a token of Vault, the password and the query of a URL, and the value of such a setting.
+#: What may be a secret. The group is the text before it, which stays.
 _SECRETS = (
-    r"(?i)\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\bhv[sbr]\.[\w-]+|(?<=://)[^/\s]+(?=@)|(?<=\w\?)\w[^\s\"']*"
-    r"|(?:(?<=secret=)|(?<=password=)|(?<=token=)|(?<=key=))\S+"
+    r"()\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b",  # a UUID
+    r"()\b(?:hv[sbr]\.[\w-]+|[sbr]\.[a-z0-9]{24,}|eyJ[\w-]+\.[\w.-]+)",  # a token of Vault, or a JWT
+    r"(://)[^/\s]+(?=@)",  # the password in a URL
+    r"([\w/]\?)\w[^\s\"']*",  # its query
+    r"(\bBearer )\S+",
+    r"((?:secret|password|token|key)(?:_?id)?(?:=|\": ?))(?:\"[^\"]*\"|\S+)",  # such a setting
+    r"(lacks permission '[\w:]+' on )\"(?:[^\"\\]|\\.)*\"",  # the name of a key or a service
 )
 
 
@@ -167,7 +183,9 @@ def public_text(error: BaseException | str) -> str:
     'GET https://<hidden>@example.com/a?<hidden> failed'
     """
     line = " ".join(str(error)[: 10 * ERROR_LENGTH_MAX].split()) or type(error).__name__
-    return re.sub(_SECRETS, "<hidden>", line)[:ERROR_LENGTH_MAX]
+    for secret in _SECRETS:
+        line = re.sub(secret, r"\1<hidden>", line, flags=re.IGNORECASE)
+    return line[:ERROR_LENGTH_MAX]
 
 
 class Job:

@@ -10,6 +10,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.snapshots.schedule import Names
 from txconsul.errors import ConfigurationError
+from txconsul.leader import replication
+from txconsul.leader.kv import tombstones
+from txconsul.leader.peering import stream
+from txconsul.metrics import jobs
 from txconsul.records.operator.jobs import OK, WAITING, JobStatus
 from txconsul.testing import MemoryAgent, MemoryCluster
 
@@ -50,6 +54,10 @@ class JobsTestCase(SynchronousTestCase):
             if job.is_failing
         }
 
+    def assertFailing(self, names: str) -> None:
+        """Exactly the jobs of these kinds are failing."""
+        self.assertEqual({name for _, name, _ in self.failing()}, set(names.split()))
+
     def assertNothingFailsFor(self, seconds: int) -> None:
         for _ in range(seconds):
             self.cluster.advance(1)
@@ -65,7 +73,10 @@ class DatacenterTests(JobsTestCase):
         self.assertEqual(statuses(old)["reconcile", ""].state, OK)
         self.assertEqual(statuses(old)["key_expiry", ""].state, WAITING)
         self.assertEqual({job.area for job in statuses(old).values()} & {"backups", "peers", "replication"}, set())
-        self.assertEqual(statuses(self.cluster["client1"])["anti_entropy", ""].state, OK)
+        self.assertEqual(  # each job is two series of each client agent
+            {name: job.state for (name, _), job in statuses(self.cluster["client1"]).items()},
+            {"anti_entropy": OK, "coordinates_send": OK, "reload": WAITING, "retry_join": OK},
+        )
         self.ask(old, "POST", "operator/raft/transfer-leader")
         self.assertNothingFailsFor(5)
         self.assertEqual(
@@ -81,8 +92,8 @@ class DatacenterTests(JobsTestCase):
         self.ask(self.leader(), "PUT", "session/create", {"TTL": "10s"})
         self.ask(self.leader(), "PUT", "txconsul/kv/a?ttl=5s", "1")
         self.cluster.advance(21)
-        jobs = statuses(self.leader())
-        self.assertEqual([jobs[name, ""].state for name in ("key_expiry", "session_expiry")], [OK, OK])
+        found = statuses(self.leader())
+        self.assertEqual([found[name, ""].state for name in ("key_expiry", "session_expiry")], [OK, OK])
 
     def test_fullDisk(self) -> None:
         """Jobs that write fail while the disk is full, and recover."""
@@ -94,6 +105,51 @@ class DatacenterTests(JobsTestCase):
         self.assertIn("no space left", self.failing()["server1", "anti_entropy", ""])
         leader.disk.full = False
         self.cluster.until(lambda: not self.failing(), 60)
+
+    def test_leaderCannotWrite(self) -> None:
+        """Each duty that has something to write fails while the disk is full, and catches up afterwards."""
+        self.patch(tombstones, "TTL_SECONDS", 1.0)
+        tokens = dict.fromkeys(("initial_management", "default", "agent"), MANAGEMENT)
+        self.begin(1, 1, acl={"enabled": True, "tokens": tokens})
+        leader = self.leader()
+        for method, path, body in (
+            ("PUT", "session/create", {"TTL": "10s", "NodeChecks": []}),
+            ("PUT", "txconsul/kv/a?ttl=5s", "1"),
+            ("PUT", "kv/b", "1"),
+            ("DELETE", "kv/b", b""),
+            ("PUT", "acl/token", {"ExpirationTTL": "1m"}),
+        ):
+            self.ask(leader, method, path, body)
+        leader.disk.full = True
+        self.cluster["client1"].kill()
+        self.cluster.advance(100)
+        self.assertFailing("coordinates_write key_expiry reconcile session_expiry token_expiry tombstones")
+        leader.disk.full = False
+        self.cluster.until(lambda: not self.failing(), 90)
+        self.assertEqual(self.ask(leader, "GET", "session/list"), [])
+
+    def test_clientWithoutServers(self) -> None:
+        self.begin(1, 1)
+        client, server = self.cluster["client1"], self.leader()
+        self.ask(client, "PUT", "agent/service/register", {"Name": "a", "Port": 1, "Connect": {"SidecarService": {}}})
+        server.kill()
+        self.cluster.advance(180)
+        self.assertFailing("anti_entropy coordinates_send retry_join service_defaults")
+        server.start()
+        self.cluster.until(lambda: not self.failing(), 60)
+
+    def test_historyAndSink(self) -> None:
+        """The disk of the keys' history is full, and nobody listens at the address of statsite."""
+        self.begin(1, kv_events={"enabled": True}, telemetry={"statsite_address": "127.0.0.1:8125"})
+        self.leader().events_disk.full = True
+        for _ in range(30):
+            self.ask(self.leader(), "PUT", "kv/a", str(self.cluster.clock.seconds()))
+            self.cluster.advance(1)
+        self.assertFailing("kv_history metric_sink")
+        self.leader().events_disk.full = False
+        self.ask(self.leader(), "PUT", "kv/a", "1")
+        self.cluster.advance(2)
+        self.assertFailing("metric_sink")
 
     def test_noAgentToken(self) -> None:
         """An agent without a token cannot write its node or its coordinate, until it gets one."""
@@ -261,6 +317,65 @@ class PeeringTests(JobsTestCase):
             self.leader(datacenter).kill()
             self.assertNothingFailsFor(30)
 
+    def export(self, *names: str) -> None:
+        """Let dc1 export these services."""
+        services = [{"Name": name, "Consumers": [{"Peer": "two"}]} for name in names]
+        self.ask(self.leader(), "PUT", "config", {"Kind": "exported-services", "Name": "default", "Services": services})
+        self.cluster.advance(1)
+
+    def register(self, service: str, **fields: Any) -> None:
+        self.ask(self.leader(), "PUT", "agent/service/register", {"Name": service, **fields})
+
+    def test_refusedUpdate(self) -> None:
+        """Both sides report an update that was not stored. It is sent again, although the service does not change."""
+        self.peer()
+        self.export("web")
+        importer = self.leader("dc2")
+        importer.disk.full = True
+        self.register("web")
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertIn("1 to the peer", self.failing()["server1", "peering_updates", "two"])
+        self.assertIn("1 from the peer", self.failing()[importer.name, "peering_updates", "one"])
+        importer.disk.full = False
+        self.cluster.until(lambda: not self.failing(), 40)
+        self.assertEqual(len(self.ask(importer, "GET", "health/service/web?peer=one")), 1)
+
+    def test_refusedAndUnexported(self) -> None:
+        """The failure ends with the export."""
+        self.peer()
+        self.export("web", "db")
+        self.leader("dc2").disk.full = True
+        self.register("web")
+        self.cluster.advance(1)
+        self.export("db")
+        self.assertNotIn("peering_updates", [name for one in self.cluster.servers for name, _ in statuses(one)])
+
+    def test_tooLarge(self) -> None:
+        self.peer()
+        self.export("web")
+        self.patch(stream, "MESSAGE_BYTES_MAX", 2000)
+        self.register("web", Tags=["x" * 2000])
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertEqual([*self.failing()], [("server1", "peering_updates", "two")])
+        self.register("web")
+        self.cluster.advance(1)
+        self.assertFailing("")
+
+    def test_deletionFails(self) -> None:
+        """The disk fills up right after the peering was marked as deleted."""
+        self.peer()
+        leader = self.leader()
+        assert leader.agent is not None
+        peerings = leader.agent.server.store.peerings
+        leader.disk.sync_seconds = lambda: 0.01
+        leader.request("DELETE", "/v1/peering/two")
+        self.cluster.until(lambda: not any(peering.is_active for peering in peerings.all()))
+        leader.disk.full = True
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertIn(("server1", "peering_deletion", ""), self.failing())
+        leader.disk.full = False
+        self.cluster.until(lambda: not self.failing(), 40)
+
     def test_deleted(self) -> None:
         """The job ends with the peering, on both sides."""
         self.peer()
@@ -278,16 +393,26 @@ class ReplicationTests(JobsTestCase):
         self.cluster.advance(SHOWN_SECONDS)
         self.assertIn("acl.tokens.replication is not set", self.failing().values())
 
+    def test_longQueries(self) -> None:
+        """A primary datacenter that lets queries wait for an hour does not make replication overdue."""
+        self.patch(replication, "WAIT_SECONDS", 20)
+        self.patch(jobs, "KINDS", {**jobs.KINDS, "replication": jobs.KINDS["replication"]._replace(time_limit=60)})
+        times = {"default_query_time": "1h", "max_query_time": "1h"}
+        self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1", **times)
+        self.assertNothingFailsFor(70)
+
     def test_primaryKilled(self) -> None:
         """All that a secondary datacenter gets from the primary fails while that is down."""
         self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1")
         primary, secondary = self.leader(), self.leader("dc2")
         self.assertNothingFailsFor(30)
         primary.kill()
+        self.ask(secondary, "PUT", "agent/service/register", {"Kind": "mesh-gateway", "Name": "gateway", "Port": 8443})
         self.cluster.advance(40)
         self.assertEqual(
             [*self.failing()],
             [
+                (secondary.name, "federation_state", ""),
                 (secondary.name, "replication", "config entries"),
                 (secondary.name, "replication", "federation states"),
                 (secondary.name, "secondary_ca", ""),

@@ -89,6 +89,19 @@ class WatcherTests(WatchingCase):
         self.watch()
         self.assertEqual(self.watchers.jobs, [])
 
+    def test_handlerHangs(self) -> None:
+        """A query may wait for long, but a handler that does not end keeps later changes from being handled."""
+        self.watch(SERVICES)
+        self.watchers.startService()
+        (job,) = self.watchers.jobs
+        self.clock.advance(3600)
+        self.assertFalse(job.status(0).is_failing)
+        self.asked[-1][1].callback(says({"a": []}))
+        self.clock.advance(3600)
+        self.assertTrue(job.status(0).is_failing)
+        self.changes[-1][1].callback(True)
+        self.assertEqual(job.status(0).state, "ok")
+
     def test_asks(self) -> None:
         """Requests go to the agent's own API, escaped, with the watch's token and datacenter."""
         self.watch(KEY)

@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.defer import fail, succeed
 from zope.interface import implementer
 
+from tests.agent.cluster.test_jobs import statuses
 from tests.net.test_frozen_cycles import count
 from tests.transports.mesh_gateway.datacenters import GATEWAY_PORT, FederationTestCase
 from txconsul.agent.server import native_tls
@@ -177,6 +178,9 @@ class SingleServerTests(FederationTestCase):
         cloud.found = None
         self.until(lambda: b"10.9.1.2" in self.ask(self.secondary, "GET", "internal/federation-states?stale").body, 90)
         self.until(lambda: self.logged("primary_gateways entry=provider=cloud: discover-cloud: the API is down"), 8)
+        self.cluster.advance(15)
+        job = statuses(self.secondary)["primary_gateways", "entry 1"]
+        self.assertEqual((job.is_failing, "API" in job.last_error), (True, False))
         self.assertTrue(self.can_write("dc2", "dc1"))
 
     def test_withoutPrimaryGateways(self) -> None:

@@ -83,7 +83,11 @@ class ServiceEntries(Service):
         #: Registrations whose last query failed.
         self._failing: set[_Registration] = set()
         self._job = Job("service_defaults", clock.seconds)
-        self.jobs = [self._job]
+
+    @property
+    def jobs(self) -> list[Job]:
+        """Its job, while a service needs config entries."""
+        return [self._job] if self._registrations else []
 
     def startService(self) -> None:
         """Start the queries for earlier registrations."""

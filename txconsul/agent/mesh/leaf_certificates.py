@@ -159,12 +159,12 @@ class LeafCertificates(Service):
 
     @property
     def jobs(self) -> list[Job]:
-        """One job for all renewals. Its failure ends when nobody uses the certificates that could not be renewed."""
+        """One job for all renewals, if there are certificates. Its failure ends when nobody uses those that failed."""
         if self._failing:
             self._failing = set(filter(self._is_in_use, self._failing))
             if not self._failing:
                 self._job.idle()
-        return [self._job]
+        return [self._job] if self._cached else []
 
     def _is_in_use(self, leaf: _CachedLeaf) -> bool:
         return not leaf.idle or self._clock.seconds() - leaf.used_at < IN_USE_SECONDS
@@ -336,6 +336,9 @@ class LeafCertificates(Service):
         valid = leaf.life.valid(now)
         self._log.debug("Cannot get a leaf certificate: {error}", error=error)
         if leaf.issued is not None and self._is_in_use(leaf) and not isinstance(error, ca.SigningTooOften):
+            if leaf not in self._failing:
+                text = "Cannot renew a certificate: service={service} error={error}"
+                self._log.warn(text, service=subject.service, error=error)
             self._failing.add(leaf)
             self._job.failed(reason.getErrorMessage())
         if leaf.issued is None and self._cached.get(subject) is leaf:

@@ -116,7 +116,8 @@ class GatewayFederation(ReportingMultiService):
             if self.running:
                 text = "Cannot find the gateways of an entry of primary_gateways entry={entry}: {error}"
                 self._warnings.warn(entry, text, entry=redact_entry(entry), error=error)
-                self._lookup_jobs[entry].failed(error, lasting=True)
+                # The error may quote the entry's settings, or the output of its program.
+                self._lookup_jobs[entry].failed("no address was found; the agent's log has the cause", lasting=True)
             return
         self._lookup_jobs[entry].succeeded()
         if addresses and addresses != self._configured.get(entry):

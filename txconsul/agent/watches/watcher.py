@@ -70,6 +70,7 @@ class Watcher:
                 await deferLater(self._clock, seconds)  # type: ignore[arg-type]  # it wants no more than IReactorTime
                 continue
             if change is not None:
+                self.job.started()
                 is_handled = await self._handler(change)
                 if is_handled:
                     self._cursors.keep(self._watch.key, change.cursor)
