@@ -1,7 +1,6 @@
 // The state of a peering, and why a broken one does not work.
 import { html } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
-import { useLive } from "../../live.js";
+import { useDiagnosis } from "../../diagnosis.js";
 import { Ago, Elapsed } from "../../time.js";
 
 // [the class of its colour, what it means]
@@ -30,8 +29,7 @@ const mayBeBroken = (peering) => ["FAILING", "PENDING", "ESTABLISHING"].includes
 
 // A function that gives {job} for a peering whose stream fails, {unknown: why} if that cannot be told, or else {}.
 export function useStreamJobs(dc, peerings) {
-  const isNeeded = peerings.some(mayBeBroken);
-  const { data, error } = useLive(isNeeded && url`/v1/txconsul/diagnosis?dc=${dc}`, { polls: true, every: 5 });
+  const { data, error } = useDiagnosis(peerings.some(mayBeBroken) && dc);
   return (peering) => {
     if (!mayBeBroken(peering)) return {};
     const job = data?.Summary?.Jobs?.find((job) => job.Name === "peering" && job.Subject === peering.Name);
