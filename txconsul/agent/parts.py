@@ -361,6 +361,8 @@ class AgentParts(ReportingMultiService, ABC):
             disk_usage=self._disk_usage,
             unencrypted_wan=self._wan_encryption.unencrypted,
             jobs=self.job_registry.statuses,
+            directory=self._stores.serf,
+            writer=self._file_writer,
         )
         return Examiner(reporter, self.pools, self.routing, self.context, wall_ns)
 

@@ -46,7 +46,8 @@ class Watchdog:
             if self._is_silent() and not self._stopped.is_set():
                 self.gave_up = True
                 with suppress(OSError):  # it may be closed already
-                    self._watched.shutdown(socket.SHUT_RDWR)
+                    # SSLSocket's own method ends TLS first, so the other thread could send the rest unencrypted.
+                    socket.socket.shutdown(self._watched, socket.SHUT_RDWR)
                 return
 
     def _is_silent(self) -> bool:

@@ -11,7 +11,7 @@ from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome, answer, invoke
-from tests.net.tls.test_contexts import CA, SERVER, certificate_pem, key_pem
+from tests.net.tls.test_contexts import CA, SERVER, authority, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.cli.api_client import Client, Request
 from txconsul.net.http.agent_settings import Settings
@@ -174,6 +174,41 @@ class DoctorTests(SynchronousTestCase):
         causes = {one["Cause"] for one in found}
         for purpose in ("certificate for other agents", "HTTPS certificate"):
             self.assertIn(f"The {purpose} of client1, server1, server2, server3 expires in 5 hours.", causes)
+
+    def test_listenerAuthorities(self) -> None:
+        """HTTPS and gRPC have authorities of their own, which have expired."""
+        folder, tls = Path(self.mktemp()), {}
+        folder.mkdir(parents=True)
+        for name in ("https", "grpc"):
+            issuer = authority(f"{name}-authority")
+            certificate, key = authority("localhost", issuer)
+            files = {"ca_file": certificate_pem(issuer[0]), "cert_file": certificate_pem(certificate)}
+            files["key_file"] = key_pem(key)
+            for setting, data in files.items():
+                (folder / f"{name}-{setting}").write_bytes(data)
+            tls[name] = {setting: str(folder / f"{name}-{setting}") for setting in files}
+        ports = {"https": 8501, "grpc_tls": 8503, "serf_wan": -1}
+        with MemoryCluster(configuration={"ports": ports, "tls": tls}) as cluster:
+            server = cluster["server1"]
+            server.wall_offset = certificate.not_valid_after_utc.timestamp() + 7200 - BEGAN_UTC
+            text = " ".join(self.examine(server).out.decode().split())
+        for protocol in ("HTTPS", "gRPC"):
+            self.assertIn(f"The certificate of the {protocol} authority at server1 expired 2 hours ago.", text)
+            self.assertIn(f"Without it, {protocol} clients cannot connect", text)
+
+    def test_oddName(self) -> None:
+        """A member's name neither controls the terminal, nor adds to the command for copying."""
+        cluster = self.start()
+        odd = cluster.add(server=False)
+        odd.configuration["node_name"] = "a; echo b\x1b[2J"
+        odd.start()
+        cluster.advance(5)
+        odd.kill()
+        cluster.advance(60)
+        out = self.examine(cluster["client1"]).out.decode()
+        self.assertIn("force-leave 'a; echo b?[2J'\n", out)
+        self.assertNotIn("\x1b", out)
+        self.assertRegex(out, r"Since [-0-9]+ [:0-9]+ UTC, for \d+s\.")
 
     def test_meshAuthority(self) -> None:
         """The root certificate of the mesh, which lasts ten years, has expired."""

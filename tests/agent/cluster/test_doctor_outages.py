@@ -14,7 +14,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.test_contexts import CA, SERVER, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
-from txconsul.testing import MemoryAgent, MemoryCluster
+from txconsul.agent.doctor.member_history import FILE_NAME
+from txconsul.agent.server.stores import Stores
+from txconsul.testing import MemoryAgent, MemoryCluster, memory_agent
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
@@ -74,6 +76,14 @@ class OutageTestCase(SynchronousTestCase):
         response = (agent or self.leader).ask(method, f"/v1/{path}", body, {"X-Consul-Token": ROOT})
         self.assertEqual(response.status, 200, response.text)
         return response.json() if response.text else None
+
+    def add(self, *, read_replica: bool = False) -> MemoryAgent:
+        """Start another server, and let it settle."""
+        new = self.cluster.add(read_replica=read_replica)
+        new.wall_offset = self.client.wall_offset
+        new.start()
+        self.cluster.advance(25)
+        return new
 
     def new_token(self, rules: str = 'operator = "read"', **fields: Any) -> str:
         """A token that the client agent has not cached."""
@@ -200,6 +210,53 @@ class ServerTests(OutageTestCase):
         self.cluster.advance(20)
         self.assertEqual(problems(self.diagnosis()), ["two-voters"])
 
+    def test_successorFirst(self) -> None:
+        """A server is not missed if its successor was started first. The next one that fails is."""
+        self.start()
+        old = self.followers
+        self.add()
+        for server, expected in zip(old, ([], ["removed-server"]), strict=True):
+            server.kill()
+            self.cluster.advance(40)
+            self.assertEqual(problems(self.diagnosis()), expected)
+
+    def test_readReplica(self) -> None:
+        """A lost read replica is only a warning. Another one replaces it, but a new voter does not."""
+        self.start(1)
+        self.add(read_replica=True).kill()
+        self.cluster.advance(40)
+        (finding,) = self.diagnosis()["Findings"]
+        self.assertEqual((finding["Title"][:21], finding["Severity"]), ("Read replica replica1", "warning"))
+        self.add()
+        self.assertEqual(problems(self.diagnosis()), ["removed-server", "two-voters"])
+        self.add(read_replica=True)
+        self.assertEqual(problems(self.diagnosis()), ["two-voters"])
+
+    def test_allRestarted(self) -> None:
+        """A removed server is still missed when all others were restarted, also if one of their files is damaged."""
+        root = Path(self.mktemp()).absolute()
+
+        def stores(**fields: Any) -> Stores:
+            (root / fields["node_id"]).mkdir(parents=True, exist_ok=True)
+            return Stores(**{**fields, "serf": str(root / fields["node_id"])})
+
+        self.patch(memory_agent, "Stores", stores)
+        self.start()
+        killed = self.followers[0]
+        killed.kill()
+        self.cluster.advance(40)
+        (finding,) = self.diagnosis()["Findings"]
+        others = [self.leader, *self.followers]
+        for agent in (*others, self.client):
+            agent.kill()
+        (root / others[0].node_id / FILE_NAME).write_text("[{")
+        for agent in (*others, self.client):
+            agent.start()
+        self.cluster.advance(30)
+        self.assertEqual(self.diagnosis()["Findings"], [finding])
+        self.put(f"agent/force-leave/{killed.name}", agent=self.client)
+        self.assertFalse((root / others[1].node_id / FILE_NAME).exists())
+
     def test_paused(self) -> None:
         """Whichever server the client agent uses is paused: a new token is still checked, and the server named."""
         self.start()
@@ -311,7 +368,7 @@ class JobTests(OutageTestCase):
 
     def test_peer(self) -> None:
         """The server of a peer is killed. Only a token with C{peering:read} learns the peer's name."""
-        self.start(1, 1, ("dc1", "dc2"), encrypt=KEY)
+        self.start(1, 1, ("dc1", "dc2"), encrypt=KEY, retry_join_wan=[], primary_datacenter="")
         blind, peer = self.new_token('operator = "read" peering = "deny"'), self.cluster["dc2-server1"]
         token = self.put("peering/token", {"PeerName": "hush"}, method="POST")["PeeringToken"]
         self.put("peering/establish", {"PeerName": "one", "PeeringToken": token}, peer, "POST")
@@ -331,6 +388,38 @@ class JobTests(OutageTestCase):
         self.put("agent/service/register", {"Name": "web"})
         self.assertEqual(self.watch()[-1], ["failing-job"])
         self.assertNotIn("hush", str(self.diagnosis(blind)))
+
+
+class ReplicationTests(OutageTestCase):
+    """A secondary datacenter copies keys from the primary."""
+
+    def test_sourceDown(self) -> None:
+        """The source fails, and comes back."""
+        self.start(1, 1, ("dc1", "dc2"), encrypt=KEY)
+        source, server = self.leader, self.cluster["dc2-server1"]
+        self.put("kv/global/a", "1")
+        server.kill()
+        server.configuration["kv_replication"] = [{"prefix": "global/", "source_datacenter": "dc1"}]
+        server.start()
+        self.cluster.advance(40)
+        self.client = self.cluster["dc2-client1"]
+        diagnosis = self.diagnosis()
+        self.assertEqual(problems(diagnosis), [])
+        self.assertIn("replication of keys", diagnosis["Checked"])
+        source.kill()
+        self.cluster.advance(NOTICE_SECONDS)
+        findings = self.diagnosis()["Findings"]
+        (keys,) = [finding for finding in findings if finding.get("Job") == "kv_replication"]
+        self.assertEqual((keys["Area"], keys["Severity"], "Since" in keys), ("replication", "critical", True))
+        self.assertIn("Replication of keys (global/ from dc1) is failing at dc2-server1: ", keys["Cause"])
+        self.cluster.advance(60)
+        findings = self.diagnosis()["Findings"]
+        self.assertEqual(findings[0]["Title"], "Datacenter dc1 cannot be reached")
+        (others,) = [finding for finding in findings if finding.get("Job") == "replication"]
+        self.assertIn("ACL tokens, config entries", others["Cause"])
+        source.start()
+        self.cluster.advance(150)
+        self.assertEqual(problems(self.diagnosis()), [])
 
 
 class PollingTests(OutageTestCase):

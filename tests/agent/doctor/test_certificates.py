@@ -11,9 +11,10 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.test_contexts import CA, authority, certificate_pem
-from txconsul.agent.doctor.certificates import authorities_in_use, lifetime, mesh_certificates
+from txconsul.agent.doctor.certificates import authorities_in_use, file_certificates, lifetime, mesh_certificates
+from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.connect.certificate_parsing import root_record, signing_key_id
-from txconsul.records.operator.doctor import MESH_INTERMEDIATE, MESH_ROOT
+from txconsul.records.operator.doctor import AUTHORITY, MESH_INTERMEDIATE, MESH_ROOT
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 
@@ -51,6 +52,19 @@ class AuthorityTests(SynchronousTestCase):
         """An agent without a certificate depends at least on the authority that ends last."""
         self.assertEqual(authorities_in_use([], [self.new, self.old]), [self.new])
         self.assertEqual(authorities_in_use([], []), [])
+
+    def test_listeners(self) -> None:
+        """A listener depends on its issuers, and on C{ca_file} if it verifies clients. None is named twice."""
+        public, name = certificate("public", "unknown", 2020), "certificate of the HTTPS authority"
+        chain = [certificate("agent", "public", 2030), public]
+        for verifies, internal, expected in (
+            (False, [], [lifetime(name, public)]),
+            (True, [], [lifetime(name, public), lifetime(name, self.new)]),
+            (True, [self.new], [lifetime(AUTHORITY, self.new), lifetime(name, public)]),
+        ):
+            listener = ListenerCertificates("HTTPS", chain, [self.new, self.old], verifies)
+            found = [*file_certificates([], internal, [listener])]
+            self.assertEqual(found, [lifetime("HTTPS certificate", chain[0]), *expected])
 
     def test_mesh(self) -> None:
         """An intermediate certificate of the mesh counts only if it signs."""

@@ -23,7 +23,7 @@ from txconsul.records.operator.doctor import (
     LostServer,
     SilentServer,
 )
-from txconsul.records.operator.jobs import FAILING, RETRYING, JobStatus
+from txconsul.records.operator.jobs import FAILING, OK, RETRYING, WAITING, JobStatus
 
 DAY = 86400
 GIB = 1 << 30
@@ -211,6 +211,23 @@ class RuleTests(SynchronousTestCase):
         found = self.judged(replace(HEALTHY, reports=reports))
         self.assertEqual(found, [("expiring-certificate", f"The {MESH_ROOT} expires in 10 days.")])
 
+    def test_failedReport(self) -> None:
+        """A server of txconsul that does not report its state is a finding."""
+        first, second, third = HEALTHY.reports
+        reports = (first, replace(second, partial=True, error="Permission denied"), third)
+        ((problem, cause),) = self.judged(replace(HEALTHY, reports=reports))
+        self.assertEqual((problem, cause[-18:]), ("unexamined-server", "Permission denied."))
+
+    def test_undecidedBackup(self) -> None:
+        """Backups count as checked only with a result."""
+        for state, reason in ((OK, None), (WAITING, "no result yet"), (RETRYING, "will be repeated: EOF")):
+            job = JobStatus(name="backup", area="backups", state=state, last_error="EOF")
+            reports = (replace(HEALTHY.reports[0], jobs=(job,)), *HEALTHY.reports[1:])
+            diagnosis = diagnose(replace(HEALTHY, reports=reports), "dc1")
+            self.assertEqual("backups" in diagnosis.checked, reason is None)
+            if reason is not None:
+                self.assertRegex("\n".join(diagnosis.not_checked), f"(?m)^backups: .*{reason}$")
+
     def test_twoVoters(self) -> None:
         """Two voting servers, as after the loss of one, are a finding. A single server is none."""
         for count, expected in ((1, []), (2, ["two-voters"])):
@@ -221,7 +238,7 @@ class RuleTests(SynchronousTestCase):
     def test_noToken(self) -> None:
         """An agent without a token is told how to get one."""
         for who, action in (
-            ("anonymous token", "acl token create -node-identity s1:"),
+            ("anonymous token", "acl token create -node-identity s1:dc1"),
             ("token with", "Give the agent's"),
         ):
             text = f"Permission denied: {who} lacks permission 'node:write' on \"s1\""

@@ -7,11 +7,18 @@ from contextlib import suppress
 
 from cryptography.x509 import Certificate
 
+from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.connect.certificate_parsing import BadCertificate, read_certificate, signing_key_id
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.records.mesh.ca import CARoot
-from txconsul.records.operator.doctor import MESH_INTERMEDIATE, MESH_ROOT, CertificateLife
+from txconsul.records.operator.doctor import (
+    AUTHORITY,
+    LISTENER_AUTHORITY,
+    MESH_INTERMEDIATE,
+    MESH_ROOT,
+    CertificateLife,
+)
 
 
 def lifetime(name: str, certificate: Certificate) -> CertificateLife:
@@ -23,6 +30,28 @@ def lifetime(name: str, certificate: Certificate) -> CertificateLife:
     )
 
 
+def file_certificates(
+    chain: Sequence[Certificate], trusted: Sequence[Certificate], listeners: Iterable[ListenerCertificates]
+) -> Iterator[CertificateLife]:
+    """
+    Those that an operator must replace. An authority is named once, also if several listeners depend on it.
+
+    @param chain, trusted: of C{tls.internal_rpc}; see L{authorities_in_use}.
+    """
+    if chain:
+        yield lifetime("certificate for other agents", chain[0])
+    authorities = dict.fromkeys(authorities_in_use(chain, trusted), AUTHORITY)
+    for listener in listeners:
+        if listener.chain:
+            yield lifetime(f"{listener.protocol} certificate", listener.chain[0])
+        needed = _issuers(listener.chain, listener.trusted)
+        if listener.verifies_clients and not any(issuer in listener.trusted for issuer in needed):
+            needed += authorities_in_use([], listener.trusted)
+        for authority in needed:
+            authorities.setdefault(authority, LISTENER_AUTHORITY.format(listener.protocol))
+    yield from [lifetime(name, authority) for authority, name in authorities.items()]
+
+
 def authorities_in_use(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
     """
     The authorities on which an agent depends: the issuers of its certificate, or else the one that ends last. Others in
@@ -30,14 +59,21 @@ def authorities_in_use(chain: Sequence[Certificate], trusted: Sequence[Certifica
 
     @param chain: the agent's certificate and the intermediate ones; empty if it has none from a file.
     """
-    by_end = sorted([*chain[1:], *trusted], key=lambda certificate: certificate.not_valid_after_utc)
-    by_subject = {certificate.subject: certificate for certificate in by_end}
+    return _issuers(chain, trusted) or _by_end(trusted)[-1:]
+
+
+def _by_end(certificates: Iterable[Certificate]) -> list[Certificate]:
+    return sorted(certificates, key=lambda certificate: certificate.not_valid_after_utc)
+
+
+def _issuers(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
+    by_subject = {certificate.subject: certificate for certificate in _by_end([*chain[1:], *trusted])}
     issuers: list[Certificate] = []
     issuer = by_subject.pop(chain[0].issuer, None) if chain else None
     while issuer is not None:
         issuers.append(issuer)
         issuer = by_subject.pop(issuer.issuer, None)
-    return issuers or by_end[-1:]
+    return issuers
 
 
 def mesh_certificates(roots: Iterable[CARoot]) -> Iterator[CertificateLife]:

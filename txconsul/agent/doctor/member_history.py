@@ -2,28 +2,35 @@
 Remembers when members of the datacenter have failed, and which servers were removed after that.
 
 Autopilot forces a failed server to leave, and gossip then shows it like one that has left gracefully. But each server
-has seen it fail first. So all of them remember it, and a change of the leader loses nothing.
+has seen it fail first. So all of them remember it, and a change of the leader loses nothing. A file keeps the removed
+servers over a restart.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import asdict, replace
+from twisted.logger import Logger
 
 from txconsul.gossip.pool import GossipPool
 from txconsul.language.duration import SECOND
-from txconsul.language.go.time import pack_time
+from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import KnownServer, LostServer
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.storage.file_writer import Content, FileWriter
 from txconsul.swim.messages import State
 
 #: The most servers that are remembered; the oldest is dropped.
 SERVERS_MAX = 64
+#: In the directory of the gossip pools' files.
+FILE_NAME = "removed-servers.json"
 
 
 def known_server(server: ServerParts) -> KnownServer:
@@ -40,15 +47,17 @@ def known_server(server: ServerParts) -> KnownServer:
 
 class _Lost(NamedTuple):
     """
-    @ivar since: the time of the failure, on the reactor's clock.
-    @ivar suffrage: the server's in the Raft group; None if it was not in the group, or that is not known.
-    @ivar group_size: how many servers had this suffrage.
+    @ivar needed: with so many voters in the Raft group, the server counts as replaced; for a read replica, with so many
+        of these. It is 0 if the server was not in the group, or that is not known.
     """
 
     server: LostServer
-    since: float
-    suffrage: Suffrage | None = None
-    group_size: int = 0
+    needed: int = 0
+
+    @property
+    def is_missed(self) -> bool:
+        """Whether it was removed, and nothing has taken its place."""
+        return self.server.removed_at is not None and not self.server.dismissed
 
 
 class MemberHistory:
@@ -58,13 +67,28 @@ class MemberHistory:
     @ivar failed_clients: the times of their failures by name, the oldest first. Gossip limits their number.
     """
 
-    def __init__(self, pool: GossipPool, wall_ns: Callable[[], int], group: Callable[[], Sequence[Server]]) -> None:
-        """@param group: returns the Raft group; empty in a client agent."""
+    _log = Logger("txconsul.agent")
+
+    def __init__(
+        self,
+        pool: GossipPool,
+        wall_ns: Callable[[], int],
+        group: Callable[[], Sequence[Server]],
+        directory: str,
+        writer: FileWriter,
+    ) -> None:
+        """
+        @param group: returns the Raft group; empty in a client agent.
+        @param directory: for the file; empty for none.
+        """
         self._pool = pool
         self._wall_ns = wall_ns
         self._group = group
         self.failed_clients: dict[str, bytes] = {}
-        self._lost: dict[str, _Lost] = {}
+        self._path = Path(directory, FILE_NAME) if directory else None
+        self._writer = writer
+        self._stored = self._read()
+        self._lost = {lost.server.node: lost for lost in self._stored}
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """See L{txconsul.agent.pools.pools.Pools.listen}."""
@@ -86,6 +110,7 @@ class MemberHistory:
             self._on_left(server)
         else:
             self._on_reaped(server)
+        self._store()
 
     def lost_servers(self) -> tuple[LostServer, ...]:
         """The servers that have failed, and have not come back."""
@@ -102,7 +127,24 @@ class MemberHistory:
         if lost is None or lost.server.dismissed:
             return ""
         self._lost[name] = lost._replace(server=replace(lost.server, dismissed=True))
+        self._store()
         return lost.server.id
+
+    def _read(self) -> list[_Lost]:
+        try:
+            return [] if self._path is None else msgspec.json.decode(self._path.read_bytes(), type=list[_Lost])
+        except FileNotFoundError:
+            return []
+        except (OSError, ValueError, msgspec.MsgspecError) as error:
+            self._log.warn("{path} is damaged, and is ignored: {error}", path=str(self._path), error=error)
+            return []
+
+    def _store(self) -> None:
+        """Dismissed servers are not stored: after a long absence of this agent, they would hide a new failure."""
+        missed = [lost for lost in self._lost.values() if lost.is_missed]
+        if self._path is not None and missed != self._stored:
+            self._stored = missed
+            self._writer.write_unobserved({self._path: Content(msgspec.json.encode(missed)) if missed else None})
 
     def _now(self) -> bytes:
         return pack_time(self._wall_ns() // SECOND * SECOND)
@@ -113,16 +155,32 @@ class MemberHistory:
                 del self._lost[name]
 
     def _on_failed(self, server: ServerParts) -> None:
-        group = self._group()
-        suffrage = next((Suffrage(member.suffrage) for member in group if member.id == server.id), None)
-        self._lost[server.name] = _Lost(
-            LostServer(**asdict(known_server(server)), failed_at=self._now()),
-            self._pool.clock.seconds(),
-            suffrage,
-            sum(member.suffrage == suffrage for member in group),
-        )
+        record = LostServer(**asdict(known_server(server)), failed_at=self._now())
+        is_in_group = any(member.id == server.id for member in self._group())
+        self._lost[server.name] = _Lost(record, self._needed(record, server.expect) if is_in_group else 0)
         if len(self._lost) > SERVERS_MAX:
             del self._lost[next(iter(self._lost))]
+
+    def _needed(self, server: LostServer, expected: int) -> int:
+        """
+        See L{_Lost}. Four voters survive no more failures than three, so the fourth is taken for the successor of this
+        server, which was started first.
+
+        @param expected: its C{bootstrap_expect}.
+        """
+        size = self._count_others(server) + 1
+        if server.read_replica:
+            return size
+        earlier = [lost.needed for lost in self._lost.values() if lost.is_missed and not lost.server.read_replica]
+        return max([size - 1 if size % 2 == 0 and size > max(expected, 2) else size, *earlier])
+
+    def _count_others(self, server: LostServer) -> int:
+        """The other voters of the group, or the other read replicas. A new voter has no vote at first, either."""
+        others = [member for member in self._group() if member.id != server.id]
+        if not server.read_replica:
+            return sum(member.suffrage == Suffrage.VOTER for member in others)
+        replicas = {one.id for one in map(server_of, self._pool.core.members) if one is not None and one.read_replica}
+        return sum(member.id in replicas for member in others)
 
     def _on_left(self, server: ServerParts) -> None:
         member = self._pool.core.swim.members.get(server.name)
@@ -130,19 +188,18 @@ class MemberHistory:
         if member is not None and member.state is State.LEFT:  # it has said so itself
             self._on_failed(server)
             self.dismiss(server.name)
-        elif lost is not None and lost.suffrage is not None:
+        elif lost is not None and lost.needed:
             self._lost[server.name] = lost._replace(server=replace(lost.server, removed_at=self._now()))
+            self._dismiss_replaced()
 
     def _on_reaped(self, server: ServerParts) -> None:
         """Only C{force-leave -prune} makes gossip forget a server early. Agents of Consul can do that, too."""
         lost = self._lost.get(server.name)
-        if lost is not None and self._pool.clock.seconds() - lost.since < self._pool.core.settings.tombstone_timeout:
+        limit = self._pool.core.settings.tombstone_timeout * SECOND
+        if lost is not None and self._wall_ns() - unpack_time(lost.server.failed_at) < limit:
             self.dismiss(server.name)
 
     def _dismiss_replaced(self) -> None:
-        """A removed server is replaced when the group has its former size."""
-        group = self._group()
         for name, lost in list(self._lost.items()):
-            size = sum(member.suffrage == lost.suffrage for member in group if member.id != lost.server.id)
-            if lost.server.removed_at and size >= lost.group_size:
+            if lost.is_missed and self._count_others(lost.server) >= lost.needed:
                 self.dismiss(name)

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import islice, starmap
+from itertools import islice
 
-from cryptography.x509 import Certificate
 from msgspec.structs import replace
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.doctor.certificates import authorities_in_use, lifetime, mesh_certificates
+from txconsul.agent.doctor.certificates import file_certificates, mesh_certificates
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.introspection.host_info import DiskUsage
+from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
@@ -21,7 +21,6 @@ from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
-    AUTHORITY,
     AgentReport,
     CertificateLife,
     FailedClient,
@@ -32,6 +31,7 @@ from txconsul.records.raft.log import Server, Suffrage
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.storage.file_writer import FileWriter
 from txconsul.swim.messages import State
 
 #: Older syncs of the Raft log are ignored: they say nothing about the disk's current speed.
@@ -60,15 +60,18 @@ class Reporter:
         *,
         probes: PortProbes,
         tls: InternalTLS,
-        listener_certificates: Callable[[], Iterator[tuple[str, Certificate]]],
+        listener_certificates: Callable[[], Iterator[ListenerCertificates]],
         refused: Mapping[str, str],
         syncs: Callable[[float], Sequence[float]],
         disk_usage: DiskUsage,
         unencrypted_wan: Callable[[], tuple[str, ...]],
         jobs: Callable[[], Sequence[JobStatus]],
+        directory: str,
+        writer: FileWriter,
     ) -> None:
         """
-        @param listener_certificates: returns those that nothing renews by itself, with their purposes.
+        @param listener_certificates: returns those that nothing renews by itself.
+        @param directory, writer: for the file of L{MemberHistory}.
         @param refused, unencrypted_wan: see L{AgentReport}.
         @param syncs: for a maximum age in seconds, returns the durations of the Raft log's recent syncs.
         """
@@ -84,7 +87,7 @@ class Reporter:
         self._disk_usage = disk_usage
         self._unencrypted_wan = unencrypted_wan
         self._jobs = jobs
-        self.history = MemberHistory(pools.lan, wall_ns, self._group)
+        self.history = MemberHistory(pools.lan, wall_ns, self._group, directory, writer)
         pools.listen(self.history.on_event)
 
     def servers(self) -> list[ServerParts]:
@@ -156,6 +159,7 @@ class Reporter:
             leader=consensus.leader_address,
             voters=tuple([member.address for member in group if member.voter]),
             group=tuple(group),
+            failed_datacenters=self._failed_datacenters(),
             last_index=consensus.last_index,
             last_contact=None if contact is None else int(contact * SECOND),
             syncs=len(syncs),
@@ -163,15 +167,19 @@ class Reporter:
             disk_full=consensus.obstacle == NO_SPACE,
         )
 
+    def _failed_datacenters(self) -> tuple[str, ...]:
+        wan = self._pools.wan
+        members = () if wan is None or wan.node is None else wan.node.members
+        servers = [server for server in map(server_of, members) if server is not None]
+        failed = {server.datacenter for server in servers if server.status is Status.FAILED}
+        return tuple(sorted(failed - {server.datacenter for server in servers if server.status is Status.ALIVE}))
+
     def _certificates(self) -> Iterator[CertificateLife]:
         """Those that an operator must replace, and those of the service mesh."""
         identity = self._tls.configured_identity
         chain = [] if self._configuration.tls.automatic else [entry.to_cryptography() for entry in identity.chain]
-        if chain:
-            yield lifetime("certificate for other agents", chain[0])
-        yield from starmap(lifetime, self._listener_certificates())
-        for authority in authorities_in_use(chain, [entry.to_cryptography() for entry in identity.trusted]):
-            yield lifetime(AUTHORITY, authority)
+        trusted = [entry.to_cryptography() for entry in identity.trusted]
+        yield from file_certificates(chain, trusted, self._listener_certificates())
         if self._server is not None and self._server.status.caught_up:
             yield from mesh_certificates(self._server.store.tables.ca_roots.rows.values())
 
@@ -199,6 +207,8 @@ class Reporter:
             missing = "peering:read"
         elif job.name == "watch" and not authorizer.may("read", "agent", self._configuration.node_name):
             missing = "agent:read"
+        elif job.name == "leaf_certificates" and not authorizer.reads_every("service"):
+            missing = "service:read for all services"
         elif job.area == CATALOG and not authorizer.reads_catalog:
             missing = "node:read and service:read for all names"
         else:

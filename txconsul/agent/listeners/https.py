@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
+from cryptography.x509 import Certificate
 from twisted.internet.ssl import CertificateOptions
 
 from txconsul.agent.configuration.agent_configuration import Configuration
@@ -12,6 +15,23 @@ from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
 from txconsul.net.tls.contexts import RenewableOptions, protocol_arguments, server_options
 
 _HTTP1 = (b"http/1.1",)
+#: The files from which options were made, and their C{verify_incoming}. A TLS context does not tell them.
+_FILES: WeakKeyDictionary[CertificateOptions, tuple[Identity, bool]] = WeakKeyDictionary()
+
+
+class ListenerCertificates(NamedTuple):
+    """
+    What a listener has read from its files.
+
+    @ivar protocol: C{HTTPS} or C{gRPC}.
+    @ivar chain: its certificate and the intermediate ones; empty if it has none from a file.
+    @ivar trusted: those of C{ca_file} and C{ca_path}.
+    """
+
+    protocol: str
+    chain: Sequence[Certificate]
+    trusted: Sequence[Certificate]
+    verifies_clients: bool
 
 
 class HTTPSOptions(RenewableOptions):
@@ -71,7 +91,7 @@ def _tls_options(
     presented = own if own.chain else issued
     if not presented.chain:
         return CertificateOptions(**protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites))
-    return server_options(
+    options = server_options(
         presented._replace(trusted=(*own.trusted, *issued.trusted)),
         verify_incoming=settings.verify_incoming,
         min_version=settings.tls_min_version,
@@ -79,3 +99,12 @@ def _tls_options(
         protocols=protocols,
         resume=resume,
     )
+    _FILES[options] = own, settings.verify_incoming
+    return options
+
+
+def certificates_of(protocol: str, options: CertificateOptions) -> ListenerCertificates:
+    """@param options: from this module."""
+    own, verifies_clients = _FILES.get(options, (ANONYMOUS, False))
+    chain, trusted = ([entry.to_cryptography() for entry in entries] for entries in (own.chain, own.trusted))
+    return ListenerCertificates(protocol, chain, trusted, verifies_clients)

@@ -6,7 +6,6 @@ import math
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from cryptography.x509 import Certificate
 from twisted.internet.defer import Deferred
 from twisted.internet.ssl import CertificateOptions
 from twisted.internet.task import deferLater
@@ -23,7 +22,7 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.dns import dns_server, reloadable_dns
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
-from txconsul.agent.listeners.https import HTTPSOptions, serves_envoys
+from txconsul.agent.listeners.https import HTTPSOptions, ListenerCertificates, certificates_of, serves_envoys
 from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
 from txconsul.agent.logs.streams import LogStreams
@@ -282,15 +281,11 @@ class Listeners:
             parts.append(reloading.certificates(self._envoys_tls, self._grpc_options))
         return parts
 
-    def configured_certificates(self) -> Iterator[tuple[str, Certificate]]:
-        """Return the certificates from C{tls.https} and C{tls.grpc} that clients get, with their purposes."""
-        tls = self._configuration.tls
-        for name, renewable, file in (
-            ("HTTPS certificate", self._https, tls.https.cert_file),
-            ("gRPC certificate", self._envoys_tls, tls.grpc.cert_file),
-        ):
-            if renewable is not None and file and renewable.options.certificate is not None:
-                yield name, renewable.options.certificate.to_cryptography()
+    def configured_certificates(self) -> Iterator[ListenerCertificates]:
+        """Return the certificates in use from the files of C{tls.https} and C{tls.grpc}."""
+        for protocol, renewable in (("HTTPS", self._https), ("gRPC", self._envoys_tls)):
+            if renewable is not None:
+                yield certificates_of(protocol, renewable.options)
 
     async def close(self) -> None:
         """Accept no more requests. Pending HTTP requests still get a response."""

@@ -16,6 +16,7 @@ SERVERS, NODES, AGENT, CERTIFICATES, MESH, JOBS = "servers", "nodes", "agent", "
 #: The purposes of the certificates that are not those of one agent.
 MESH_ROOT, MESH_INTERMEDIATE = "root certificate of the service mesh", "intermediate certificate of the service mesh"
 AUTHORITY = "certificate of the agents' authority"
+LISTENER_AUTHORITY = "certificate of the {} authority"
 #: The roles of servers, and their states; see L{ServerSummary}.
 LEADER, VOTER, NON_VOTER, READ_REPLICA = "leader", "voter", "non-voter", "read-replica"
 REMOVED, UNKNOWN = "removed", "unknown"
@@ -137,6 +138,7 @@ class AgentReport(Record, frozen=True):
     @ivar last_index: of its Raft log.
     @ivar last_contact: nanoseconds since it heard from a leader; None if it never did.
     @ivar failed_clients: some that the token may read, of C{failed_client_count}.
+    @ivar failed_datacenters: those of which this server sees failed servers in the WAN pool, and no living one.
     """
 
     node: str = ""
@@ -165,6 +167,7 @@ class AgentReport(Record, frozen=True):
     failed_clients: tuple[FailedClient, ...] = ()
     failed_client_count: int = 0
     lost_servers: tuple[LostServer, ...] = ()
+    failed_datacenters: Annotated[tuple[str, ...], OMIT_JSON] = ()
 
 
 class SilentServer(Record, frozen=True):
@@ -185,8 +188,7 @@ class Examination(Record, frozen=True):
     What was learned of a datacenter.
 
     @ivar reports: that of the agent that was asked comes first.
-    @ivar clocks: nanoseconds by which an agent's clock is ahead of the first one's, by node. Time that the network may
-        have taken is subtracted.
+    @ivar clocks: nanoseconds by which an agent's clock is ahead of the first one's, by node, when its report arrived.
     @ivar waiting_replicas: the names of the read replicas that have not joined the servers yet.
     @ivar older_servers: the names of the servers that do not support read replicas.
     @ivar ignoring_agents: the names of the agents whose proxies lack L{RATE_LIMITS} or L{LOCALITY_ROUTING}, by these.

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from datetime import datetime
 from textwrap import fill
 from typing import Any
 
 from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
+from txconsul.language.duration import SECOND, format_duration
 
 #: The exit status if something is wrong.
 TROUBLE = 2
 _WIDTH = 80
+#: Stands for a space at which a line must not break.
+_JOINED = "\0"
 _OLDER_AGENT = "jobs, failed clients, removed servers, and the details of Consul's servers: this agent is an older one"
 
 
@@ -41,22 +46,39 @@ def run(call: Call) -> int:
                 raise
             _print_refusal(call, str(error))
             return TROUBLE
-    if "Datacenter" not in diagnosis and dict(call.settings().params).get("dc"):
+    datacenter = dict(call.settings().params).get("dc")
+    if datacenter and "Datacenter" not in diagnosis:
         raise Failed("This agent runs an older txconsul, which examines only its own datacenter: omit -datacenter")
     findings: list[dict[str, Any]] = diagnosis.get("Findings") or []
     if not findings:
         reports = diagnosis.get("Examination", {}).get("Reports") or []
         call.print(_paragraph("", f"Nothing is wrong. Examined: {_node_names(reports)}"))
+        if any(report.get("Jobs") is None for report in reports):
+            call.print("Some of them could be examined only in part, so problems may be missed.")
         _print_list(call, "Checked:", diagnosis.get("Checked") or [])
     for number, finding in enumerate(findings, 1):
         indent = " " * len(f"{number}. ")
         severity = "CRITICAL: " if finding.get("Severity") == "critical" else ""
         call.print(_paragraph(f"{number}. ", f"{severity}{finding.get('Cause')}"))
         if since := finding.get("Since"):
-            call.print(f"{indent}Since {since}.")
-        call.print(_paragraph(indent, str(finding.get("Action"))))
+            call.print(indent + _since(since, diagnosis["Time"]))
+        call.print(_paragraph(indent, str(finding.get("Action")), finding.get("Commands") or ()))
+    if datacenter and any(finding.get("Commands") for finding in findings):
+        call.print(_paragraph("", f"Run these commands with an agent of {datacenter}."))
     _print_list(call, "Not checked:", diagnosis.get("NotChecked", [_OLDER_AGENT]) or [])
     return TROUBLE if findings else 0
+
+
+def _since(since: str, now: str) -> str:
+    """
+    @param since, now: in UTC, and by the agents' clocks.
+
+    >>> _since("2026-03-14T02:31:18Z", "2026-03-14T03:40:00.5Z")
+    'Since 2026-03-14 02:31:18 UTC, for 1h8m42s.'
+    """
+    began, ended = (datetime.fromisoformat(time[:19]) for time in (since, now))
+    seconds = max(0, int((ended - began).total_seconds()))
+    return f"Since {began} UTC, for {format_duration(seconds * SECOND)}."
 
 
 def _print_refusal(call: Call, error: str) -> None:
@@ -80,9 +102,15 @@ def _node_names(reports: list[dict[str, object]]) -> str:
     )
 
 
-def _paragraph(prefix: str, text: str) -> str:
-    """Wrap a string to a terminal's width, after a prefix. Addresses and commands are not broken."""
+def _paragraph(prefix: str, text: str, commands: Iterable[str] = ()) -> str:
+    """
+    Wrap a string to a terminal's width, after a prefix. Addresses and commands are not broken. Names and errors come
+    from other agents, so their control characters are replaced.
+    """
+    text = "".join([character if character.isprintable() else "?" for character in " ".join(text.split())])
+    for one in commands:
+        text = text.replace(one, one.replace(" ", _JOINED))
     indent = " " * len(prefix)
     return fill(
         text, _WIDTH, initial_indent=prefix, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
-    )
+    ).replace(_JOINED, " ")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from txconsul.endpoints.operator.diagnosis_rules.wording import format_size, join_names, only_name, plain_error
@@ -18,12 +19,14 @@ CLOCK_MAX = 2 * SECOND
 FREE_SHARE, FREE_BYTES = 0.05, 1 << 30
 
 
-def check_agents(examination: Examination) -> Iterator[Finding]:
+def check_agents(examination: Examination, datacenter: str) -> Iterator[Finding]:
     """All rules of this module."""
     yield from _check_clocks(examination)
-    for rule in (_check_disk_space, _check_disk_speed, _check_permissions):
+    for rule in (_check_report, _check_disk_space, _check_disk_speed):
         for report in examination.reports:
             yield from rule(report)
+    for report in examination.reports:
+        yield from _check_permissions(report, datacenter)
     yield from _check_ignored_settings(examination)
 
 
@@ -51,6 +54,21 @@ def _check_clocks(examination: Examination) -> Iterator[Finding]:
                 area=_area(report),
                 subject=report.node,
             )
+
+
+def _check_report(report: AgentReport) -> Iterator[Finding]:
+    """A server that has no leader cannot check the token. That has a finding of its own."""
+    if report.error and report.leader:
+        yield Finding(
+            problem="unexamined-server",
+            title=f"Server {report.node} could not be examined",
+            cause=f"Server {report.node} runs and has a leader, but does not report its state: {report.error}.",
+            action=f"Ask again: a server that has just started must catch up first. If this stays, read the log of "
+            f"{report.node}, and compare its acl settings with those of the other agents.",
+            severity=WARNING,
+            area=SERVERS,
+            subject=report.node,
+        )
 
 
 def _check_disk_space(report: AgentReport) -> Iterator[Finding]:
@@ -90,7 +108,7 @@ def _format_milliseconds(nanoseconds: int) -> str:
     return f"{nanoseconds * 1000 // SECOND} ms"
 
 
-def _check_permissions(report: AgentReport) -> Iterator[Finding]:
+def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding]:
     if not report.refused:
         return
     subject, message = next(iter(report.refused.items()))
@@ -99,7 +117,8 @@ def _check_permissions(report: AgentReport) -> Iterator[Finding]:
     commands: tuple[str, ...] = ("txconsul acl set-agent-token agent SECRET_ID",)
     action = f"Give the agent's token this permission, or the agent another token: {commands[0]}"
     if error.partition(": ")[2].startswith("anonymous token"):
-        commands = (f"txconsul acl token create -node-identity {report.node}:DATACENTER", *commands)
+        identity = shlex.quote(f"{report.node}:{datacenter}")
+        commands = (f"txconsul acl token create -node-identity {identity}", *commands)
         action = f"Create a token with {commands[0]}, then run on {report.node}: {commands[1]}"
     yield Finding(
         problem="missing-permission",

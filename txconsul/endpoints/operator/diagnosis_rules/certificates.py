@@ -11,6 +11,7 @@ from txconsul.records.operator.doctor import (
     AUTHORITY,
     CERTIFICATES,
     CRITICAL,
+    LISTENER_AUTHORITY,
     MESH_INTERMEDIATE,
     MESH_ROOT,
     WARNING,
@@ -38,6 +39,14 @@ _ACTIONS = {
         "certificates of that one. After each step, run at each agent",
         _RELOAD,
     ),
+    **{
+        LISTENER_AUTHORITY.format(protocol): (
+            f"Without it, {protocol} clients cannot connect. Give them a new authority, replace the files of "
+            f"tls.{protocol.lower()} or tls.defaults, and run at each such agent",
+            _RELOAD,
+        )
+        for protocol in ("HTTPS", "gRPC")
+    },
 }
 _DEFAULT_ACTION = ("Replace the certificate, and run at each such agent", _RELOAD)
 
@@ -79,7 +88,7 @@ def check_certificates(certificates: Iterable[CertificateSummary], now: int) -> 
         left = unpack_time(certificate.ends) // SECOND - now // SECOND
         when = f"expires in {format_age(left)}" if left > 0 else f"expired {format_age(-left)} ago"
         nodes = () if certificate.name in (MESH_ROOT, MESH_INTERMEDIATE) else certificate.nodes
-        owner = f" {'at' if certificate.name == AUTHORITY else 'of'} {join_names(nodes)}" if nodes else ""
+        owner = f" {'at' if certificate.name in _ACTIONS else 'of'} {join_names(nodes)}" if nodes else ""
         action, command = _ACTIONS.get(certificate.name, _DEFAULT_ACTION)
         yield Finding(
             problem="expiring-certificate",

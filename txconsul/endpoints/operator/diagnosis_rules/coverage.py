@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, plain_error
 from txconsul.records.operator.doctor import PEERING_JOB, Examination, Summary
-from txconsul.records.operator.jobs import BACKUPS
+from txconsul.records.operator.jobs import BACKUPS, RETRYING, WAITING
 
 _OF_AGENTS = "disk, clock, certificate files, connections, jobs and permissions"
 #: Jobs that are named, since operators look for them.
@@ -30,7 +30,7 @@ def checked(examination: Examination, summary: Summary) -> Iterator[str]:
     yield f"disk, clock, connections and permissions of {join_names(names)}"
     if summary.certificates:
         yield _count(len(summary.certificates), "certificate")
-    present = {job.name for job in summary.jobs}
+    present = {job.name for job in summary.jobs if job.state not in (WAITING, RETRYING)}
     yield from [words for name, words in _NAMED_JOBS.items() if name in present]
     if summary.jobs:
         yield _count(len(summary.jobs), "background job")
@@ -51,12 +51,23 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
         yield f"backups, replication and cluster peers: {reason}"
     elif all(job.area != BACKUPS for job in summary.jobs):
         yield "backups: the leader has no snapshot_agent"
+    yield from _undecided_jobs(summary)
     if not best.address:
         yield "client agents and removed servers: no server responds"
     elif all(report.jobs is None for report in reports if report.address):
         yield "servers that were removed: no server reports them"
     if examination.ignoring_error:
         yield f"mesh settings that older agents ignore: {examination.ignoring_error}"
+
+
+def _undecided_jobs(summary: Summary) -> Iterator[str]:
+    """Those of the named jobs that are not known to work, and do not count as failing yet."""
+    for name, words in _NAMED_JOBS.items():
+        jobs = [job for job in summary.jobs if job.name == name]
+        if errors := [job.last_error for job in jobs if job.state == RETRYING]:
+            yield f"{words}: the last attempt has failed, and will be repeated: {plain_error(errors[0])}"
+        elif jobs and all(job.state == WAITING for job in jobs):
+            yield f"{words}: there is no result yet"
 
 
 def _count(number: int, noun: str) -> str:

@@ -8,9 +8,9 @@ from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents
 from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
-from txconsul.endpoints.operator.diagnosis_rules.network import check_network
+from txconsul.endpoints.operator.diagnosis_rules.network import check_datacenters, check_network
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
-from txconsul.endpoints.operator.diagnosis_rules.servers import check_servers
+from txconsul.endpoints.operator.diagnosis_rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import CRITICAL, LEADER, SERVERS, Diagnosis, Examination, Finding, Summary
 
@@ -27,7 +27,8 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     )
     findings = [
         *check_servers(examination, servers),
-        *check_agents(examination),
+        *check_datacenters(examination),
+        *check_agents(examination, datacenter),
         *check_certificates(summary.certificates, own.time),
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
@@ -54,11 +55,11 @@ def diagnose_without_token(leaders: Sequence[str], datacenter: str, now: int) ->
     if not leaders:
         problem, title = "no-servers", "No server responds"
         cause = "This agent reaches no server, so the token cannot be checked."
-        action = "Start the servers, and check retry_join."
+        action = START_SERVERS
     elif not any(leaders):
         problem, title = "no-leader", "There is no leader"
         cause = "There is no leader, and no server can check the token: after its start, a server needs a leader once."
-        action = "Start the missing servers. If their data is lost, see 'Most servers are lost' in the documentation."
+        action = START_MISSING_SERVERS
     else:
         problem, title = "unchecked-token", "The token cannot be checked"
         cause = "There is a leader, but no server has checked the token in time."

@@ -15,6 +15,8 @@ from txconsul.records.operator.jobs import BACKUPS, CATALOG, CERTIFICATES, CLUST
 
 #: The areas whose failing jobs are critical. Their findings have the same area.
 _CRITICAL_AREAS = (BACKUPS, REPLICATION, PEERS, CERTIFICATES)
+#: The jobs of this kind all read from the primary datacenter, so they share one finding.
+_OF_ONE_SOURCE = "replication"
 
 
 def summarize_jobs(examination: Examination) -> list[JobSummary]:
@@ -33,7 +35,7 @@ def check_jobs(examination: Examination, jobs: Sequence[JobSummary]) -> Iterator
     for job in jobs:
         explained = (outage and job.area in (CATALOG, CLUSTER)) or (job.area == CATALOG and job.node in refused)
         if job.is_failing and not explained:
-            failing.setdefault((job.name, job.subject), []).append(job)
+            failing.setdefault((job.name, "" if job.name == _OF_ONE_SOURCE else job.subject), []).append(job)
     for same in failing.values():
         yield _failing_job(same, examination.reports[0].time // SECOND)
 
@@ -42,7 +44,8 @@ def _failing_job(same: Sequence[JobSummary], now: int) -> Finding:
     """@param now: in seconds since 1970."""
     job = min(same, key=lambda job: job.failing_since)
     nodes = sorted({job.node for job in same})
-    name = f"{job.title} ({job.subject})" if job.subject else job.title
+    subjects = join_names(sorted({job.subject for job in same}))
+    name = f"{job.title} ({subjects})" if subjects else job.title
     success = f" Its last success was {format_age(now - job.last_success)} ago." if job.last_success else ""
     return Finding(
         problem="failing-job",

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
-from txconsul.endpoints.operator.diagnosis_rules.wording import NAMES_MAX, join_names, only_name
+from txconsul.endpoints.operator.diagnosis_rules.wording import NAMES_MAX, force_leave, join_names, only_name
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
+    CRITICAL,
     NODES,
     SERVERS,
     WAN_REMEDIES,
@@ -32,6 +33,22 @@ def check_network(examination: Examination) -> Iterator[Finding]:
         yield from _check_ports(report, silent)
         yield from _check_gossip(report, silent)
     yield from _check_wan_encryption(examination)
+
+
+def check_datacenters(examination: Examination) -> Iterator[Finding]:
+    """Report other datacenters that the leader does not reach by WAN gossip."""
+    for name in best_report(examination).failed_datacenters:
+        commands = ("txconsul members -wan", "txconsul force-leave -wan -prune")
+        yield Finding(
+            problem="failed-datacenter",
+            title=f"Datacenter {name} cannot be reached",
+            cause=f"No server of the datacenter {name} answers WAN gossip, so requests for it fail.",
+            action=f"Ask an agent of {name} itself, and check the WAN link. If it is gone for good, run at a server "
+            f"here {commands[0]}, and {commands[1]} with each of its servers.",
+            commands=commands[:1],
+            severity=CRITICAL,
+            area=SERVERS,
+        )
 
 
 def witnesses_of_clients(examination: Examination) -> list[AgentReport]:
@@ -68,7 +85,7 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
 
 
 def _failed_client(client: FailedClient) -> Finding:
-    command = f"txconsul force-leave {client.node}"
+    command = force_leave(client.node)
     return Finding(
         problem="failed-node",
         title=f"Client agent {client.node} has failed",

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report, failure_tolerance, lags, voters_of
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, only_name
+from txconsul.endpoints.operator.diagnosis_rules.wording import force_leave, join_names, only_name
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
     ALIVE,
     CRITICAL,
     FAILED,
     PORTS_TRIED,
+    READ_REPLICA,
     REMOVED,
     SERVERS,
     WARNING,
@@ -21,6 +22,12 @@ from txconsul.records.operator.doctor import (
 )
 
 _LIST_PEERS = "txconsul operator raft list-peers"
+START_SERVERS = "Start the servers. If they run, check the network to them, and retry_join."
+#: An agent in the smaller part of a split network sees the same, and a recovery there would lose writes.
+START_MISSING_SERVERS = (
+    "Start the missing servers. If they run, ask one of them: the network may be split, and they may have a leader. "
+    "Only if their data is lost, see 'Most servers are lost' in the documentation on troubleshooting."
+)
 
 
 def check_servers(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
@@ -29,14 +36,18 @@ def check_servers(examination: Examination, servers: Sequence[ServerSummary]) ->
     if outage is not None:
         yield outage
     severity = WARNING if failure_tolerance(servers) else CRITICAL
+    replicas = {lost.node for report in examination.reports for lost in report.lost_servers if lost.read_replica}
     if outage is None or outage.problem not in ("lost-quorum", "no-servers"):  # these name the silent servers
         for server in servers:
             if server.status != ALIVE and server.role != REMOVED:
-                yield _server_down(examination, server, severity)
+                yield _server_down(examination, server, WARNING if server.role == READ_REPLICA else severity)
     removed = [server for server in servers if server.role == REMOVED]
     for server in removed:
-        yield _removed_server(server, len(voters_of(servers)) if outage is None else 0, severity)
-    if not removed:
+        if server.name in replicas:
+            yield _removed_server(server, "Read replica", 0, WARNING)
+        else:
+            yield _removed_server(server, "Server", len(voters_of(servers)) if outage is None else 0, severity)
+    if all(server.name in replicas for server in removed):
         yield from _check_two_voters(examination, servers)
     yield from _check_followers(examination)
     yield from _check_read_replicas(examination)
@@ -61,7 +72,7 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
             title="No server responds",
             cause=f"{examination.reports[0].node} reaches no server"
             + (f": {join_names(tried)}" if tried else ", and knows none."),
-            action="Start the servers, and check retry_join.",
+            action=START_SERVERS,
             severity=CRITICAL,
             area=SERVERS,
             since=_time_of_failure(servers, len(servers)),
@@ -85,8 +96,7 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
             title="The quorum is lost",
             cause=f"The quorum is lost: {alive} of {len(voters)} voting servers answer, and {needed} are needed. "
             f"No answer from {join_names([_describe(server) for server in missing])}.",
-            action="Start the missing servers. If their data is lost, see 'Most servers are lost' in the "
-            "documentation.",
+            action=START_MISSING_SERVERS,
             severity=CRITICAL,
             area=SERVERS,
             since=_time_of_failure(missing, len(voters) - needed + 1),
@@ -114,7 +124,7 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
         cause = f"{start} is in the Raft group, but not a member of the gossip pool."
         action = f"Start it. If it will not come back, the leader removes it, or you can: {command}"
     elif server.status == FAILED:
-        command = f"txconsul force-leave {name}"
+        command = force_leave(name)
         title, cause = f"Server {name} has failed", f"{start} has failed: {error}"
         action = f"Start {name}. If it will not come back: {command}"
     elif len(closed) == PORTS_TRIED:
@@ -139,18 +149,18 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
     )
 
 
-def _removed_server(server: ServerSummary, voters: int, severity: str) -> Finding:
-    """@param voters: how many remain; 0 during an outage, whose finding counts them."""
-    command = f"txconsul force-leave {server.name}"
-    cause = f"Server {_describe(server)} has failed, and was removed from the Raft group."
+def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str) -> Finding:
+    """@param voters: how many remain; 0 if that does not matter, or the finding of an outage counts them."""
+    command = force_leave(server.name)
+    cause = f"{kind} {server.name} has failed and was removed. Its address was {server.address}."
     if voters:
         cause += " 1 voting server remains" if voters == 1 else f" {voters} voting servers remain"
         cause += ", and the cluster cannot lose another one." if severity == CRITICAL else "."
     return Finding(
         problem="removed-server",
-        title=f"Server {server.name} has failed and was removed",
+        title=f"{kind} {server.name} has failed and was removed",
         cause=cause,
-        action=f"Start {server.name}, or another server in its place. If it is no longer needed: {command}",
+        action=f"Start {server.name}, or another one in its place. If it is no longer needed: {command}",
         commands=(command,),
         severity=severity,
         area=SERVERS,

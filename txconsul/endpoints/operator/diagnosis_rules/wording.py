@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Sequence
 
 DAY = 86400
@@ -27,6 +28,16 @@ def join_names(names: Sequence[str], count: int = 0) -> str:
 def only_name(names: Sequence[str]) -> str:
     """The subject of a finding about these."""
     return names[0] if len(names) == 1 else ""
+
+
+def force_leave(node: str) -> str:
+    """
+    The command for copying into a shell. A member of the gossip pool chooses its name itself.
+
+    >>> force_leave("a; b"), force_leave("-wan")
+    ("txconsul force-leave 'a; b'", 'txconsul force-leave -- -wan')
+    """
+    return f"txconsul force-leave {'-- ' if node.startswith('-') else ''}{shlex.quote(node)}"
 
 
 def plain_error(message: str) -> str:
