@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import ssl
 import threading
 from http.server import ThreadingHTTPServer
 
@@ -27,6 +28,21 @@ class WatchdogTests(ServedTestCase):
         self.assertRegex(self.failure(client), "the agent does not respond: .* paused or overloaded$")
         error = self.assertRaises(ApiError, client.call, "PUT", "/v1/x", body=iter([bytes(1 << 20)] * 64))
         self.assertIn("It may still carry out this request", str(error))
+
+    def test_keepsTLS(self) -> None:
+        """A connection that is given up stays encrypted, since another thread may be sending on it."""
+        self.patch(watchdog, "PROBE_SECONDS", 0.01)
+        listener = socket.create_server(("127.0.0.1", 0))
+        self.addCleanup(listener.close)
+
+        def dial() -> socket.socket:
+            return socket.create_connection(listener.getsockname())
+
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        with context.wrap_socket(dial(), server_hostname="localhost", do_handshake_on_connect=False) as watched:
+            self.addCleanup(watchdog.Watchdog(watched, dial, "localhost").stop)
+            self.assertEqual(socket.socket.recv(watched, 1), b"")
+            self.assertRaises(ssl.SSLError, watched.send, b"secret")
 
     def test_slow(self) -> None:
         """A request waits for as long as the agent responds to others. The token is not sent with these."""

@@ -16,6 +16,7 @@ from tests.net.tls.test_contexts import CA, SERVER, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.agent.doctor.member_history import FILE_NAME
 from txconsul.agent.server.stores import Stores
+from txconsul.metrics.jobs import Job
 from txconsul.testing import MemoryAgent, MemoryCluster, memory_agent
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -365,6 +366,19 @@ class JobTests(OutageTestCase):
         self.assertEqual(self.diagnosis()["Findings"][0]["Since"], finding["Since"])
         away.rename(folder)
         self.assertEqual(self.watch(), [["failing-job"], []])
+
+    def test_serviceName(self) -> None:
+        """The error of a service's certificate is shown only to those who may read all services."""
+        self.start(1)
+        blind, job = self.new_token(), Job("leaf_certificates", self.cluster.clock.seconds)
+        job.failed('lacks permission service:write on "hush"', lasting=True)
+        assert self.client.agent is not None
+        self.patch(self.client.agent.job_registry, "_jobs", lambda: [job])
+        self.cluster.advance(15)
+        self.assertIn("hush", self.diagnosis()["Findings"][0]["Cause"])
+        hidden = self.diagnosis(blind)
+        self.assertEqual(problems(hidden), ["failing-job"])
+        self.assertNotIn("hush", str(hidden))
 
     def test_peer(self) -> None:
         """The server of a peer is killed. Only a token with C{peering:read} learns the peer's name."""
