@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from hashlib import sha256
 from pathlib import Path
@@ -123,5 +124,12 @@ class WebTests(SynchronousTestCase):
             "/panel/%2f" + str(root / "secret"),
         ):
             self.assertEqual(self.page(asking.ask("GET", path)), "{{mine}}", path)
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(root / "ui")
+        (root / "ui" / "mine.html").write_text("also mine")
+        for directory in (".", "../ui", f"{root}/ui/../ui"):
+            relative = self.serve(directory=directory)
+            self.assertEqual(self.page(relative.ask("GET", "/panel/..%2fsecret")), "{{mine}}", directory)
+            self.assertEqual(self.page(relative.ask("GET", "/panel/mine.html")), "also mine", directory)
         (root / "ui" / "index.html").unlink()
         self.assertEqual(asking.ask("GET", "/panel/").status, 404)

@@ -128,7 +128,7 @@ class _OwnUI:
 
 
 def _directory_action(root: Path, run_blocking: RunBlocking) -> Action:
-    """Serves the files of C{ui_config.dir} as they are."""
+    """Serves the files of C{ui_config.dir} as they are. C{root} is absolute, and has no dot segments."""
     from mimetypes import guess_type  # only for an agent with such a directory
 
     def read(head: bytes, path: str) -> Response:
@@ -196,7 +196,7 @@ def web_routes(
     path = content_path.encode()
     redirects = _redirect_routes(path) if content_path != "/" else []
     if directory:
-        return [Route(path, {"*": _directory_action(Path(directory), run_blocking)}), *redirects]
+        return [Route(path, {"*": _directory_action(Path(os.path.abspath(directory)), run_blocking)}), *redirects]
     ui = _OwnUI({"datacenter": datacenter, "options": json.dumps(options or {})}, run_blocking)
     return [
         Route(path, {"*": Action(ui.serve, tenancy=IGNORED)}),
