@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import time
 
 from tests.browser.browser import MANAGER, BrowserTestCase, task
 from tests.real.process import Process
@@ -36,11 +37,44 @@ window.setTimeout = (end, pause) => {
   return timeout(end, 20);
 };
 """
+#: The browser's clock is a day ahead.
+WRONG_CLOCK = "const realNow = Date.now; Date.now = () => realNow() + 86400e3;"
+#: A function of the page sees each request first. It may respond instead of the agent.
+INTERCEPT = """
+const onward = fetch;
+window.hang = ({signal}) => new Promise((_, fail) => signal.addEventListener("abort", fail));
+window.fetch = async (address, options) => (await window.intercept?.(address, options)) || onward(address, options);
+"""
+#: A request gets no response, right after a good probe. Returns the error.
+SLOW_REQUEST = """
+window.intercept = (address, options) => address.endsWith("/slow") && hang(options);
+import(document.querySelector("link[href$='/style.css']").href.replace("style.css", "api.js")).then((api) => {
+  api.last.goodProbe = Date.now();
+  api.read("/v1/kv/slow", {seconds: 0.125}).catch((error) => arguments[0](error.message));
+});
+"""
+#: The servers fail at the next blocking query. Until that is given up, the probe of the agent gets no connection.
+NO_CONNECTION = """
+let held = null;
+window.probeWasLost = false;
+window.intercept = (address, options) => {
+  if (address.includes("index=")) return (held = options.signal) && hang(options);
+  if (!held) return null;
+  if (!address.endsWith("/txconsul/ui/")) return new Response("No known Consul servers", {status: 500});
+  if (held.aborted) return null;
+  const freed = new Promise((done) => (held.onabort = () => done(void (probeWasLost = options.signal.aborted))));
+  return Promise.race([freed, hang(options)]);
+};
+"""
+HIDE = """
+Object.defineProperty(document, "hidden", {value: arguments[0], configurable: true});
+document.dispatchEvent(new Event("visibilitychange"));
+"""
 BLOCKING = "return waiting.filter((address) => address.includes('index=')).length"
 
 
 class ConnectionTests(BrowserTestCase):
-    """With access control, at a client agent."""
+    """With access control, at a client agent, in a browser whose clock is wrong."""
 
     more = {"acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}}
 
@@ -48,7 +82,7 @@ class ConnectionTests(BrowserTestCase):
         """A user who is logged in and sees a service."""
         super().setUp()
         self.register("billing")
-        self.run_first(WATCH_REQUESTS)
+        self.run_first(WATCH_REQUESTS + WRONG_CLOCK + INTERCEPT)
         self.open("dc1/services")
         self.log_in()
         self.sees("billing")
@@ -70,6 +104,10 @@ class ConnectionTests(BrowserTestCase):
         self.pause(self.process)
         self.banner("agent")
         self.sees("The agent does not respond", "since", "The data on this page are from", "billing", "Logged in as")
+        since = self.browser.execute_script("return Date.parse(document.querySelector('.banner time').dateTime)")
+        self.assertLess(abs(since / 1000 - time.time()), 600)
+        self.assertRegex(self.text(), r"are from (just now|\d+ s ago|\d min ago)")
+        self.assertEqual(self.browser.execute_async_script(CALL, "time.js", "duration", [3650 * 86400]), "10 years")
         message = self.browser.execute_async_script(CALL, "api.js", "write", ["PUT", "/v1/kv/a", "1", {"seconds": 0.2}])
         self.assertIn("No response within 0.2 s. The change may or may not have happened.", message)
         self.click_at("aside a[href$='/acls/policies']")
@@ -108,6 +146,23 @@ class ConnectionTests(BrowserTestCase):
         self.click_at("dialog button.main")
         self.sees("The token cannot be checked now")
 
+    def test_causes(self) -> None:
+        """Neither a lack of connections nor a proxy's 404 hides the cause. A slow request is no outage."""
+        self.assertEqual(self.browser.execute_async_script(SLOW_REQUEST), "No response within 0.5 s.")
+        self.until(lambda page: page.execute_script(BLOCKING))
+        self.browser.execute_script(NO_CONNECTION)
+        self.register("search")  # ends the blocking query that is under way
+        self.banner("servers")
+        self.assertFalse(self.browser.execute_script("return probeWasLost"))
+        self.browser.execute_script("window.intercept = () => new Response('404 page not found', {status: 404})")
+        self.click("Try now")
+        self.sees("The proxy in front of the agent responded with status 404", "billing")
+        self.browser.execute_script(
+            "window.intercept = (path) => path.endsWith('/txconsul/ui/') && Response.json({Version: 'next'})"
+        )
+        self.click("Try now")
+        self.banner("version")
+
     def test_tooManyRequests(self) -> None:
         """An agent that limits requests does not take away what is shown. It is asked more and more rarely."""
         expected = [2000, 4000, 8000, 16000, 30000]
@@ -120,12 +175,19 @@ class ConnectionTests(BrowserTestCase):
 
     @task("follow changes without reloading")
     def test_windows(self) -> None:
-        """Only the window that was used last makes blocking queries. Both follow changes."""
+        """Only the window that was used last makes blocking queries. Both follow changes. A hidden one catches up."""
         first = self.browser.current_window_handle
+        self.until(lambda page: page.execute_script(BLOCKING))
+        self.browser.execute_script(HIDE, True)
+        self.until(lambda page: page.execute_script("return !waiting.length"))
+        self.register("archive")
+        self.browser.execute_script(HIDE, False)
+        self.sees("archive")
         self.until(lambda page: page.execute_script(BLOCKING))
         self.browser.switch_to.new_window("window")
         second = self.browser.current_window_handle
         try:
+            self.run_first(WRONG_CLOCK)
             self.open("dc1/services")
             self.sees("billing")
             self.register("search")

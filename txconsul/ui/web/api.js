@@ -1,4 +1,5 @@
 // Requests to the HTTP API. Each has a time limit.
+import { adjustClock } from "./clock.js";
 import { apiPrefix } from "./options.js";
 import { inSlot } from "./request_slots.js";
 import { Signal } from "./signal.js";
@@ -6,6 +7,9 @@ import { storedToken } from "./token.js";
 
 // Longer than the 7 seconds for which an agent waits for a leader, so that its own error arrives first.
 export const LIMIT_SECONDS = 15;
+// While the probes succeed, a request is slow and not lost. It gets this many time limits.
+const LIMITS_IF_HEALTHY = 4;
+const PROBE_AGE_MAX_MS = 6000;
 // {Version, Path}: the version of the UI's files, and the rest of the path as the agent has received it.
 export const ABOUT_UI = "/v1/txconsul/ui/";
 const GATEWAY_STATUSES = [502, 504];
@@ -15,9 +19,14 @@ const UNCERTAIN = /leadership lost|i\/o deadline reached|EOF$|stream closed|sess
 // The number of writes so far. What is polled is read again after each.
 export const writes = new Signal(0);
 
+// When the agent, the servers and the leader last responded to a probe of connection.js, and when the last part of any
+// successful response arrived. Milliseconds; 0 for never.
+export const last = { goodProbe: 0, part: 0 };
+
 // status: 0 if there was no response. uncertain: it is a write that may have happened nevertheless.
 export class APIError extends Error {
   uncertain = false;
+  wasSent = true;
 
   constructor(status, message) {
     super(message || `The agent responded with status ${status}.`);
@@ -50,10 +59,14 @@ export function keyPath(key) {
 
 export const withQuery = (path, query) => `${path}${path.includes("?") ? "&" : "?"}${query}`;
 
-async function errorOf(response) {
+// Some proxies respond with 404 while their agent is gone. That must not be taken for an empty list.
+async function errorOf(response, path) {
   const { status, headers } = response;
-  const error = headers.get("Content-Type")?.startsWith("text/html")
-    ? new APIError(status, `The proxy in front of the agent responded with status ${status}.`)
+  const mayBeUnknown = path.startsWith("/v1/txconsul/") && !path.startsWith(ABOUT_UI); // to an older agent
+  const hasNoAgent = status === 404 && !mayBeUnknown && !headers.has("X-Consul-Default-Acl-Policy");
+  const isOfProxy = hasNoAgent || headers.get("Content-Type")?.startsWith("text/html");
+  const error = isOfProxy
+    ? new APIError(hasNoAgent ? 503 : status, `The proxy in front of the agent responded with status ${status}.`)
     : new APIError(status, (await response.text()).replaceAll("rpc error making call: ", "").trim());
   error.headers = headers;
   return error;
@@ -63,6 +76,7 @@ async function errorOf(response) {
 async function receive(response, onProgress) {
   if (!response.body || response.status === 204) return response;
   const transform = (part, output) => {
+    if (response.ok) last.part = Date.now();
     onProgress();
     output.enqueue(part);
   };
@@ -70,31 +84,62 @@ async function receive(response, onProgress) {
   return new Response(body, response);
 }
 
-async function exchange(path, { method, body, signal, secret, seconds = LIMIT_SECONDS, isProbe }) {
-  const headers = {};
-  const token = secret ?? storedToken()?.SecretID;
-  if (token) headers["X-Consul-Token"] = token;
-  const request = new AbortController();
-  const abort = () => request.abort();
-  let timer = 0;
-  const restartTimer = () => {
-    clearTimeout(timer);
-    timer = setTimeout(abort, seconds * 1000);
-  };
-  // Without no-store, a browser lets a request wait for an equal one of another window.
-  const options = { method, body, headers, signal: request.signal, cache: "no-store" };
-  const run = async () => receive(await fetch(apiPrefix + path, options), restartTimer);
+// Aborts when nothing has happened for some time.
+class TimeLimit extends AbortController {
+  #timer = 0;
+  waited = 0; // seconds
+
+  constructor(seconds, isStrict) {
+    super();
+    this.seconds = seconds;
+    this.secondsMax = isStrict ? seconds : seconds * LIMITS_IF_HEALTHY;
+    this.restart();
+  }
+
+  restart(waited = 0) {
+    this.cancel();
+    this.waited = waited;
+    this.#timer = setTimeout(() => this.#expire(), this.seconds * 1000);
+  }
+
+  cancel() {
+    clearTimeout(this.#timer);
+  }
+
+  #expire() {
+    this.waited += this.seconds;
+    if (this.waited < this.secondsMax && Date.now() - last.goodProbe < PROBE_AGE_MAX_MS) this.restart(this.waited);
+    else this.abort();
+  }
+}
+
+async function exchange(path, { method, body, signal, secret, seconds = LIMIT_SECONDS, isProbe, isStrict = isProbe }) {
   signal?.throwIfAborted();
+  const token = secret ?? storedToken()?.SecretID;
+  const headers = token ? { "X-Consul-Token": token } : {};
+  const limit = new TimeLimit(seconds, isStrict);
+  const abort = () => limit.abort();
+  let sentAt = 0;
+  const run = async () => {
+    sentAt = Date.now();
+    limit.restart(); // it may have waited for a connection
+    // Without no-store, a browser lets a request wait for an equal one of another window.
+    const response = await fetch(apiPrefix + path, { method, body, headers, signal: limit.signal, cache: "no-store" });
+    adjustClock(response.headers, sentAt);
+    return receive(response, () => limit.restart());
+  };
   signal?.addEventListener("abort", abort);
-  restartTimer();
   try {
-    return await (isProbe ? run() : inSlot(request.signal, run));
+    return await (isProbe ? run() : inSlot(limit.signal, run));
   } catch (error) {
     signal?.throwIfAborted();
-    if (request.signal.aborted) throw new APIError(0, `No response within ${seconds} s.`);
+    if (!sentAt) {
+      throw Object.assign(new APIError(0, "Not sent: earlier requests still have no response."), { wasSent: false });
+    }
+    if (limit.signal.aborted) throw new APIError(0, `No response within ${limit.waited} s.`);
     throw new APIError(0, `The agent cannot be reached: ${error.message.replace(/\.$/, "")}.`);
   } finally {
-    clearTimeout(timer);
+    limit.cancel();
     signal?.removeEventListener("abort", abort);
   }
 }
@@ -115,15 +160,15 @@ async function refuseIfProxyChanges(path) {
 
 // Send a request and return the response, whose body has arrived. A failure is an APIError.
 // options: method, body, signal, secret (instead of the user's token), seconds (how long nothing may arrive),
-// changes (false for a POST that only reads).
+// isStrict (no more time if the cluster is healthy), changes (false for a POST that only reads).
 export async function send(path, { method = "GET", changes = method !== "GET", ...options } = {}) {
   if (!path.startsWith(ABOUT_UI)) await refuseIfProxyChanges(path);
   try {
     const response = await exchange(path, { method, ...options });
-    if (!response.ok) throw await errorOf(response);
+    if (!response.ok) throw await errorOf(response, path);
     return response;
   } catch (error) {
-    if (changes) markIfUncertain(error);
+    if (changes && error.wasSent) markIfUncertain(error);
     throw error;
   } finally {
     if (changes) writes.set(writes.value + 1);

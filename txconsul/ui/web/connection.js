@@ -1,12 +1,13 @@
 // Whether the agent, the servers and their leader respond. A blocking query cannot tell: silence is its normal state.
 // So a small read that needs the leader is repeated while the page is visible. If it fails, others find the cause.
-import { ABOUT_UI, send, url } from "./api.js";
-import { homeDatacenter } from "./options.js";
+import { ABOUT_UI, last, send, url } from "./api.js";
+import { filesVersion, homeDatacenter } from "./options.js";
 import { Signal, useSignal } from "./signal.js";
 
 // An outage is noticed within one interval and two time limits.
 const INTERVAL_MS = 2000;
 const PROBE_SECONDS = 3;
+const SLOW_AGENT_MS = 1000;
 const CONFIRM_MS = 1000; // an outage ends after two good probes, this far apart
 const RECENT_MS = 15000; // a good probe that is older does not tell when an outage began
 
@@ -14,23 +15,28 @@ const RECENT_MS = 15000; // a good probe that is older does not tell when an out
 export const OUT_OF_REACH = ["agent", "servers", "datacenter"];
 
 // null, or {cause, dc, title, detail, since, sinceIsKnown}. The causes are "agent", "servers" (those of the agent's
-// datacenter), "datacenter" (another one), and "leader". since: milliseconds; if not known, when it was noticed.
+// datacenter), "datacenter" (another one), and "leader". since: by the browser's clock; if not known, when it was noticed.
 export const outage = new Signal(null);
 export const useOutage = () => useSignal(outage);
 
+// True while a probe may be waiting for a connection of the browser. Queries then give theirs up, or an agent whose
+// servers keep them all waiting would seem not to respond.
+export const probeNeedsConnection = new Signal(false);
+
+// The agent has other files than this page: it was upgraded. That is noticed when it comes back.
+export const isOutdated = new Signal(false);
+
 let datacenter = homeDatacenter;
-let lastGood = 0;
+let lastReport = 0;
 let goodInARow = 0;
 let wake = () => {};
-
-// When everything last responded, in milliseconds; 0 for never.
-export const lastGoodProbe = () => lastGood;
 
 export const probeNow = () => wake();
 
 // The time up to which a stale response has all changes; null if its server has not had a leader since its start.
 export function timeOfData(headers) {
   const age = Number(headers.get("X-Consul-LastContact"));
+  if (age > Date.now()) return null; // what Consul says instead of 0
   return age || headers.get("X-Consul-KnownLeader") === "true" ? Date.now() - age : null;
 }
 
@@ -53,11 +59,24 @@ async function withoutLeader(dc, detail) {
   return { cause: "leader", title: `${dc} has no leader`, detail, began };
 }
 
+// The error, if the agent does not respond. On a slow link, a probe may fail while other responses are arriving.
+async function probeAgent() {
+  const started = Date.now();
+  const isArriving = () => last.part > started;
+  const timer = setTimeout(() => probeNeedsConnection.set(!isArriving()), SLOW_AGENT_MS);
+  const { error, response } = await probe(ABOUT_UI);
+  clearTimeout(timer);
+  probeNeedsConnection.set(false);
+  const about = await response?.json().catch(() => null);
+  if (about) isOutdated.set(about.Version !== filesVersion);
+  return error && !error.status && isArriving() ? probeAgent() : error;
+}
+
 // What is wrong, from the nearest part to the farthest; null if nothing is.
 async function findCause(dc) {
-  let { error, response } = await probe(ABOUT_UI);
-  if (error) return { cause: "agent", title: "The agent does not respond", detail: error.message };
-  ({ error, response } = await probe("/v1/status/leader"));
+  const ofAgent = await probeAgent();
+  if (ofAgent) return { cause: "agent", title: "The agent does not respond", detail: ofAgent.message };
+  let { error, response } = await probe("/v1/status/leader");
   if (error) {
     return { cause: "servers", title: `The agent reaches no server of ${homeDatacenter}`, detail: error.message };
   }
@@ -72,29 +91,32 @@ async function findCause(dc) {
 }
 
 // The beginning stays the same while the cause changes.
-function beginningOf(found, started) {
-  if (outage.value?.sinceIsKnown) return outage.value;
-  if (!outage.value && started - lastGood < RECENT_MS) return { since: lastGood, sinceIsKnown: true };
-  const noticed = outage.value?.since ?? started;
+function beginningOf(found, ongoing, started) {
+  if (ongoing?.sinceIsKnown) return ongoing;
+  if (!ongoing && started - last.goodProbe < RECENT_MS) return { since: last.goodProbe, sinceIsKnown: true };
+  const noticed = ongoing?.since ?? started;
   return found.began ? { since: Math.min(found.began, noticed), sinceIsKnown: true } : { since: noticed };
 }
 
 function report(found, dc, started) {
+  // An outage may have ended while the page was hidden.
+  const ongoing = started - lastReport < RECENT_MS ? outage.value : null;
+  lastReport = Date.now();
   if (!found) {
-    if (++goodInARow < 2 && outage.value) return;
-    lastGood = Date.now();
+    if (++goodInARow < 2 && ongoing) return;
+    last.goodProbe = Date.now();
     outage.set(null);
     return;
   }
   goodInARow = 0;
-  const { since, sinceIsKnown = false } = beginningOf(found, started);
+  const { since, sinceIsKnown = false } = beginningOf(found, ongoing, started);
   const next = { cause: found.cause, dc, title: found.title, detail: found.detail, since, sinceIsKnown };
   if (JSON.stringify(next) !== JSON.stringify(outage.value)) outage.set(next);
 }
 
 async function probeOnce() {
   const [dc, started] = [datacenter, Date.now()];
-  const wasWell = !outage.value && started - lastGood < RECENT_MS;
+  const wasWell = !outage.value && started - last.goodProbe < RECENT_MS;
   const found = wasWell && (await leaderResponds(dc)) ? null : await findCause(dc);
   if (dc === datacenter) report(found, dc, started);
   return dc === datacenter;
@@ -104,7 +126,7 @@ async function probeOnce() {
 export function watchDatacenter(dc) {
   if (dc === datacenter) return;
   datacenter = dc;
-  lastGood = 0;
+  last.goodProbe = 0;
   if (!["agent", "servers"].includes(outage.value?.cause)) outage.set(null);
   probeNow();
 }

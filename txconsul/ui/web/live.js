@@ -1,7 +1,7 @@
 // Data that follow their changes. Components that show the same path share one query.
 import { useEffect, useState } from "./vendor/preact-htm.js";
 import { read, writes } from "./api.js";
-import { outage, probeNow } from "./connection.js";
+import { outage, probeNeedsConnection, probeNow } from "./connection.js";
 import { LiveQuery, allowingStale, outageFor } from "./live_query.js";
 import { isFrontWindow } from "./request_slots.js";
 import { Signal } from "./signal.js";
@@ -72,7 +72,8 @@ function follow(key, path, options, show) {
 }
 
 // The result at a path: {data, filtered, stale}, {error}, or {} while it is loading. data is null where there is nothing.
-// stale: null, or {time} if the data may be old: they have all changes up to that time, which is null if not known.
+// stale: null, or {time} if the data may be old: they have all changes up to that time of the browser's
+// clock, which is null if not known.
 // polls: for a result with parts that change without its index. every: the seconds between two polls.
 // seconds: the time limit of a request. inSidebar: its age does not count as the age of the page.
 export function useLive(path, { polls = false, every, seconds, inSidebar } = {}) {
@@ -104,4 +105,5 @@ outage.listen((next) => {
 });
 writes.listen(() => forEachQuery((query) => query.refresh()));
 isFrontWindow.listen(() => forEachQuery((query) => query.frontWindowChanged()));
-document.addEventListener("visibilitychange", () => forEachQuery((query) => query.restart()));
+probeNeedsConnection.listen(() => forEachQuery((query) => query.connectionNeedChanged()));
+document.addEventListener("visibilitychange", () => forEachQuery((query) => query.visibilityChanged()));

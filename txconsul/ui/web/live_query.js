@@ -1,6 +1,6 @@
 // One path of the API that is followed: by blocking queries, by polling, or in an outage by stale reads.
-import { APIError, LIMIT_SECONDS, parseBody, send, withQuery } from "./api.js";
-import { OUT_OF_REACH, lastGoodProbe, outage, probeNow, timeOfData } from "./connection.js";
+import { APIError, LIMIT_SECONDS, last, parseBody, send, withQuery } from "./api.js";
+import { OUT_OF_REACH, outage, probeNeedsConnection, probeNow, timeOfData } from "./connection.js";
 import { homeDatacenter } from "./options.js";
 import { countAsBlocking, mayBlock } from "./request_slots.js";
 import { followsChanges } from "./settings.js";
@@ -13,6 +13,7 @@ const INSTEAD_OF_BLOCKING_SECONDS = 3; // where there is no connection for a blo
 const THROTTLE_SECONDS = 0.25; // between two changes, so that quick ones do not keep the page busy
 const RETRY_SECONDS = 2; // after an error; it doubles with each
 const RETRY_SECONDS_MAX = 30;
+const OLD_SECONDS = 60; // for a user who has turned updates off
 const TOO_MANY_REQUESTS = 429;
 // The agent may be able to respond to these without servers.
 const OF_THE_AGENT = /^\/v1\/(agent|txconsul)\//;
@@ -46,6 +47,8 @@ export class LiveQuery {
   #request = null; // the AbortController of the request that is under way
   #endPause = () => {};
   #refreshes = false;
+  #isHeld = false; // until the probe has its connection
+  #ageTimer = 0;
 
   // earlier: {result, time}, from when the path was last shown.
   constructor(path, earlier) {
@@ -58,7 +61,8 @@ export class LiveQuery {
     this.markIfOld();
     while (!this.#stopped) {
       this.#refreshes = false;
-      const seconds = document.hidden ? Infinity : await this.#readOnce();
+      this.#isHeld = probeNeedsConnection.value;
+      const seconds = document.hidden || this.#isHeld ? Infinity : await this.#readOnce();
       if (seconds && !this.#refreshes && !this.#stopped) await this.#pause(seconds);
     }
   }
@@ -72,12 +76,13 @@ export class LiveQuery {
 
   stop() {
     this.#stopped = true;
+    clearTimeout(this.#ageTimer);
     this.restart();
   }
 
   // Give up the request that is under way, and read again.
   restart() {
-    if (this.#blocks) this.time = Math.max(this.time, lastGoodProbe());
+    if (this.#blocks) this.#confirmByProbe();
     this.#request?.abort();
     this.refresh();
   }
@@ -91,6 +96,16 @@ export class LiveQuery {
   frontWindowChanged() {
     if (this.#blocks) this.restart();
     else if (this.#index) this.refresh();
+  }
+
+  // Meanwhile the agent may have been replaced by one with lower indexes, for which a blocking query would wait.
+  visibilityChanged() {
+    this.#index = 0;
+    this.restart();
+  }
+
+  connectionNeedChanged() {
+    if (this.#request || this.#isHeld) this.restart();
   }
 
   // A request that the agent can finish by itself is not given up.
@@ -108,6 +123,11 @@ export class LiveQuery {
   get #every() {
     const chosen = Math.min(...[...this.users].map((options) => options.every ?? POLL_SECONDS));
     return Math.max(chosen, THROTTLE_SECONDS);
+  }
+
+  // A blocking query would have returned a change, as long as everything responded.
+  #confirmByProbe() {
+    this.time = Math.max(this.time, last.goodProbe);
   }
 
   #pause(seconds) {
@@ -138,26 +158,33 @@ export class LiveQuery {
       return signal.aborted ? 0 : this.#onError(error, during);
     } finally {
       this.#blocks = false;
+      this.#request = null;
     }
   }
 
   #send(signal, during) {
     if (!this.#blocks) return send(during ? allowingStale(this.path) : this.path, { signal, seconds: this.#seconds });
     const path = withQuery(this.path, `index=${this.#index}&wait=${WAIT_SECONDS}s`);
-    return countAsBlocking(() => send(path, { signal, seconds: WAIT_SECONDS + this.#seconds }));
+    return countAsBlocking(() => send(path, { signal, seconds: WAIT_SECONDS + this.#seconds, isStrict: true }));
   }
 
   #onResponse(headers, decode, during) {
     const isStale = Boolean(during) && headers.has("X-Consul-KnownLeader");
     const polls = during || [...this.users].some((options) => options.polls);
     const index = polls ? 0 : Number(headers.get("X-Consul-Index")) || 0;
-    this.time = isStale ? timeOfData(headers) : Date.now();
+    const time = isStale ? timeOfData(headers) : Date.now();
     if (!index || index !== this.#index) {
-      this.result.set({ data: decode(), filtered: isFiltered(headers), stale: isStale ? { time: this.time } : null });
+      this.result.set({ data: decode(), filtered: isFiltered(headers), stale: isStale ? { time } : null });
     }
+    this.time = time;
     this.#index = index;
     this.#errors = 0;
-    if (!followsChanges()) return Infinity;
+    clearTimeout(this.#ageTimer);
+    if (!followsChanges()) {
+      this.#index = 0;
+      this.#ageTimer = setTimeout(() => this.#markAsOld(), OLD_SECONDS * 1000);
+      return Infinity;
+    }
     if (!index) return this.#every;
     return this.#blocks || mayBlock() ? THROTTLE_SECONDS : INSTEAD_OF_BLOCKING_SECONDS;
   }
@@ -173,7 +200,7 @@ export class LiveQuery {
     if (isRefusal) this.result.set({ error });
     else if (this.#blocks) {
       // A proxy may have ended it. The next read tells.
-      this.time = Math.max(this.time, lastGoodProbe());
+      this.#confirmByProbe();
       return THROTTLE_SECONDS;
     } else {
       this.#showFailure(during && !error.status ? new APIError(0, `${during.title}.`) : error, during);
@@ -191,8 +218,11 @@ export class LiveQuery {
 
   // In an outage, until the next read has told more.
   markIfOld() {
+    if (outageFor(this.path)) this.#markAsOld();
+  }
+
+  #markAsOld() {
     const result = this.result.value;
-    if (!outageFor(this.path) || result.data === undefined || result.stale) return;
-    this.result.set({ ...result, stale: { time: this.time } });
+    if (result.data !== undefined && !result.stale) this.result.set({ ...result, stale: { time: this.time } });
   }
 }

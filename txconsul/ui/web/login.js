@@ -47,11 +47,13 @@ export function logInWith(token) {
 }
 
 // Tokens that a login by an auth method made end with the logout. Others only leave this browser.
-async function logOut(token) {
-  if (token.AuthMethod) await attempt(() => write("POST", "/v1/acl/logout"));
+// That comes first: in an outage, the user must not stay logged in while the request waits.
+function logOut(token) {
+  const secret = storedToken()?.SecretID;
   forgetToken();
   forgetDrafts();
   changed();
+  if (token.AuthMethod) attempt(() => write("POST", "/v1/acl/logout", undefined, { secret }));
 }
 
 export function Account() {

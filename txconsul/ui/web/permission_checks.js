@@ -1,5 +1,5 @@
 // What the user's token may do.
-import { html, useEffect, useState } from "./vendor/preact-htm.js";
+import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { url, write } from "./api.js";
 import { OUT_OF_REACH, useOutage } from "./connection.js";
 import { options } from "./options.js";
@@ -36,26 +36,29 @@ const describe = ({ Resource, Access, Segment }) =>
 
 // permissions: [[resource, access, segment], ...]. missing: a sentence that names the missing permission, or "".
 export function usePermissions(dc, permissions) {
-  const requestKey = JSON.stringify(permissions);
+  const requestKey = JSON.stringify([dc, permissions]);
   const [result, setResult] = useState(ALL);
-  const outage = useOutage();
-  const outOfReach = OUT_OF_REACH.includes(outage?.cause);
+  const decidedFor = useRef(null);
+  const cause = useOutage()?.cause;
   useEffect(() => {
-    if (!options.accessControl || outOfReach) return undefined;
+    if (!options.accessControl || OUT_OF_REACH.includes(cause)) return undefined;
     let current = true;
     const timer = setTimeout(async () => {
       try {
         const decisions = await Promise.all(permissions.map((permission) => decide(dc, permission)));
         const denial = decisions.find((decision) => !decision.Allow);
-        if (current) setResult(denial ? { all: false, missing: describe(denial) } : ALL);
+        if (!current) return;
+        decidedFor.current = requestKey;
+        setResult(denial ? { all: false, missing: describe(denial) } : ALL);
       } catch {
-        if (current) setResult(ALL); // a write that is not allowed, or not possible, will say so
+        // An earlier decision stays. Without one, a write that is not allowed, or not possible, will say so.
+        if (current && decidedFor.current !== requestKey) setResult(ALL);
       }
     }, WAIT_MS);
     return () => {
       current = false;
       clearTimeout(timer);
     };
-  }, [dc, requestKey, outOfReach]);
+  }, [requestKey, cause]);
   return result;
 }

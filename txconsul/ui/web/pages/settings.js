@@ -1,5 +1,6 @@
 // Settings of this browser.
 import { html, useState } from "../vendor/preact-htm.js";
+import { tryNow } from "../live.js";
 import { Heading } from "../parts.js";
 import { colours, followsChanges, setColours, setFollowsChanges } from "../settings.js";
 
@@ -25,6 +26,7 @@ export function Settings() {
       onChange=${(event) => {
         setFollowsChanges(event.target.checked);
         setFollows(event.target.checked);
+        tryNow();
       }} />
       <span>Show changes at once <span class="soft">by blocking queries</span></span></label></fieldset></div>`;
 }
