@@ -260,6 +260,19 @@ class ILogStore(Interface):
         """
 
 
+class IHistoryStore(ILogStore):
+    """The log that has the history of the keys' changes. Requests read far back in it."""
+
+    def read_entries(low, high):
+        """
+        Read the entries from C{low} up to but not including C{high}, without waiting for a disk in this thread.
+
+        @return: a Deferred of them as they are now. It fails with L{Corrupt} if one is damaged.
+        @raise KeyError: C{low} is not in the log.
+        @raise DiskFailed: the store has failed or is closed.
+        """
+
+
 class IStableStore(Interface):
     """Durable term and vote (Raft 5.1, figure 2)."""
 

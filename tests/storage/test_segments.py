@@ -51,6 +51,45 @@ def written(*batches: list[Entry], segment_bytes: int = 1 << 16) -> tuple[FakeDi
     return disk, ends
 
 
+class ReadInThreadTests(SynchronousTestCase):
+    """L{SegmentLog.read_entries}, with entries in several files and in memory."""
+
+    def setUp(self) -> None:
+        self.disk, _ = written(*[entries(first, 10, size=500) for first in range(1, 60, 10)], segment_bytes=1 << 14)
+        self.worker = Stepped()
+        self.log_store = SegmentLog("/log", self.worker, files=self.disk)
+        self.log_store.append(entries(61, 5, size=500))
+        self.all = contents(self.log_store)
+        self.disk.operations.clear()
+
+    def test_onlyInThread(self) -> None:
+        """The caller does not touch the disk. It gets the entries although they are deleted meanwhile."""
+        self.assertEqual(self.successResultOf(self.log_store.read_entries(62, 64)), self.all[61:63])
+        read = self.log_store.read_entries(5, 63)
+        self.log_store.compact(60)
+        self.assertGreater(self.log_store.first, 5)
+        self.assertEqual({name for name, _ in self.disk.operations} - {"close"}, set())
+        self.assertNoResult(read)
+        self.worker.settle()
+        self.assertEqual(self.successResultOf(read), self.all[4:62])
+        self.log_store.close()
+        self.worker.settle()
+        self.assertEqual(self.disk.descriptors, {})
+
+    def test_failures(self) -> None:
+        """Damage and errors of the disk reach the caller. A closed log reads nothing."""
+        self.disk.names[FIRST].shown[BATCHES_FROM + 300] ^= 1
+        read = self.log_store.read_entries(1, 5)
+        self.worker.settle()
+        self.failureResultOf(read, Corrupt)
+        self.disk.fail("open", errno.EIO)
+        read = self.log_store.read_entries(1, 5)
+        self.worker.settle()
+        self.failureResultOf(read, DiskFailed)
+        self.log_store.close()
+        self.assertRaises(DiskFailed, self.log_store.read_entries, 1, 5)
+
+
 class GroupCommitTests(SynchronousTestCase):
     """While one batch is being written, new entries form the next one."""
 

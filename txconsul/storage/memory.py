@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from zope.interface import implementer
 
 from txconsul.errors import DiskFailed, DiskFull, GapInLog
-from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore, IStableStore
+from txconsul.interfaces import IHistoryStore, ISnapshotSink, ISnapshotStore, IStableStore
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Entry
 
@@ -119,7 +119,7 @@ class MemoryDisk:
         self.clock.callLater(seconds, done)
 
 
-@implementer(ILogStore)
+@implementer(IHistoryStore)
 class MemoryLogStore:
     """A log that keeps its entries as objects."""
 
@@ -175,6 +175,9 @@ class MemoryLogStore:
                 break
             entries.append(entry)
         return entries
+
+    def read_entries(self, low: int, high: int) -> Deferred[list[Entry]]:
+        return succeed([self.entry(index) for index in range(low, min(high, self.last + 1))])
 
     def term(self, index: int) -> int:
         return self.entry(index).term

@@ -27,31 +27,29 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import Corrupt, DiskFailed, DiskFull, GapInLog
-from txconsul.interfaces import ILogStore
+from txconsul.errors import DiskFailed, DiskFull, GapInLog
+from txconsul.interfaces import IHistoryStore
 from txconsul.records.raft.log import Entry
 from txconsul.storage.defaults import SEGMENT_BYTES
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors, Files, write_all
+from txconsul.storage.limited_worker import LimitedWorker
 from txconsul.storage.log_index import LogIndex, Segment, Tail
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.log_segment_format import (
     BATCHES_FROM,
     Cut,
-    Damaged,
     SegmentHeader,
     batch_bytes,
-    decode_frame,
     encode_batch,
     encode_frames,
     encode_segment_header,
 )
 from txconsul.storage.recovery import NEW_SUFFIX, Newest, recover, segment_name, write_newest
+from txconsul.storage.segment_reading import READ_BYTES_MAX, StoredEntries, locate, open_and_read
 
 #: The memory limit for the newest entries: enough for a follower that is one second behind under full load.
 TAIL_BYTES_MAX = 8 * 1024 * 1024
-#: The most bytes read from a segment at once.
-_READ_BYTES_MAX = 1024 * 1024
 #: The most entries taken at once, so that a call that needs a few does not copy a long tail.
 _SLICE_ENTRIES_MAX = 1024
 #: Zeros that are written ahead of small batches. The first write to a preallocated block changes the file's metadata,
@@ -78,7 +76,7 @@ class _Flight(msgspec.Struct):
     offsets: Sequence[int] = ()
 
 
-@implementer(ILogStore)
+@implementer(IHistoryStore)
 class SegmentLog:
     """
     A log in the segments of one directory.
@@ -112,6 +110,7 @@ class SegmentLog:
         """
         self._directory = directory
         self._worker = worker
+        self._reads = LimitedWorker(worker)
         self._segment_bytes = segment_bytes
         self._files = files or Files()
         self._salt = salt
@@ -195,6 +194,19 @@ class SegmentLog:
                 entries.append(entry)
             low += len(more)
         return entries
+
+    def read_entries(self, low: int, high: int) -> Deferred[list[Entry]]:
+        """See L{IHistoryStore.read_entries}. Files are deleted in the same thread, so they are there until it ends."""
+        self._check_writable()
+        self._check_in_log(low)
+        places = []
+        while low < min(high, self._tail.first):
+            places.append(self._locate(low, min(high, self._tail.first)))
+            low += len(places[-1].offsets)
+        newest = self._tail.slice(low, high) if low < high else []
+        if not places:
+            return succeed(newest)
+        return self._reads.run(open_and_read, self._files, places).addCallback(lambda stored: stored + newest)
 
     def term(self, index: int) -> int:
         """See L{ILogStore.term}. This never reads from the disk."""
@@ -462,27 +474,13 @@ class SegmentLog:
         if self._reading is None or self._reading[0] is not segment:
             self._stop_reading()
             self._reading = segment, self._files.open(segment.path, os.O_RDONLY)
-        descriptor = self._reading[1]
-        offsets, position = segment.offsets, low - segment.first
-        start = offsets[position]
-        limit = start + min(bytes_max, _READ_BYTES_MAX)
-        stop = position + 1
-        most = min(high - segment.first, len(offsets))
-        while stop < most and offsets[stop] < limit:
-            stop += 1
-        end = offsets[stop] if stop < len(offsets) else segment.end
-        with DiskErrors(segment.path):
-            data = self._files.read(descriptor, end - start, start)
-        self._counts.log_entries_read += stop - position
-        self._counts.log_entry_bytes_read += len(data)
-        entries = []
-        for index in range(low, segment.first + stop):
-            at = offsets[index - segment.first] - start
-            try:
-                entries.append(decode_frame(data, at, index))
-            except Damaged as error:
-                raise Corrupt(f"{segment.path}: damaged at offset {at + start}: {error}") from None
-        return entries
+        return self._locate(low, high, bytes_max).read(self._files, self._reading[1])
+
+    def _locate(self, low: int, high: int, bytes_max: int = READ_BYTES_MAX) -> StoredEntries:
+        place = locate(self._index.find(low), low, high, bytes_max)
+        self._counts.log_entries_read += len(place.offsets)
+        self._counts.log_entry_bytes_read += place.size
+        return place
 
     def _stop_reading(self) -> None:
         if self._reading is not None:

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from txconsul.agent.server.peers_file import INFO_NAME, find_peers_file
 from txconsul.agent.snapshots.archive_verification import Verify, verify_in_child, verify_in_process
 from txconsul.errors import Corrupt
-from txconsul.interfaces import ILogStore, IMetricSink, ISnapshotStore, IStableStore
+from txconsul.interfaces import IHistoryStore, ILogStore, IMetricSink, ISnapshotStore, IStableStore
 from txconsul.net.interfaces import IReactor
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
@@ -67,7 +67,7 @@ class Stores(NamedTuple):
     close: Callable[[], Deferred[None]]
     recovery: Recovery | None = None
     publish_metrics: Callable[[IMetricSink], None] = LogCounts().publish
-    kv_events: ILogStore | None = None
+    kv_events: IHistoryStore | None = None
     archives: Worker = Inline()
     verify_archive: Verify = verify_in_process
     files: Worker = Inline()

@@ -22,6 +22,7 @@ from txconsul.state.kv_events.history import decode_events
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
+    from txconsul.driver import TimeSlicer
     from txconsul.state.kv_events.publisher import Feed
 
 #: A part ends after the log entry with which it has so many changes, or bytes of values.
@@ -46,42 +47,69 @@ def history(
         authorizer.require("read", "key", request.key)
     if server.kv_events is None:
         return KeyHistory()
-    return server.slices.result(_read_backwards(server.kv_events, request, authorizer))
+    return Deferred.fromCoroutine(_Reader(request, authorizer, server.kv_events).read(server.slices))
 
 
-def _read_backwards(feed: Feed, request: KeyHistoryRequest, authorizer: Authorizer) -> long_reads.Steps[KeyHistory]:
-    end = feed.last() + 1
-    first = before = min(request.before or end, end)
-    changes: list[KeyChange] = []
-    since, searched, size, omitted = None, 0, 0, 0
-    while entries := feed.history.entries_before(before):
+class _Reader:
+    """Collects one part."""
+
+    def __init__(self, request: KeyHistoryRequest, authorizer: Authorizer, feed: Feed) -> None:
+        self._request = request
+        self._authorizer = authorizer
+        end = feed.last() + 1
+        self._history = feed.history
+        self._start = self._before = min(request.before or end, end)
+        self._since: bytes | None = None
+        self._changes: list[KeyChange] = []
+        self._omitted = self._searched_bytes = self._value_bytes = 0
+
+    async def read(self, slices: TimeSlicer) -> KeyHistory:
+        """Read in the history's thread, and look at the entries in slices of the reactor's time."""
+        has_more = False
+        while not has_more and (entries := await self._history.entries_before(self._before)):
+            has_more = await slices.queue(self._look_at(entries))
+        return KeyHistory(
+            enabled=True,
+            changes=tuple(self._changes),
+            since=self._since,
+            before=self._before if has_more else 0,
+            omitted=self._omitted,
+        )
+
+    def _is_full(self) -> bool:
+        return (
+            len(self._changes) >= CHANGES_MAX
+            or self._value_bytes >= VALUE_BYTES_MAX
+            or self._start - self._before >= SEARCHED_ENTRIES_MAX
+            or self._searched_bytes >= SEARCHED_BYTES_MAX
+        )
+
+    def _look_at(self, entries: list[Entry]) -> long_reads.Steps[bool]:
+        """Take the changes of some entries, the last one first. Returns whether a limit has ended that early."""
         for entry in reversed(entries):
-            is_full = len(changes) >= CHANGES_MAX or size >= VALUE_BYTES_MAX
-            if is_full or first - before >= SEARCHED_ENTRIES_MAX or searched >= SEARCHED_BYTES_MAX:
-                return KeyHistory(enabled=True, changes=tuple(changes), since=since, before=before, omitted=omitted)
-            before, since = entry.index, entry.appended_at
-            searched += len(entry.data or b"")
-            if entry.data and request.key in entry.data:
-                found = yield from _changes_of(entry, request, authorizer)
-                size += sum([len(change.value or b"") + len(change.old_value or b"") for change in found])
-                changes += found[:ENTRY_CHANGES_MAX]
-                omitted += len(found[ENTRY_CHANGES_MAX:])
-        yield
-    return KeyHistory(enabled=True, changes=tuple(changes), since=since, omitted=omitted)
+            if self._is_full():
+                return True
+            self._before, self._since = entry.index, entry.appended_at
+            self._searched_bytes += len(entry.data or b"")
+            if entry.data and self._request.key in entry.data:
+                yield from self._take_changes(entry, decode_events(entry.data))
+        return False
 
-
-def _changes_of(entry: Entry, request: KeyHistoryRequest, authorizer: Authorizer) -> long_reads.Steps[list[KeyChange]]:
-    """The requested changes of one log entry, the last one first."""
-    changes = []
-    for key, data in reversed(decode_events(entry.data or b"")):
-        if request.deletions:
-            is_deletion = data.startswith((b'{"Type":"delete"', b'{"Type":"expire"'))
-            wanted = is_deletion and key.startswith(request.key) and authorizer.may("read", "key", key)
-        else:
-            wanted = key == request.key
-        if wanted:
+    def _take_changes(self, entry: Entry, events: list[tuple[bytes, bytes]]) -> long_reads.Steps[None]:
+        wanted = []
+        for some in long_reads.in_steps(reversed(events)):
+            wanted += [(key, data) for key, data in some if self._is_wanted(key, data)]
+            yield
+        self._omitted += max(0, len(wanted) - ENTRY_CHANGES_MAX)
+        for key, data in wanted[:ENTRY_CHANGES_MAX]:
             event = replace(json.decode_stored(KVEvent, data), key=key)  # JSON has only keys in UTF-8
-            event = replace(event, old_value=None) if request.deletions else event
-            changes.append(KeyChange(**asdict(event), index=entry.index, time=entry.appended_at))
-        yield
-    return changes
+            event = replace(event, old_value=None) if self._request.deletions else event
+            self._changes.append(KeyChange(**asdict(event), index=entry.index, time=entry.appended_at))
+            self._value_bytes += len(event.value or b"") + len(event.old_value or b"")
+            yield
+
+    def _is_wanted(self, key: bytes, data: bytes) -> bool:
+        if not self._request.deletions:
+            return key == self._request.key
+        is_deletion = data.startswith((b'{"Type":"delete"', b'{"Type":"expire"'))
+        return is_deletion and key.startswith(self._request.key) and self._authorizer.may("read", "key", key)

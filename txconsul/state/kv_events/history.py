@@ -1,8 +1,8 @@
 """
 The history of events of the key-value store: what each log entry has changed, up to now.
 
-It is a log of its own (L{ILogStore}), on disk or in memory. Its entries have the indexes of the Raft log, those without
-events are empty. So the history has no gap between its first and its last index.
+It is a log of its own (L{IHistoryStore}), on disk or in memory. Its entries have the indexes of the Raft log, those
+without events are empty. So the history has no gap between its first and its last index.
 
 Each server has its own, made from the entries that it applies. After a snapshot replaced the state, the entries between
 are unknown, and a new history starts.
@@ -10,14 +10,13 @@ are unknown, and a new history starts.
 
 from __future__ import annotations
 
-import sys
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 
 import msgspec
 
 from txconsul.errors import Corrupt, EventsGone
-from txconsul.interfaces import ILogStore
+from txconsul.interfaces import IHistoryStore
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.raft.log import Entry
@@ -28,6 +27,8 @@ SIZE_UNIT = 1 << 16
 #: keeps so much in memory.
 READ_ENTRIES_MAX = 4096
 READ_BYTES_MAX = 1 << 17
+#: The most entries of one read backwards.
+_BACKWARD_ENTRIES_MAX = 512
 #: An estimate of the space of an entry beside its data.
 _ENTRY_BYTES = 32
 
@@ -53,7 +54,7 @@ class History:
     @ivar last: the index up to which it is complete.
     """
 
-    def __init__(self, log: ILogStore, limits: HistoryLimits, wall_ns: Callable[[], int]) -> None:
+    def __init__(self, log: IHistoryStore, limits: HistoryLimits, wall_ns: Callable[[], int]) -> None:
         """
         @param log: for this history alone. C{Entry.term} is the size of the history when the entry was added, in
             L{SIZE_UNIT}s, so that the size of any part is known without reading it.
@@ -150,19 +151,19 @@ class History:
             raise self._damaged(error) from None
         return after, b"".join(lines)
 
-    def entries_before(self, index: int) -> list[Entry]:
+    async def entries_before(self, index: int) -> list[Entry]:
         """
         The last few entries before an index, in order; none if nothing older is kept.
 
         @raise EventsGone: as L{read}.
         """
         log, end = self._log, min(index, self.last + 1)
-        indexes = range(max(self.start + 1, end - READ_ENTRIES_MAX // 8), end)
+        indexes = range(max(self.start + 1, end - _BACKWARD_ENTRIES_MAX), end)
         if not indexes:
             return []
         first = indexes[bisect_left(indexes, log.term(end - 1) - READ_BYTES_MAX // SIZE_UNIT, key=log.term)]
         try:
-            entries: list[Entry] = log.entries(first, end, sys.maxsize)
+            entries: list[Entry] = await log.read_entries(first, end)
         except Corrupt as error:
             raise self._damaged(error) from None
         return entries
