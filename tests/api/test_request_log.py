@@ -16,7 +16,7 @@ class TargetTests(SynchronousTestCase):
     """Targets without secrets."""
 
     def test_hidden(self) -> None:
-        """Tokens are not shown, however they are spelled."""
+        """Tokens are not shown, however they are spelled. Nor is what somebody searches for in values."""
         for target, shown in (
             (b"/v1/kv/a", "/v1/kv/a"),
             (b"/v1/kv/a?raw&token=s3cret&index=1", "/v1/kv/a?raw&token=<hidden>&index=1"),
@@ -27,6 +27,9 @@ class TargetTests(SynchronousTestCase):
             (b"/v1/kv/a&token=s3cret", "/v1/kv/a&token=<hidden>"),
             (b"/v1/acl/info/s3cret?pretty", "/v1/acl/info/<hidden>?pretty"),
             (b"/v1/kv/token=a?keys", "/v1/kv/token=a?keys"),
+            (b"/v1/txconsul/kv/search?value=s3cret&prefix=a", "/v1/txconsul/kv/search?value=<hidden>&prefix=a"),
+            (b"/ui/dc1/kv/?filter=s3cret&in=values", "/ui/dc1/kv/?filter=<hidden>&in=values"),
+            (b"/v1/catalog/nodes?filter=a", "/v1/catalog/nodes?filter=a"),
         ):
             self.assertEqual(redact_target(target), shown)
 

@@ -32,6 +32,9 @@ _TOKEN = re.compile(
 )
 #: Paths of earlier versions that contain a token.
 _TOKEN_IN_PATH = re.compile(rb"(/v1/acl/(?:create|update|destroy|info|clone|list)/)[^?]+")
+#: What is searched for in the values of keys, at the API and in the address of the web UI. It may be a password.
+_SEARCHED_VALUE = re.compile(rb"([?&](?:value|filter)=)[^&]*")
+_SEARCH = re.compile(rb"/v1/txconsul/kv/search\?|[?&]in=values")
 #: Values that are logged without quotes, as by Go's C{hclog}.
 _PLAIN = re.compile(r"[-.-~]*")
 
@@ -43,6 +46,8 @@ def redact_target(target: bytes) -> str:
     >>> redact_target(b"/v1/kv/a?token=b1f4&raw")
     '/v1/kv/a?token=<hidden>&raw'
     """
+    if _SEARCH.search(target):
+        target = _SEARCHED_VALUE.sub(_HIDDEN, target)
     return without_tokens(_TOKEN_IN_PATH.sub(_HIDDEN, target)).decode("utf-8", "surrogateescape")
 
 

@@ -11,8 +11,9 @@ from txconsul.testing import MemoryCluster
 
 ROUTE = "/v1/txconsul/kv"
 MANAGER = "8a4ad1b2-0000-4000-8000-000000000001"
+ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER, "agent": MANAGER}}
 CONFIGURATION = {
-    "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER, "agent": MANAGER}},
+    "acl": ACL,
     "http_config": {"block_endpoints": ["/v1/kv/blocked/"]},
     "kv_events": {"enabled": True},
 }
@@ -72,6 +73,30 @@ class BrowsingTests(SynchronousTestCase):
         for query in ("history", "history?key=a&before=x", "folder?limit=0", f"search?value={'x' * 257}"):
             self.assertEqual(self.ask("GET", f"{ROUTE}/{query}").status, 400)
 
+    def test_withoutLeader(self) -> None:
+        """The last server still responds to stale reads."""
+        self.json("PUT", "/v1/kv/a/b", b"one")
+        self.cluster.advance(1)
+        self.cluster["server1"].kill()
+        self.cluster["server2"].kill()
+        self.cluster.advance(60)
+        for query, field in (
+            ("folder?prefix=a/", "Keys"),
+            ("search?value=one", "Keys"),
+            ("history?key=a/b", "Changes"),
+        ):
+            self.assertEqual([row["Key"] for row in self.json("GET", f"{ROUTE}/{query}&stale")[field]], ["a/b"])
+            self.assertEqual(self.ask("GET", f"{ROUTE}/{query}").status, 500)
+
+    def test_namesOfRoutes(self) -> None:
+        """A key with the name of a route can be written, and can be blocked."""
+        keys = sorted(name + rest for name in ("deletions", "folder", "history", "search") for rest in ("", "/a", "s"))
+        for key in keys:
+            self.assertTrue(self.json("PUT", f"{ROUTE}/{key}?ttl=1h", b"one"))
+        self.assertEqual(self.json("GET", "/v1/kv/?keys"), keys)
+        for query in ("blocked/a?cas=0&ttl_of=folder", "a?cas=0&ttl_of=blocked/a"):
+            self.assertEqual(self.ask("PUT", f"{ROUTE}/{query}").status, 403)
+
     def test_partsOfHistory(self) -> None:
         """Whichever limit ends the parts, together they have each change once, and none of a longer name."""
         for number in range(1, 8):
@@ -111,6 +136,7 @@ class BrowsingTests(SynchronousTestCase):
         self.assertEqual((self.row("a/b")["ExpiresAt"], self.row("history")["ExpiresAt"]), (renewed, renewed))
         for query, status in (
             ("a/c?ttl_of=a/b", 400),
+            ("a/c?cas=0&ttl_of=", 400),
             ("a/c?cas=0&ttl=1s&ttl_of=a/b", 400),
             ("a/c?cas=0&ttl_of=a/secret", 403),
             ("c?cas=0&ttl_of=a/b", 403),
@@ -119,3 +145,23 @@ class BrowsingTests(SynchronousTestCase):
         self.cluster.advance(45)
         self.assertFalse(self.json("PUT", f"{ROUTE}/a/c?cas=0&ttl_of=a/b"))
         self.assertEqual(self.json("GET", "/v1/kv/?keys"), [])
+
+
+class ListPolicyTests(SynchronousTestCase):
+    """With C{enable_key_list_policy}."""
+
+    def test_lists(self) -> None:
+        """Names of keys need the permission to list. The history of one key needs only that to read it."""
+        acl = {**ACL, "enable_key_list_policy": True}
+        cluster = MemoryCluster(configuration={**CONFIGURATION, "acl": acl}).start()
+        self.addCleanup(cluster.stop)
+        ask, manager = cluster["server1"].ask, {"X-Consul-Token": MANAGER}
+        rules = 'key_prefix "" { policy = "read" } key_prefix "a/" { policy = "list" }'
+        ask("PUT", "/v1/acl/policy", {"Name": "a", "Rules": rules}, manager)
+        token = ask("PUT", "/v1/acl/token", {"Policies": [{"Name": "a"}]}, manager).json()["SecretID"]
+        queries = [f"{route}?prefix={prefix}" for prefix in ("a/", "b/") for route in ("folder", "search", "deletions")]
+        statuses = [
+            ask("GET", f"{ROUTE}/{query}", b"", {"X-Consul-Token": token}).status
+            for query in (*queries, "history?key=b/c")
+        ]
+        self.assertEqual(statuses, [200, 200, 200, 403, 403, 403, 200])

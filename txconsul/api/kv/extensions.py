@@ -78,6 +78,8 @@ def _prepare_put_keeping_expiry(api: API, target: Target, rest: bytes) -> tuple[
     """The write of a key, and the key whose time of expiry it gets."""
     if target.has("ttl") or not target.has("cas"):
         raise BadRequest("ttl_of needs cas, and no ttl")
+    if not target.get("ttl_of"):
+        raise BadRequest("ttl_of needs the name of a key")
     write = prepare_put(api, target, target.path.removeprefix(_PATH))
     return write, target.get("ttl_of").encode("utf-8", "surrogateescape")
 
@@ -86,7 +88,7 @@ def _serve_put_keeping_expiry(api: API, call: Call, request: Request) -> Respons
     check_cache_control(call)
     write, source = call.prepared
     record = KeepExpiryRequest(datacenter=write.datacenter, source=source, write=write.with_value(request.body))
-    unsupported = "The leader runs Consul or an earlier txconsul, which has no ttl_of"
+    unsupported = "A server runs Consul or an earlier txconsul, which has no ttl_of"
     result = call_extension(api, kv.apply_keeping_expiry, record, call.context, unsupported, NotFound)
     return render_result(api, result, call, render_write_result)
 
