@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from base64 import b64decode, b64encode
 from typing import Any
 
@@ -20,6 +21,13 @@ EARLIER_SERVERS = """
 const real = fetch;
 window.fetch = async (path, request) =>
   /txconsul.kv.(folder|search|history)|ttl_of=/.test(path) ? new Response("", {status: 404}) : real(path, request);
+"""
+WITHOUT_NETWORK = "window.realFetch = fetch; window.fetch = () => Promise.reject(new TypeError('no network'))"
+#: The folder d/ seems to be very large.
+MANY_KEYS_IN_D = """
+const real = fetch;
+window.fetch = async (path, request) =>
+  path.includes("/kv?dc=dc1&prefix=d%2F") ? Response.json({Count: 100001, Keys: []}) : real(path, request);
 """
 
 
@@ -65,7 +73,7 @@ class KeyTests(KeyTestCase):
     @task("change a key")
     def test_createAndChange(self) -> None:
         """A key is never created over another. A change keeps all that the form does not show."""
-        self.api("PUT", f"/v1/txconsul/kv/a/b?ttl=3h&flags=7&acquire={self.session()}", "\ufeffü\r\n2\n3\r4".encode())
+        self.api("PUT", f"/v1/txconsul/kv/a/b?ttl=150m&flags=7&acquire={self.session()}", "\ufeffü\r\n2\n3\r4".encode())
         before = self.entry("a/b")
         self.open("dc1/kv/a/")
         self.click("New key")
@@ -146,7 +154,7 @@ class KeyTests(KeyTestCase):
     @task("browse and search keys")
     def test_listAndSearch(self) -> None:
         """The list has size, lock and expiry. The search finds names and values at any depth, up to its limit."""
-        self.api("PUT", f"/v1/txconsul/kv/lease?ttl=3h&acquire={self.session()}", b"x" * 1536)
+        self.api("PUT", f"/v1/txconsul/kv/lease?ttl=150m&acquire={self.session()}", b"x" * 1536)
         self.put("a/b/c/needle", "one\r\nthe <b>Needle</b>\n")
         for start in range(0, 1001, 91):
             value = b64encode(b"hay").decode()
@@ -154,7 +162,7 @@ class KeyTests(KeyTestCase):
             self.api("PUT", "/v1/txn", [{"KV": {"Verb": "set", "Key": key, "Value": value}} for key in keys])
         self.open("dc1/kv/")
         self.sees("1,001 keys", "1.5 KiB", "locked", "expires in 2 h")
-        self.api("PUT", f"/v1/txconsul/kv/lease?ttl=9h&acquire={self.entry('lease')['Session']}", b"x" * 1536)
+        self.api("PUT", f"/v1/txconsul/kv/lease?ttl=510m&acquire={self.entry('lease')['Session']}", b"x" * 1536)
         self.sees("expires in 8 h")
         self.click("many/")
         self.click("Next page")
@@ -243,6 +251,54 @@ class HistoryTests(KeyTestCase):
         self.assertEqual((self.entry("a/b")["Value"], self.entry("a/b")["Flags"]), (b"newer", 5))
 
 
+class DatacenterTests(KeyTestCase):
+    """The page's datacenter copies keys from a second one."""
+
+    more = {
+        "kv_replication": [
+            {"prefix": "all/", "source_datacenter": "dc2", "destination": "copy/", "exclude": ["all/own/"]}
+        ]
+    }
+
+    def test_copiesAndOutage(self) -> None:
+        """A copy leads to its source, where it is changed. A search that failed in an outage is repeated after it."""
+        host, _ = self.own_address()
+        configuration = {
+            "server": True,
+            "bootstrap_expect": 1,
+            "datacenter": "dc2",
+            "node_name": "three",
+            "data_dir": str(self.directory / "dc2"),
+            "bind_addr": host,
+            "client_addr": host,
+            "retry_join_wan": [self.bind_host],
+            "ports": {"http": -1, "dns": -1},
+        }
+        path = self.directory / "dc2.json"
+        path.write_text(json.dumps(configuration))
+        self.run_agent("-config-file", str(path))
+        self.comes(lambda: self.ask("PUT", "/v1/txconsul/kv/all/a?dc=dc2&ttl=150m", b"old").status, 200)
+        self.comes(lambda: self.value("copy/a"), b"old")
+        self.open("dc1/kv/copy/")
+        self.sees("This is a copy from the datacenter dc2.")
+        self.click("a")
+        self.has_value("old")
+        self.click("Open it in dc2")
+        self.sees("expires in 2 h")
+        self.fill("Value", "new")
+        self.save("Save all/a?", "It keeps its time of expiry.")
+        self.sees("Saved all/a")
+        self.comes(lambda: self.value("copy/a"), b"new")
+
+        self.open("dc1/kv/")
+        self.named("copy/")
+        self.browser.execute_script(WITHOUT_NETWORK)
+        self.fill("Search all keys", "a")
+        self.sees("The search cannot be shown", "The agent does not respond")
+        self.browser.execute_script("window.fetch = window.realFetch")
+        self.sees("1 key found")
+
+
 class FolderTests(KeyTestCase):
     """A folder with more keys than one transaction has, one that is longer than a transaction, and one that expires."""
 
@@ -290,6 +346,16 @@ class FolderTests(KeyTestCase):
         self.click("Delete all")
         self.sees("Deleted b/")
         self.assertEqual(self.contents("b/"), {})
+
+        self.put("c/%FF", "a name that JSON cannot have")
+        self.run_first(MANY_KEYS_IN_D)
+        for folder, reason in (("c/", "is not text."), ("d/", "The folder has 100,001 keys.")):
+            self.open(f"dc1/kv/{folder}")
+            self.click("Delete")
+            self.sees(reason, "deleted as a whole")
+            self.click("Delete all")
+            self.sees(f"Deleted {folder}")
+            self.assertEqual(self.contents(folder), {})
 
         self.open("dc1/kv/a/expires/edit")
         self.copy("Rename", "New name of the key", "e/expires")

@@ -2,51 +2,18 @@
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { url } from "../../api.js";
-import { askToConfirm, messageOf, notify } from "../../dialog.js";
 import { Filters } from "../../list.js";
 import { useLive } from "../../live.js";
-import { Heading, Loaded, Nothing, plural } from "../../parts.js";
-import { go, keyAddress, setQuery, useRoute } from "../../router.js";
+import { Heading, Loaded, Nothing } from "../../parts.js";
+import { keyAddress, setQuery, useRoute } from "../../router.js";
 import { CopyAndRename } from "./copy_keys.js";
+import { deleteFolder } from "./delete_folder.js";
 import { KeyList, choicesOf } from "./key_list.js";
-import { parentOf, trailOf } from "./key_parts.js";
-import { OPERATIONS_MAX, deleteUnchanged, entriesBelow, groups } from "./key_requests.js";
+import { EXPIRY_POLL_SECONDS, trailOf } from "./key_parts.js";
 import { KeySearch } from "./key_search.js";
 
 const ROWS = 1000; // on one page
-const DELETED_MAX = 100000;
-const EXPIRY_POLL_SECONDS = 3;
 const PLACES = { name: "in", label: "Search in", options: Object.entries({ "": "In names", values: "In values" }) };
-
-function refuseTooMany(count) {
-  if (count <= DELETED_MAX) return;
-  const limit = `This page deletes at most ${plural(DELETED_MAX, "key")} at once`;
-  throw new Error(`${limit}, and the folder has ${count.toLocaleString("en")}. Use txconsul kv delete -recurse.`);
-}
-
-// Only the keys that the question has counted are deleted, and only if they have not changed since.
-async function deleteFolder(dc, folder) {
-  const page = location.pathname;
-  const entries = await entriesBelow(dc, folder, refuseTooMany);
-  const locked = entries.filter((entry) => entry.Session).length;
-  const locks = locked ? ` ${plural(locked, "of them is", "of them are")} locked.` : "";
-  const text = `${plural(entries.length, "key")} will be deleted.${locks}`;
-  if (!(await askToConfirm(`Delete ${folder}?`, text, "Delete all"))) return;
-  let deleted = 0;
-  const progress = () => `Deleted ${deleted.toLocaleString("en")} of ${plural(entries.length, "key")}`;
-  try {
-    for (const some of groups(entries)) {
-      deleted += some.length - (await deleteUnchanged(dc, some));
-      if (entries.length > OPERATIONS_MAX) notify(`${progress()}…`);
-    }
-  } catch (error) {
-    throw new Error(`${progress()}. ${messageOf(error)}`);
-  }
-  const left = (await entriesBelow(dc, folder)).length;
-  if (left) return notify(`${progress()}. ${plural(left, "key")} changed meanwhile and stayed.`, "warning");
-  notify(`Deleted ${folder}`);
-  if (location.pathname === page) go(keyAddress(dc, parentOf(folder)));
-}
 
 // A page of a folder, as a result of useLive whose data are {Keys, After, detailed}.
 function useFolder(dc, folder, after) {

@@ -10,10 +10,8 @@ import { address, go, keyAddress, useRoute } from "../../router.js";
 import { CopyAndRename } from "./copy_keys.js";
 import { Editor } from "./key_editor.js";
 import { History } from "./key_history.js";
-import { Expiry, historyAddress, parentOf, sizeOf, trailOf } from "./key_parts.js";
+import { EXPIRY_POLL_SECONDS, Expiry, historyAddress, parentOf, sizeOf, trailOf } from "./key_parts.js";
 import { endSession } from "../sessions.js";
-
-const EXPIRY_POLL_SECONDS = 3;
 
 function Lock({ dc, session }) {
   const holder = useLive(url`/v1/session/info/${session}?dc=${dc}`).data?.[0];

@@ -11,8 +11,9 @@ import { Heading, Loaded, plural, size } from "../../parts.js";
 import { go, keyAddress, useRoute } from "../../router.js";
 import { Ago } from "../../time.js";
 import { keptOf } from "./key_editor.js";
-import { comparable, historyAddress, sizeOf, trailOf, useParts } from "./key_parts.js";
+import { comparable, historyAddress, sizeOf, trailOf } from "./key_parts.js";
 import { putKey } from "./key_requests.js";
+import { useParts } from "./use_parts.js";
 
 const EMPTY_PARTS_MAX = 5; // that are read one after the other without a question
 const WAIT_MS = 400; // while a name is typed

@@ -1,11 +1,13 @@
 // What several pages of keys are made of.
-import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
+import { html, useEffect, useState } from "../../vendor/preact-htm.js";
 import { bytesOf } from "../../api.js";
 import { LANGUAGES, languageOf, problemOf } from "../../languages.js";
 import { keyAddress } from "../../router.js";
 import { duration } from "../../time.js";
 import { textOf } from "./key_requests.js";
 
+// The renewal of a key wakes no blocking query, so its time of expiry is polled.
+export const EXPIRY_POLL_SECONDS = 3;
 const BYTES_IN_LINE = 16;
 const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
@@ -72,37 +74,4 @@ export function Value({ name, text, onChange, readonly }) {
       onChange=${(event) => choose(event.target.value)}>
         ${LANGUAGES.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
       <span class=${problem ? "problem" : "soft"} role="status">${verdict}</span></div>`;
-}
-
-// A result that is read once, in parts: {data: [part, ...], error, busy, more}. more() reads the next part.
-// readPart(previous, signal): previous is undefined at first. It starts again when the name changes.
-// goesOn(parts): whether to read the next part without being asked. wait: milliseconds before the first.
-export function useParts(name, readPart, { goesOn = () => false, wait = 0 } = {}) {
-  const [state, setState] = useState({ busy: true });
-  const reading = useRef();
-  const readMore = async (parts) => {
-    const { signal } = reading.current;
-    setState((shown) => ({ data: shown.data, busy: true }));
-    try {
-      for (let busy = true; busy; ) {
-        parts = [...parts, await readPart(parts.at(-1), signal)];
-        signal.throwIfAborted();
-        busy = goesOn(parts);
-        setState({ data: parts, busy });
-      }
-    } catch (error) {
-      if (!signal.aborted) setState({ error });
-    }
-  };
-  useEffect(() => {
-    const request = new AbortController();
-    reading.current = request;
-    setState((shown) => ({ data: shown.data, busy: true }));
-    const timer = setTimeout(() => readMore([]), wait);
-    return () => {
-      clearTimeout(timer);
-      request.abort();
-    };
-  }, [name]);
-  return { ...state, more: () => state.busy || readMore(state.data) };
 }

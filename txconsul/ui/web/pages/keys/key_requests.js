@@ -1,8 +1,10 @@
 // Requests that list and change keys. Each change is a check-and-set.
 import { bytesOf, parseBody, read, send, url, write } from "../../api.js";
+import { plural } from "../../parts.js";
 
 export const OPERATIONS_MAX = 64; // in one transaction, as in older versions of Consul
 const PAGE_KEYS = 1000;
+const LISTED_MAX = 100000; // keys that are copied, renamed or deleted one by one
 
 export const groups = (all, size = OPERATIONS_MAX) =>
   Array.from({ length: Math.ceil(all.length / size) }, (_, i) => all.slice(i * size, (i + 1) * size));
@@ -60,25 +62,41 @@ export const namesBelow = (dc, folder, options) =>
     throw error;
   });
 
-// All keys below a folder, without values. check: is called with their number first, and may throw.
-export async function entriesBelow(dc, folder, check = () => {}) {
-  let page = await pageOf(dc, folder, PAGE_KEYS);
-  if (!page) return entriesAtConsul(dc, folder, check);
-  check(page.Count);
-  const entries = page.Keys;
-  while (page.After) {
-    // JSON cannot say where a page has ended if that name is not UTF-8.
-    if (page.After.includes("\ufffd")) throw new Error(`The name of the key ${page.After} is not text.`);
-    page = await pageOf(dc, folder, PAGE_KEYS, page.After);
-    if (!page) return entriesAtConsul(dc, folder, check);
+// The keys of a folder cannot be handled one by one. The message says why.
+export class NotListed extends Error {}
+
+function checkCount(count) {
+  if (count <= LISTED_MAX) return;
+  throw new NotListed(
+    `The folder has ${plural(count, "key")}. This page handles at most ${LISTED_MAX.toLocaleString("en")} one by one.`,
+  );
+}
+
+// JSON has a replacement character in a name that is not UTF-8. With such a name, another key would be read or changed.
+function checkNames(names) {
+  const name = names.find((one) => one.includes("\ufffd"));
+  if (name) throw new NotListed(`The name of the key ${name} is not text.`);
+}
+
+// All keys below a folder, without values.
+export async function entriesBelow(dc, folder) {
+  const entries = [];
+  let after = "";
+  do {
+    const page = await pageOf(dc, folder, PAGE_KEYS, after);
+    if (!page) return entriesAtConsul(dc, folder);
+    checkCount(page.Count);
+    checkNames(page.Keys.map(({ Key }) => Key));
     entries.push(...page.Keys);
-  }
+    after = page.After;
+  } while (after);
   return entries;
 }
 
-async function entriesAtConsul(dc, folder, check) {
+async function entriesAtConsul(dc, folder) {
   const names = await namesBelow(dc, folder);
-  check(names.length);
+  checkCount(names.length);
+  checkNames(names);
   const entries = [];
   for (const some of groups(names)) entries.push(...(await stored(dc, some)).map(({ Value, ...entry }) => entry));
   return entries;

@@ -6,8 +6,8 @@ import { readEvenIfStale } from "../../live.js";
 import { Empty, Loaded, plural } from "../../parts.js";
 import { setQuery } from "../../router.js";
 import { KeyList } from "./key_list.js";
-import { useParts } from "./key_parts.js";
 import { namesBelow } from "./key_requests.js";
+import { useParts } from "./use_parts.js";
 
 const WAIT_MS = 200; // while the search is typed
 

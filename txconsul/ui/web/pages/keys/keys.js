@@ -9,6 +9,7 @@ import { Folder } from "./folder.js";
 import { Key } from "./key.js";
 import { DeletedKeys } from "./key_history.js";
 import { NewKey } from "./new_key.js";
+import { Replicated } from "./replicated.js";
 
 await loadStyles("keys");
 
@@ -22,15 +23,19 @@ function KeyOrFolder({ dc, name }) {
   return html`<${Loaded} of=${keys} what="The key">${() => null}<//>`;
 }
 
-export function Keys({ dc, parts }) {
-  const { tab } = useRoute().query;
+// The component for the segments of an address, and the name of its key or folder.
+function pageOf(parts, tab) {
   const last = parts.at(-1);
   const before = parts.slice(0, -1).join("/");
-  if (last === "edit" && before) return html`<${Key} key=${before} dc=${dc} name=${before} />`;
-  if (last === "create")
-    return html`<${NewKey} key=${before} dc=${dc} folder=${before && `${before.replace(/\/$/, "")}/`} />`;
+  if (last === "edit" && before) return { Page: Key, name: before };
+  if (last === "create") return { Page: NewKey, folder: before && `${before.replace(/\/$/, "")}/` };
   const path = parts.join("/");
-  if (path && !path.endsWith("/")) return html`<${KeyOrFolder} key=${path} dc=${dc} name=${path} />`;
-  if (tab === "deleted") return html`<${DeletedKeys} key=${path} dc=${dc} folder=${path} />`;
-  return html`<${Folder} key=${path} dc=${dc} folder=${path} />`;
+  if (path && !path.endsWith("/")) return { Page: KeyOrFolder, name: path };
+  return { Page: tab === "deleted" ? DeletedKeys : Folder, folder: path };
+}
+
+export function Keys({ dc, parts }) {
+  const { Page, name, folder } = pageOf(parts, useRoute().query.tab);
+  return html`<${Replicated} dc=${dc} name=${name ?? folder} />
+    <${Page} key=${name ?? folder} dc=${dc} name=${name} folder=${folder} />`;
 }
