@@ -308,8 +308,8 @@ class FolderTests(KeyTestCase):
         self.api("PUT", f"/v1/txconsul/kv/a/expires?ttl=1h&flags={2**64 - 1}", b"\xff")
         self.api("PUT", f"/v1/kv/a/flags?flags={2**64 - 1}", b"\xff")
         self.put("a/long", b"x" * 450_000)
-        for number in range(70):
-            self.put(f"a/more/{number:02}", str(number))
+        more = [{"Key": f"a/more/{number:02}", "Value": b64encode(b"%d" % number).decode()} for number in range(70)]
+        self.api("PUT", "/v1/txn", [{"KV": {"Verb": "set", **entry}} for entry in more])
         self.original = self.contents("a/")
         self.open("dc1/kv/a/")
 
