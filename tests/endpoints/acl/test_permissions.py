@@ -378,6 +378,7 @@ class RightsTests(SynchronousTestCase):
         if isinstance(answer, Deferred):
             results: list[Any] = []
             answer.addBoth(results.append)
+            self.served.clock.advance(0)  # long reads go on in the next turns
             answer = results[0] if results else None
         return answer.value if isinstance(answer, Failure) else answer
 
