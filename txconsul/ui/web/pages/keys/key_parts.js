@@ -1,6 +1,7 @@
 // What several pages of keys are made of.
 import { html, useEffect, useState } from "../../vendor/preact-htm.js";
 import { bytesOf } from "../../api.js";
+import { now } from "../../clock.js";
 import { LANGUAGES, languageOf, problemOf } from "../../languages.js";
 import { keyAddress } from "../../router.js";
 import { duration } from "../../time.js";
@@ -43,7 +44,7 @@ export function comparable(...values) {
 // time: in milliseconds. A key may have been renewed when its time has passed, so it is never called expired.
 export function Expiry({ time }) {
   const [, setNow] = useState(0);
-  const seconds = (time - Date.now()) / 1000;
+  const seconds = (time - now()) / 1000;
   useEffect(() => {
     const timer = setTimeout(() => setNow(Date.now()), seconds < 150 ? 1000 : 30000);
     return () => clearTimeout(timer);
