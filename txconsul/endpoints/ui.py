@@ -168,37 +168,44 @@ def _topology_index(store: Store, request: ServiceSpecificRequest) -> int:
     return max(store.catalog.everything_index(), store.config_entries.index)
 
 
-def _readable_neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> ServiceNeighbours:
+def _readable_neighbours(
+    store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
+) -> long_reads.Steps[ServiceNeighbours]:
     authorizer.require("read", "service", request.service_name)
-    neighbours = service_neighbours(store, request.service_name, request.service_kind, authorizer.default)
+    neighbours = yield from service_neighbours(store, request.service_name, request.service_kind, authorizer.default)
     if authorizer.reads_all:
         return neighbours
-    return replace(
-        neighbours,
-        upstreams=tuple(authorizer.filter_readable([*(neighbours.upstreams or ())], acl_filters.instance)),
-        downstreams=tuple(authorizer.filter_readable([*(neighbours.downstreams or ())], acl_filters.instance)),
+    upstreams = yield from long_reads.filter_readable(authorizer, [*(neighbours.upstreams or ())], acl_filters.instance)
+    downstreams = yield from long_reads.filter_readable(
+        authorizer, [*(neighbours.downstreams or ())], acl_filters.instance
     )
+    return replace(neighbours, upstreams=tuple(upstreams), downstreams=tuple(downstreams))
 
 
-def topologies(neighbours: ServiceNeighbours) -> list[ServiceTopology]:
+def topologies(neighbours: ServiceNeighbours) -> long_reads.Steps[list[ServiceTopology]]:
     """Summarize a service's upstreams and downstreams in the form of L{topology}."""
-    return [service_topology(neighbours)]
+    return [(yield from service_topology(neighbours))]
 
 
 @read("UI.Topology", ServiceSpecificRequest, _catalog_and_entry_keys, view_index=_topology_index)
 def topology(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
-) -> tuple[int, list[ServiceTopology]]:
+) -> long_reads.Rows[list[ServiceTopology]]:
     """A summary of a service's upstreams and downstreams, in a list, so that it can be cached."""
-    return _topology_index(store, request), topologies(_readable_neighbours(store, request, authorizer))
+    index = _topology_index(store, request)
+    readable = yield from _readable_neighbours(store, request, authorizer)
+    return index, (yield from topologies(readable))
 
 
 @read("Internal.ServiceTopology", ServiceSpecificRequest, _catalog_and_entry_keys)
-def neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> tuple[int, ServiceNeighbours]:
+def neighbours(
+    store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
+) -> long_reads.Rows[ServiceNeighbours]:
     """The neighbours of a service in the mesh, with their instances."""
     if not request.service_name:
         raise InvalidRequest("Must provide a service name")
-    return _topology_index(store, request), _readable_neighbours(store, request, authorizer)
+    index = _topology_index(store, request)
+    return index, (yield from _readable_neighbours(store, request, authorizer))
 
 
 @read("Internal.ServiceDump", ServiceDumpBody, _catalog_and_entry_keys, of_peer=True)

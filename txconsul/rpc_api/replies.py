@@ -237,7 +237,9 @@ _NEIGHBOURS = Shape(Kind.RECORD, ServiceNeighbours, False)
 _TOPOLOGY_CONSTANTS = {"FilteredByACLs": False}
 
 SERVICE_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, constants=_TOPOLOGY_CONSTANTS)
-UI_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, inward=topologies, constants=_TOPOLOGY_CONSTANTS)
+UI_TOPOLOGY = IndexedReply(
+    "ServiceTopology", _NEIGHBOURS, inward=lambda found: finish(topologies(found)), constants=_TOPOLOGY_CONSTANTS
+)
 
 INTENTIONS = rows("Intentions", Intention, DataOrigin="")
 #: The list of all intentions also says that they are config entries.

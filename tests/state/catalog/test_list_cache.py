@@ -15,16 +15,19 @@ from txconsul.driver import finish
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, Upstream
 from txconsul.records.command import Command
-from txconsul.records.config_entry.intentions import SourceIntention
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
+from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.intentions import IntentionMutation, IntentionRequest
 from txconsul.records.mesh.virtual_ip import ServiceName
-from txconsul.records.ui import CatalogSummary, HealthSummary, IntentionDecision, ServiceListing
+from txconsul.records.ui import CatalogSummary, HealthSummary, IntentionDecision, ServiceListing, ServiceTopology
 from txconsul.state.catalog import list_cache as catalog_list_cache
 from txconsul.state.catalog.list_cache import Listings
 from txconsul.state.catalog.overview import overview
 from txconsul.state.catalog.service_summaries import STEP_CHECKS, Summaries
+from txconsul.state.mesh import intentions
 from txconsul.state.mesh.topology import service_neighbours, service_topology
+from txconsul.state.store import Store
 
 
 def proxy(id: str, destination: str, *upstreams: str, mode: str = "") -> NodeService:
@@ -213,6 +216,11 @@ class OverviewTests(SynchronousTestCase):
         )
 
 
+def topology_of(store: Store, name: str, kind: str, default: bool) -> ServiceTopology:
+    """The summary of a service's neighbours."""
+    return finish(service_topology(finish(service_neighbours(store, name, kind, default))))
+
+
 class TopologyTests(SynchronousTestCase):
     """The topology of services."""
 
@@ -224,7 +232,7 @@ class TopologyTests(SynchronousTestCase):
     def neighbours(self, name: str, kind: str = "", default: bool = True) -> tuple[dict[str, str], dict[str, str]]:
         """Return upstreams and downstreams with their source."""
         store = self.it.store
-        found = service_topology(service_neighbours(store, name, kind, default))
+        found = topology_of(store, name, kind, default)
         return {one.name: one.source for one in found.upstreams}, {one.name: one.source for one in found.downstreams}
 
     def test_registered(self) -> None:
@@ -273,20 +281,40 @@ class TopologyTests(SynchronousTestCase):
             self.it.apply(Command.INTENTION, IntentionRequest(op="upsert", mutation=change))
         self.assertEqual(self.neighbours("web")[0], {"db": "proxy-registration", "other": "specific-intention"})
         self.assertEqual(self.neighbours("db"), ({}, {"web": "proxy-registration"}))
-        found = service_neighbours(self.it.store, "web", "", True)
+        found = finish(service_neighbours(self.it.store, "web", "", True))
         assert found.upstream_decisions is not None
         self.assertEqual([one.allowed for one in found.upstream_decisions.values()], [False, True])
+
+    def test_many(self) -> None:
+        """Many neighbours are collected in steps, during changes, and their intentions are read only once."""
+        self.it.apply(Command.INTENTION, IntentionRequest(op="delete-all"))
+        names = [f"s{number}" for number in range(120)]
+        for name in names:
+            self.it.register("n1", service=proxy(f"p-{name}", name, "db"))
+        sources = tuple(SourceIntention(name=name, action="allow") for name in names[1:])
+        entry = ServiceIntentionsConfigEntry(name="db", sources=sources).normalize()
+        self.it.apply(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
+        read: list[str] = []
+        sources_of = intentions._sources
+        self.patch(intentions, "_sources", lambda entry: read.append(entry.name) or sources_of(entry))
+        steps = service_neighbours(self.it.store, "db", "", False)
+        next(steps)
+        self.it.register("n1", service=proxy("late", "late"))
+        self.it.deregister("n1", service_id="p-s99")
+        decisions = finish(steps).downstream_decisions or {}
+        self.assertEqual([name for name in names if not decisions[name].allowed], ["s0"])
+        self.assertEqual(read, ["db", "*"])
 
     def test_facts(self) -> None:
         """Protocol, transparency and the decision are included."""
         self.it.register("n1", service=proxy("p", "web", "db", mode="transparent"))
         store = self.it.store
-        found = service_topology(service_neighbours(store, "web", "", True))
+        found = topology_of(store, "web", "", True)
         self.assertEqual((found.protocol, found.transparent_proxy), ("tcp", True))
         self.assertEqual(found.upstreams[0].intention, IntentionDecision(allowed=True, default_allow=True))
         self.it.register("n2", service=proxy("p", "web"))
-        self.assertFalse(service_topology(service_neighbours(store, "web", "", True)).transparent_proxy)
+        self.assertFalse(topology_of(store, "web", "", True).transparent_proxy)
         self.assertEqual(
-            service_topology(service_neighbours(store, "gw", "ingress-gateway", True)).protocol,
+            topology_of(store, "gw", "ingress-gateway", True).protocol,
             "",
         )

@@ -10,7 +10,8 @@ Source: Consul's documentation of intentions, their precedence and matching. The
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache
 from hashlib import blake2b
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -113,24 +114,25 @@ class Intentions:
 
         @param default: the decision if no intention matches.
         """
-        sources = (source, ANY)
-        match = next(
-            (
-                intention
-                for intention in self.for_destination(destination)
-                if intention.source_name in sources and not intention.source_peer
-            ),
-            None,
-        )
-        if match is None:
-            return IntentionDecision(allowed=default, default_allow=default)
-        return IntentionDecision(
-            allowed=match.action == "allow" and not match.permissions,
-            default_allow=default,
-            external_source=(match.meta or {}).get(_EXTERNAL_SOURCE, ""),
-            has_exact=ANY not in (match.source_name, match.destination_name),
-            has_permissions=bool(match.permissions),
-        )
+        return self.decider(default)(source, destination)
+
+    def decider(self, default: bool) -> Callable[[str, str], IntentionDecision]:
+        """Return L{decision} as a function for many pairs. It reads each entry once, so it must not be kept."""
+        unmatched = IntentionDecision(allowed=default, default_allow=default)
+
+        @cache
+        def sources_of(destination: str) -> tuple[ServiceIntentionsConfigEntry, dict[str, SourceIntention]]:
+            entry = self._entry_of(destination)
+            return entry, {source.name: source for source in reversed(_sources(entry)) if not source.peer}
+
+        def decide(source: str, destination: str) -> IntentionDecision:
+            for entry, sources in map(sources_of, (destination, ANY)):  # in the order of precedence
+                match = sources.get(source) or sources.get(ANY)
+                if match is not None:
+                    return _decision(entry, match, default)
+            return unmatched
+
+        return decide
 
     # ---- writing ----
 
@@ -191,6 +193,20 @@ def _sources(entry: ServiceIntentionsConfigEntry) -> list[SourceIntention]:
     return [source for source in entry.sources or () if source is not None]
 
 
+def _decision(entry: ServiceIntentionsConfigEntry, source: SourceIntention, default: bool) -> IntentionDecision:
+    return IntentionDecision(
+        allowed=source.action == "allow" and not source.permissions,
+        default_allow=default,
+        external_source=(_meta(entry, source) or {}).get(_EXTERNAL_SOURCE, ""),
+        has_exact=ANY not in (source.name, entry.name),
+        has_permissions=bool(source.permissions),
+    )
+
+
+def _meta(entry: ServiceIntentionsConfigEntry, source: SourceIntention) -> dict[str, str] | None:
+    return source.legacy_meta if source.legacy_id else entry.meta
+
+
 def _require_ids(entry: ServiceIntentionsConfigEntry) -> None:
     """@raise InvalidRequest: the entry was written with the config entry API, so the legacy API may not change it."""
     if not all(source.legacy_id for source in _sources(entry)):
@@ -217,7 +233,7 @@ def _intention(entry: ServiceIntentionsConfigEntry, source: SourceIntention) -> 
         destination_ns=DEFAULT_NAMESPACE,
         id=source.legacy_id,
         jwt=entry.jwt,
-        meta=source.legacy_meta if source.legacy_id else entry.meta,
+        meta=_meta(entry, source),
         modify_index=entry.modify_index,
         permissions=source.permissions,
         precedence=source.precedence,

@@ -12,8 +12,8 @@ Source: Consul's internal UI endpoints and its documentation of transparent prox
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, TypeVar
 
 from txconsul.connect.discovery_chain import HTTP_LIKE
 from txconsul.errors import InvalidRequest
@@ -22,8 +22,8 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry, BoundAPIGatewayConfigEntry
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
-from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceTopology, TopologySummary
-from txconsul.state.catalog.service_summaries import summarize
+from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceSummary, ServiceTopology, TopologySummary
+from txconsul.state.catalog.service_summaries import Summaries
 from txconsul.state.schema.names import mesh_name, upstream_names
 
 if TYPE_CHECKING:
@@ -31,6 +31,11 @@ if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
     from txconsul.state.store import Store
 
+R = TypeVar("R")
+_Steps = Generator[None, None, R]
+
+#: The services that are looked at in one step.
+_STEP_SERVICES = 50
 _REGISTERED = "proxy-registration"
 _BY_DEFAULT, _EXACTLY, _BY_ANY = "default-allow", "specific-intention", "wildcard-intention"
 _API_GATEWAY, _BOUND = "api-gateway", "bound-api-gateway"
@@ -40,9 +45,10 @@ _TOPOLOGY_KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
 _SERVERS = "consul"
 
 
-def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) -> ServiceNeighbours:
+def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) -> _Steps[ServiceNeighbours]:
     """
-    The upstreams and downstreams of a service, with their instances.
+    The upstreams and downstreams of a service, with their instances. There may be thousands, so they are collected in
+    steps. The result may have some of the changes that happen meanwhile; the caller takes its index first.
 
     @param kind: the service's: empty, C{ingress-gateway} or C{api-gateway}.
     @param default_allow: whether connections are allowed if no intention matches.
@@ -53,24 +59,41 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
     upstreams = dict.fromkeys(_gateway_services(tables, name, kind) if kind else _upstreams(tables, name), _REGISTERED)
     downstreams = dict.fromkeys((*_downstreams(tables, name), *_gateways_of(tables, name)), _REGISTERED)
 
-    def decide(source: str, destination: str) -> IntentionDecision:
-        return store.intentions.decision(
-            _registered_name(tables, source), _registered_name(tables, destination), default_allow
-        )
+    decider = store.intentions.decider(default_allow)
 
+    def decide(source: str, destination: str) -> IntentionDecision:
+        return decider(_registered_name(tables, source), _registered_name(tables, destination))
+
+    def of_upstream(other: str) -> IntentionDecision:
+        return decide(name, other)
+
+    def of_downstream(other: str) -> IntentionDecision:
+        return decide(other, name)
+
+    protocol = _gateway_protocol(tables, name, kind) if kind else tables.gateways.protocol(name)
     if any(_reaches_all(service) for service in own):
-        _add_allowed(upstreams, _possible_upstreams(tables), name, lambda other: decide(name, other))
-    _add_allowed(downstreams, _possible_downstreams(tables), name, lambda other: decide(other, name))
+        yield from _add_allowed(upstreams, _possible_upstreams(tables), name, of_upstream)
+    yield from _add_allowed(downstreams, (yield from _possible_downstreams(tables)), name, of_downstream)
     return ServiceNeighbours(
-        metrics_protocol=_gateway_protocol(tables, name, kind) if kind else tables.gateways.protocol(name),
+        metrics_protocol=protocol,
         transparent_proxy=bool(own) and all(service.proxy.mode == "transparent" for service in own),
-        upstreams=_instances(store.catalog, upstreams),
+        upstreams=(yield from _instances(store.catalog, upstreams)),
         upstream_sources=upstreams,
-        upstream_decisions={other: decide(name, other) for other in upstreams},
-        downstreams=_instances(store.catalog, downstreams),
+        upstream_decisions=(yield from _for_each(upstreams, of_upstream)),
+        downstreams=(yield from _instances(store.catalog, downstreams)),
         downstream_sources=downstreams,
-        downstream_decisions={other: decide(other, name) for other in downstreams},
+        downstream_decisions=(yield from _for_each(downstreams, of_downstream)),
     )
+
+
+def _for_each(names: Iterable[str], compute: Callable[[str], R]) -> _Steps[dict[str, R]]:
+    """The result of a function for each of the names that there are now."""
+    results = {}
+    for count, name in enumerate([*names], 1):
+        results[name] = compute(name)
+        if count % _STEP_SERVICES == 0:
+            yield
+    return results
 
 
 def _registered_name(tables: Tables, name: str) -> str:
@@ -107,13 +130,19 @@ def _gateways_of(tables: Tables, name: str) -> Iterator[str]:
             yield key[1]
 
 
-def service_topology(neighbours: ServiceNeighbours) -> ServiceTopology:
+def service_topology(neighbours: ServiceNeighbours) -> _Steps[ServiceTopology]:
     """The topology as a summary."""
     return ServiceTopology(
         protocol=neighbours.metrics_protocol,
         transparent_proxy=neighbours.transparent_proxy,
-        upstreams=_summaries(neighbours.upstreams, neighbours.upstream_sources, neighbours.upstream_decisions),
-        downstreams=_summaries(neighbours.downstreams, neighbours.downstream_sources, neighbours.downstream_decisions),
+        upstreams=(
+            yield from _summaries(neighbours.upstreams, neighbours.upstream_sources, neighbours.upstream_decisions)
+        ),
+        downstreams=(
+            yield from _summaries(
+                neighbours.downstreams, neighbours.downstream_sources, neighbours.downstream_decisions
+            )
+        ),
     )
 
 
@@ -147,33 +176,34 @@ def _possible_upstreams(tables: Tables) -> Iterator[str]:
             yield name
 
 
-def _possible_downstreams(tables: Tables) -> Iterator[str]:
+def _possible_downstreams(tables: Tables) -> _Steps[list[str]]:
     """Names, in lower case, of the services that can connect to any other."""
-    for name in tables.services_by_mesh_name.names():
-        if any(_reaches_all(service) for service in _mesh_services(tables, str(name))):
-            yield str(name)
+    names = map(str, tables.services_by_mesh_name.names())
+    reaches_all = yield from _for_each(names, lambda name: any(map(_reaches_all, _mesh_services(tables, name))))
+    return [name for name, reaches in reaches_all.items() if reaches]
 
 
 def _add_allowed(
     neighbours: dict[str, str], names: Iterable[str], own: str, decide: Callable[[str], IntentionDecision]
-) -> None:
+) -> _Steps[None]:
     """Add the services that intentions allow, even if only for some requests."""
-    for name in names:
-        if name in neighbours or name in (own.lower(), _SERVERS):
-            continue
-        decision = decide(name)
+    others = (name for name in names if name not in neighbours and name not in (own.lower(), _SERVERS))
+    for name, decision in (yield from _for_each(others, decide)).items():
         if decision.allowed or decision.has_permissions:
             exact = _EXACTLY if decision.has_exact else _BY_ANY
             neighbours[name] = _BY_DEFAULT if decision.default_allow and not decision.has_exact else exact
 
 
-def _instances(catalog: Catalog, names: Iterable[str]) -> tuple[CheckServiceNode, ...]:
+def _instances(catalog: Catalog, names: Iterable[str]) -> _Steps[tuple[CheckServiceNode, ...]]:
     """The instances of services and of their proxies."""
     instances: dict[tuple[str, str], CheckServiceNode] = {}
-    for name in names:
+
+    def add(name: str) -> None:
         for instance in (*catalog.check_service_nodes(name)[1], *catalog.mesh_instances(name)[1]):
             assert instance.node is not None and instance.service is not None
             instances[instance.node.node, instance.service.id] = instance
+
+    yield from _for_each(names, add)
     return tuple([instances[key] for key in sorted(instances)])
 
 
@@ -184,17 +214,16 @@ def _summaries(
     instances: Iterable[CheckServiceNode] | None,
     sources: Mapping[str, str] | None,
     decisions: Mapping[str, IntentionDecision] | None,
-) -> tuple[TopologySummary, ...]:
+) -> _Steps[tuple[TopologySummary, ...]]:
     """Summaries of services by name, each with the source of the relation. Names are case-insensitive."""
     source_of = {name.lower(): source for name, source in (sources or {}).items()}
     by_name = {name.lower(): decision for name, decision in (decisions or {}).items()}
-    summaries = [
-        summary.summary(
-            TopologySummary,
-            intention=by_name.get(summary.name.lower(), _UNDECIDED),
-            source=source_of[summary.name.lower()],
-        )
-        for summary in summarize(instances or ()).values()
-        if summary.kind in _TOPOLOGY_KINDS and summary.name.lower() in source_of
-    ]
-    return tuple(sorted(summaries, key=lambda summary: summary.name))  # type: ignore[arg-type]
+    totals = Summaries()
+    yield from totals.add_in_steps(instances or ())
+    names = [name for name, one in totals.by_name.items() if one.kind in _TOPOLOGY_KINDS and name.lower() in source_of]
+
+    def summary_of(name: str) -> ServiceSummary:
+        decision, source = by_name.get(name.lower(), _UNDECIDED), source_of[name.lower()]
+        return totals.by_name[name].summary(TopologySummary, intention=decision, source=source)
+
+    return tuple((yield from _for_each(sorted(names), summary_of)).values())  # type: ignore[arg-type]
