@@ -375,6 +375,7 @@ class AgentParts(ReportingMultiService, ABC):
             self.cache,
             self._telemetry.metrics,
             do_long=self.context.slices.result,
+            parse_in_thread=self._agent_context.parse_in_thread,
         )
 
     def _make_telemetry(self) -> Telemetry:

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from time import perf_counter
 
 from msgspec import Struct
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -22,6 +22,7 @@ from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.request_target import BadCacheControl, BadQuery, Misdirected, parse_query
 from txconsul.api.route_definition import Call, Route
 from txconsul.api.settings import HTTPSettings
+from txconsul.door.agent_context import Parser
 from txconsul.door.long_reads import Steps
 from txconsul.driver import finish
 from txconsul.errors import Forbidden, TxconsulError
@@ -63,14 +64,17 @@ class API:
         metrics: Metrics | None = None,
         seconds: Callable[[], float] = perf_counter,
         do_long: Callable[[Steps[ConfigEntry]], ConfigEntry | Deferred[ConfigEntry]] = finish,
+        parse_in_thread: Parser = maybeDeferred,
     ) -> None:
         """
         @param cache: called instead of C{door} where C{?cached} has an effect.
         @param metrics: receives the request metrics.
         @param seconds: monotonic time.
         @param do_long: runs steps, and returns their result or a Deferred; the default runs them all at once.
+        @param parse_in_thread: the default uses no thread.
         """
         self.do_long = do_long
+        self.parse_in_thread = parse_in_thread
         self.door = door
         self.cache = door if cache is None else cache
         self.settings = settings

@@ -16,7 +16,6 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Exposed
-from txconsul.records.acl.explanation import Explanation
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.coordinates import DatacenterMap, Position
 from txconsul.records.catalog.services import NodeService, ServiceDefinition
@@ -301,6 +300,13 @@ def require_part(part: P | None, problem: str) -> P:
     return part
 
 
+class Parser(Protocol):
+    """Runs a function that parses a long text, outside of the reactor's thread."""
+
+    def __call__(self, parse: Callable[[], P], /) -> Deferred[P]:
+        """Return the function's result. It fails with L{Unavailable} if too many are waiting."""
+
+
 @dataclass(frozen=True, slots=True)
 class AgentContext:
     """
@@ -319,7 +325,7 @@ class AgentContext:
         they are there already.
     @ivar examiner: examines the datacenter for a diagnosis.
     @ivar count_requests: counts the HTTP requests of so many seconds.
-    @ivar parse_in_thread: runs a function that parses a long text, outside of the reactor's thread.
+    @ivar parse_in_thread: for long texts of users.
     @ivar leave: leaves the pools, then stops the agent; a Deferred that fires when it has left.
     @ivar reload: reads the configuration again, and applies what changed; a Deferred that fires when it is done.
     """
@@ -335,6 +341,6 @@ class AgentContext:
     synced: Callable[[], Deferred[None] | None] = lambda: None
     examiner: Examiner | None = None
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
-    parse_in_thread: Callable[[Callable[[], Explanation]], Deferred[Explanation]] = maybeDeferred
+    parse_in_thread: Parser = maybeDeferred
     leave: Callable[[], Deferred[None]] = lambda: succeed(None)
     reload: Callable[[], Deferred[None] | None] = lambda: None

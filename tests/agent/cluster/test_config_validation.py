@@ -42,6 +42,13 @@ class ValidationTests(MeshTestCase):
         self.assertRegex(self.problem(b'Kind = "mesh"\nTLS = ='), "^At 2:")
         self.assertIn("Write longer ones in JSON", self.problem(b"#" * (TEXT_BYTES_MAX + 1)))
 
+    def test_longText(self) -> None:
+        """A thousand lines of HCL are read, and an error in the last one is found."""
+        sources = "".join(f'Sources {{ Name = "web-{number}", Action = "allow" }}\n' for number in range(1000))
+        text = f'Kind = "service-intentions"\nName = "db"\n{sources}'.encode()
+        self.assertEqual(len(self.ask("POST", PATH, text).json()["Entry"]["Sources"]), 1000)
+        self.assertRegex(self.problem(text + b"Colour = 1"), "^line 1003: ")
+
     def test_otherEntries(self) -> None:
         """A write or a deletion that conflicts with other entries is refused with the error of the real one."""
         self.assertEqual(self.problem(SPLITTER), self.ask("PUT", "config", SPLITTER, 500).body.decode())

@@ -9,7 +9,6 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import Action, Call, Route, datacenter
 from txconsul.codec.config_entry import entry_from
-from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, TxconsulError
@@ -22,35 +21,35 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.weak_decode import BadValue
 
-#: HCL is parsed in one step, and so is the search for the lines of an error. Longer entries must be JSON.
-TEXT_BYTES_MAX = 8192
+#: The longest HCL, and the longest text in which the lines of an error are searched. Both happen in a thread, but
+#: before the token is checked.
+TEXT_BYTES_MAX = 128 * 1024
 
 
-def _decode_hcl(body: bytes) -> Steps[ConfigEntry]:
-    if len(body) > TEXT_BYTES_MAX:
-        raise BadRequest(f"An entry in HCL may have at most {TEXT_BYTES_MAX} bytes. Write longer ones in JSON")
+def _decode_hcl(text: str) -> ConfigEntry:
     try:
-        parsed = parse(body.decode("utf-8", "replace"))
-        yield
-        return entry_from(parsed)
+        return entry_from(parse(text))
     except (BadValue, HCLError) as error:
         raise BadRequest(str(error)) from None
 
 
-def _decode(body: bytes) -> Steps[ConfigEntry]:
+async def _decode(api: API, body: bytes) -> ConfigEntry:
     """Decode JSON as a write does, or else HCL as C{config write} does. Errors about fields name their lines."""
+    is_json, is_long = body.lstrip().startswith(b"{"), len(body) > TEXT_BYTES_MAX
+    if is_long and not is_json:
+        raise BadRequest(f"An entry in HCL may have at most {TEXT_BYTES_MAX} bytes. Write longer ones in JSON")
+    text = body.decode("utf-8", "replace")
     try:
-        return (yield from decode_entry(body) if body.lstrip().startswith(b"{") else _decode_hcl(body))
+        decoded = api.do_long(decode_entry(body)) if is_json else api.parse_in_thread(lambda: _decode_hcl(text))
+        return await decoded if isinstance(decoded, Deferred) else decoded
     except BadRequest as error:
         message = str(error).removeprefix("Request decoding failed: ")
-    yield
-    lines = line_prefix(body.decode("utf-8", "replace"), message) if len(body) <= TEXT_BYTES_MAX else ""
+    lines = "" if is_long else await api.parse_in_thread(lambda: line_prefix(text, message))
     raise BadRequest(lines + message)
 
 
 async def _validate(api: API, call: Call, body: bytes) -> Response:
-    decoded = api.do_long(_decode(body))
-    entry = await decoded if isinstance(decoded, Deferred) else decoded
+    entry = await _decode(api, body)
     op = "delete" if call.target.has("delete") else "upsert"
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=op, entry=entry)
     try:
