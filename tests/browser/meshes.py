@@ -36,10 +36,11 @@ class MeshBrowserTestCase(BrowserTestCase):
         self.api("PUT", "/v1/config", {"Kind": kind, "Name": name, **fields})
 
     def instance(
-        self, name: str, *upstreams: str, status: str = "passing", node: str = "n1", version: str = "1"
+        self, name: str, *upstreams: str | dict[str, str], status: str = "passing", node: str = "n1", version: str = "1"
     ) -> None:
         """Register an instance and its sidecar, which has a check."""
-        rows = [{"DestinationName": other, "LocalBindPort": 9000 + at} for at, other in enumerate(upstreams)]
+        named = [{"DestinationName": other} if isinstance(other, str) else other for other in upstreams]
+        rows = [{**other, "LocalBindPort": 9000 + at} for at, other in enumerate(named)]
         sidecar = {
             "Kind": "connect-proxy",
             "Service": f"{name}-sidecar-proxy",
@@ -51,6 +52,14 @@ class MeshBrowserTestCase(BrowserTestCase):
         place = {"Node": node, "Address": "10.0.0.1"}
         self.api("PUT", "/v1/catalog/register", {**place, "Service": {"Service": name}})
         self.api("PUT", "/v1/catalog/register", {**place, "Service": sidecar, "Check": check})
+
+    def gateway(self, name: str, kind: str, status: str = "passing") -> None:
+        """Register a gateway, which has a check."""
+        check = {"CheckID": name, "Name": "listens", "ServiceID": name, "Status": status}
+        service = {"Service": name, "Kind": kind, "Port": 8443}
+        self.api(
+            "PUT", "/v1/catalog/register", {"Node": "n1", "Address": "10.0.0.1", "Service": service, "Check": check}
+        )
 
     def shop(self) -> None:
         """The service C{api}, with all kinds of neighbours and of routing."""
@@ -79,6 +88,7 @@ class MeshBrowserTestCase(BrowserTestCase):
         subsets = {f"v{number}": {"Filter": f"Service.Meta.version == {number}"} for number in (1, 2)}
         failover = {"v2": {"Targets": [{"ServiceSubset": "v1"}, {"Datacenter": "dc2"}]}}
         self.write("service-resolver", "api", Subsets=subsets, Failover=failover)
+        self.write("service-resolver", "cache", ConnectTimeout="3s")  # which leads nowhere else
         self.write("service-resolver", "backoffice", Redirect={"Service": "admin"})
         self.write(
             "service-splitter",

@@ -48,7 +48,7 @@ class GraphTests(MeshBrowserTestCase):
         self.open("dc1/services/api/topology")
         self.draws("denied", "open", "failing", "failing", "partial", "open")
         self.says("Leads to api: denied.", "Leads to cache: failing.", "Leads to payments: partly allowed.")
-        self.says("1 of 2 healthy", "search No instance in the mesh")
+        self.says("1 of 2 healthy", "search No instances in the mesh")
         self.is_accessible()
         self.click("Intention from batch to api")
         self.sees("batch → api")
@@ -87,6 +87,34 @@ class GraphTests(MeshBrowserTestCase):
         self.says("Health is not known. Your token may not read all instances.")
         self.draws("open")
 
+    def test_gatewaysAndOtherClusters(self) -> None:
+        """Services behind gateways and in other clusters are drawn as such. Without an agent, health is not known."""
+        self.gateway("out", "terminating-gateway")
+        self.write("terminating-gateway", "out", Services=[{"Name": "billing"}, {"Name": "crm"}])
+        self.register("billing", "critical", node="outside")
+        self.register("crm", node="outside")
+        self.open("dc1/services/out/topology")
+        self.says("Leads to billing: failing.", "Leads to crm: linked.")
+
+        self.instance("db")
+        self.write("service-resolver", "alias", Redirect={"Service": "db"})
+        self.write("service-intentions", "*", Sources=[{"Name": "*", "Action": "allow"}])
+        self.instance("shop", "alias", "billing", "crm", {"DestinationName": "db", "DestinationPeer": "east"})
+        self.open("dc1/services/db/topology")
+        self.says("uses db of east", "Leads to db: not used.")
+        self.gateway("in", "ingress-gateway")
+        listener = {"Port": 80, "Protocol": "http", "Services": [{"Name": "shop"}, {"Name": "gone"}]}
+        self.write("ingress-gateway", "in", Listeners=[listener])
+        self.open("dc1/services/in/topology")
+        self.says("Leads to gone: failing.", "Leads to shop: allowed.")
+
+        self.open("dc1/services/shop/topology")
+        self.says("Leads to alias: routed.", "0 of 1 healthy through out", "1 of 1 healthy through out", "db of east")
+        self.draws("open", "unknown", "failing", "open", "failing")
+        self.process.kill()
+        self.says("db of east Health is not known.")
+        self.until(lambda _: "of 1 healthy" not in self.text())
+
 
 class IntentionTests(MeshBrowserTestCase):
     """The list and the form."""
@@ -117,6 +145,16 @@ class IntentionTests(MeshBrowserTestCase):
         rest = {"Meta": {"team": "data"}, "JWT": {"Providers": [{"Name": "login"}]}}
         self.write("service-intentions", "db", Sources=[imported, {"Name": "web", "Action": "deny"}], **rest)
         self.sees("web of east", "header x-a does not contain b, in any letter case", "login with role = admin")
+        self.write("service-intentions", "a:b", Sources=[{"Name": "c:d", "Action": "allow"}])
+        self.open("dc1/intentions?access=allow,deny")
+        self.sees("c:d → a:b", "web → db")
+        self.assertNotIn("web of east", self.text())
+        self.click("c:d")
+        self.sees("c:d → a:b", "its config entry")
+        self.open("dc1/services/web/intentions")
+        self.sees("web → db")
+        self.assertNotIn("web of east", self.text())
+        self.open("dc1/intentions")
 
         self.click("New intention")
         self.fill("Source", "web")

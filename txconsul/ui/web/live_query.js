@@ -32,7 +32,7 @@ export function allowingStale(path) {
   return query.has("stale") || query.has("consistent") ? path : withQuery(path, "stale");
 }
 
-function isFiltered(headers) {
+export function isFiltered(headers) {
   // Consul does not tell anonymous requests that something was left out.
   const anonymous = !storedToken() && headers.get("X-Consul-Default-Acl-Policy") === "deny";
   return anonymous || headers.get("X-Consul-Results-Filtered-By-ACLs") === "true";

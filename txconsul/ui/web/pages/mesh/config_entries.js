@@ -1,7 +1,7 @@
 // The config entries of all kinds.
 import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../api.js";
-import { Filters, List, matches } from "../../list.js";
+import { Filters, List, byText, select } from "../../list.js";
 import { useLive } from "../../live.js";
 import { KINDS, nameOfEntry } from "./entry_kinds.js";
 import { Heading, Loaded, Nothing, plural } from "../../parts.js";
@@ -22,10 +22,14 @@ function summaryOf(entry) {
   return [
     protocol && `protocol ${protocol}`,
     counted(entry.Routes, "route"),
-    entry.Splits?.map((split) => `${split.Weight}% ${split.ServiceSubset || split.Service || entry.Name}`).join(", "),
+    entry.Splits?.map((split) => `${split.Weight || 0}% ${split.ServiceSubset || split.Service || entry.Name}`).join(
+      ", ",
+    ),
     counted(entry.Subsets, "subset"),
     redirect && `redirects to ${redirect}`,
     entry.Failover && "failover",
+    entry.ConnectTimeout && `connect timeout ${entry.ConnectTimeout}`,
+    entry.RequestTimeout && `request timeout ${entry.RequestTimeout}`,
     counted(entry.Sources, "source"),
     counted(entry.Listeners, "listener"),
     counted(entry.Rules, "rule"),
@@ -50,12 +54,23 @@ function Row({ dc, entry }) {
       ${problem && html`<span class="target-health critical">${problem.Message || problem.Reason}</span>`}</span></a></li>`;
 }
 
+const KIND_NAMES = [...KINDS.keys()];
+const LIST = {
+  choices: [
+    {
+      name: "kind",
+      label: "Kind",
+      options: [["", "Any kind"], ...KIND_NAMES.map((kind) => [kind, kind])],
+      test: (entry, kind) => entry.Kind === kind,
+    },
+  ],
+  search: { Name: nameOfEntry, Kind: (entry) => entry.Kind },
+  orders: { Name: byText(nameOfEntry), Kind: (a, b) => KIND_NAMES.indexOf(a.Kind) - KIND_NAMES.indexOf(b.Kind) },
+};
+
 function Entries({ dc, all, result }) {
   const { query } = useRoute();
-  const order = [...KINDS.keys()];
-  const matching = all
-    .filter((entry) => (!query.kind || entry.Kind === query.kind) && matches(query.filter, entry.Kind, entry.Name))
-    .sort((a, b) => nameOfEntry(a).localeCompare(nameOfEntry(b)) || order.indexOf(a.Kind) - order.indexOf(b.Kind));
+  const matching = select(all, query, LIST);
   if (!all.length)
     return html`<${Nothing} result=${result} title="No config entries">They set the protocols, routes, intentions and
       ${" "}gateways of the service mesh.<//>`;
@@ -69,12 +84,11 @@ function Entries({ dc, all, result }) {
 export function ConfigEntries({ dc }) {
   const { query } = useRoute();
   const result = useLive(url`/v1/config/?dc=${dc}`); // all kinds in one blocking query
-  const options = [["", "Any kind"], ...[...KINDS.keys()].map((kind) => [kind, kind])];
   const create = address(dc, "config", "create") + (query.kind ? url`?kind=${query.kind}` : "");
   const count = result.data?.length > 0 && plural(result.data.length, "entry", "entries");
   const entries = (all) => html`<${Entries} dc=${dc} all=${all || []} result=${result} />`;
   return html`<${Heading} title="Config entries" note=${count}>
       <a class="button main" href=${create}>New entry</a><//>
-    <${Filters} placeholder="Name or kind" choices=${[{ name: "kind", label: "Kind", options }]} />
+    <${Filters} placeholder="Name or kind" ...${LIST} />
     <${Loaded} of=${result} what="Config entries">${entries}<//>`;
 }

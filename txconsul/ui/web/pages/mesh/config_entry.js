@@ -8,7 +8,7 @@ import { useLive } from "../../live.js";
 import { ConflictNote } from "./conflict.js";
 import { Editor, isJSON, useValidation } from "./entry_editor.js";
 import { KINDS, nameOfEntry, permissionsToWrite } from "./entry_kinds.js";
-import { Conflict, changeEntry, entryPath, primaryFor, readEntry, textOf, validate } from "./entry_requests.js";
+import { Conflict, changeEntry, entryPath, readEntry, textOf, validate, validateDeletion } from "./entry_requests.js";
 import { parseExactly } from "./exact_json.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, usePermissions } from "../../permission_checks.js";
@@ -31,8 +31,8 @@ const exampleOf = (kind) => textOf({ Kind: kind, ...KINDS.get(kind).example });
 // seen: {identity, text}, the entry that the user has seen; any other must not exist. Throws a Conflict.
 async function reviewAndWrite(dc, text, seen) {
   if (isJSON(text)) parseExactly(text);
-  const { Entry: entry, PrimaryDatacenter } = await validate(dc, text);
-  const [primary, kind, name] = [PrimaryDatacenter || dc, entry.Kind, nameOfEntry(entry)];
+  const { entry, primary } = await validate(dc, text);
+  const [kind, name] = [entry.Kind, nameOfEntry(entry)];
   const isSame = identityOf(entry) === seen.identity;
   const stored = await readEntry(primary, kind, name);
   if (shownText(stored) !== (isSame ? seen.text : "")) throw new Conflict(stored);
@@ -66,7 +66,7 @@ async function reviewAndWrite(dc, text, seen) {
 
 async function deleteEntry(dc, entry, seenText) {
   const [kind, name] = [entry.Kind, nameOfEntry(entry)];
-  const primary = await primaryFor(dc, JSON.stringify({ Kind: kind, Name: entry.Name }), { deletes: true });
+  const { primary } = await validateDeletion(dc, kind, entry.Name);
   const text = "Proxies and gateways in all datacenters follow at once. This cannot be undone.";
   if (!(await askToConfirm(`Delete ${kind} ${name}?`, text, "Delete"))) return false;
   await changeEntry(primary, kind, name, (now) => {
@@ -145,7 +145,10 @@ function Form({ dc, kind, name, stored }) {
   const type = (next) => settle(() => draft.type(next))();
   if (name !== undefined && !stored && !text)
     return html`<${Empty} title="There is no such entry">It may have been deleted.<//>`;
-  const save = () => perform(() => reviewAndWrite(dc, withKey(text, stored), seen), "The entry is saved.");
+  // A hidden key stays as it is now, also if the page has not followed its change.
+  const latest = async () => keyOf(stored) && (await readEntry(dc, kind, name));
+  const review = async () => reviewAndWrite(dc, withKey(text, (await latest()) || stored), seen);
+  const save = () => perform(review, "The entry is saved.");
   const remove = () => perform(() => deleteEntry(dc, stored, seen.text), "The entry is deleted.");
   const undecided = conflicts && "Decide first about the other change.";
   const obstacle = readOnly || may.missing || undecided || unchanged || (validation.certain && validation.problem);
@@ -155,10 +158,10 @@ function Form({ dc, kind, name, stored }) {
     run=${remove}>Delete<//>`;
   return html`<div class="card entry-form">${conflicts ? conflict : html`<${Restored} draft=${draft} />`}
     <${Editor} text=${text} validation=${validation} readOnly=${Boolean(readOnly) || !may.all} onChange=${type}
-      idle=${readOnly || (unchanged && "JSON or HCL, as for txconsul config write.")} /><${Missing} permission=${may} />
+      idle=${readOnly || (unchanged && "JSON or HCL, as for txconsul config write.")}><${Missing} permission=${may} />
     <div class="actions">${stored && deleteButton}<i class="space"></i>
       <a class="button" href=${address(dc, "config")} onClick=${draft.done}>Cancel</a>
-      <${Action} dc=${dc} needs=${needs} kind="main" run=${save} unavailable=${obstacle}>Review and save<//></div></div>`;
+      <${Action} dc=${dc} needs=${needs} kind="main" run=${save} unavailable=${obstacle}>Review and save<//></div><//></div>`;
 }
 
 // Like useLive, with exact numbers.
@@ -167,7 +170,8 @@ function useEntry(dc, kind, name) {
   const [result, setResult] = useState({});
   useEffect(() => {
     let current = true;
-    const show = (next) => current && setResult(next);
+    // An error does not take away a form that is in use.
+    const show = (next) => current && setResult((before) => (next.error && before.data ? before : next));
     if (live.data)
       readEntry(dc, kind, name, { stale: Boolean(live.stale) }).then(
         (data) => show({ data }),

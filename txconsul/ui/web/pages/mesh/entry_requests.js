@@ -1,5 +1,6 @@
 // Reads, checks and writes config entries. Every write uses check-and-set.
 import { send, url, write } from "../../api.js";
+import { homeDatacenter, options } from "../../options.js";
 import { formatExactly, parseExactly } from "./exact_json.js";
 
 const ATTEMPTS = 3;
@@ -32,17 +33,21 @@ export function textOf(entry) {
   return `${formatExactly({ Kind: entry.Kind, Name: entry.Name, ...Object.fromEntries(fields) })}\n`;
 }
 
+// Servers of Consul and of older releases do not name the primary datacenter. The agent's configuration does, unless it
+// names the agent's own, which is also the default.
+const assumedPrimary = (dc) => (options.primaryDatacenter === homeDatacenter ? dc : options.primaryDatacenter);
+
 // Let the servers check a text in JSON or HCL, or the deletion of its entry. Nothing is written.
-// Resolves to {Entry, Checked, PrimaryDatacenter}, or fails with what is wrong.
+// Resolves to {entry, checked, primary}, or fails with what is wrong.
+// Entries are written in the primary datacenter, and only its indexes count for check-and-set.
 export async function validate(dc, body, { deletes = false, signal } = {}) {
   const path = url`/v1/txconsul/config/validate?dc=${dc}` + (deletes ? "&delete" : "");
-  return parseExactly(await (await send(path, { method: "POST", body, signal, changes: false })).text());
+  const result = parseExactly(await (await send(path, { method: "POST", body, signal, changes: false })).text());
+  return { entry: result.Entry, checked: result.Checked, primary: result.PrimaryDatacenter || assumedPrimary(dc) };
 }
 
-// Entries are written in the primary datacenter, and only its indexes count for check-and-set.
-export async function primaryFor(dc, body, options) {
-  return (await validate(dc, body, options)).PrimaryDatacenter || dc;
-}
+export const validateDeletion = (dc, kind, name) =>
+  validate(dc, JSON.stringify({ Kind: kind, Name: name }), { deletes: true });
 
 // change: gets the stored entry or null, and returns the text of the new one, or null to delete it. It may throw a
 // Conflict. It is called again if the entry changes before the write.
@@ -50,6 +55,7 @@ export async function changeEntry(primary, kind, name, change) {
   for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
     const stored = await readEntry(primary, kind, name);
     const text = await change(stored);
+    if (text === null && !stored) return;
     const cas = url`&cas=${stored?.ModifyIndex ?? 0}`;
     const done = await (text === null
       ? write("DELETE", entryPath(primary, kind, name) + cas)

@@ -12,7 +12,7 @@ import { changeIntention, ruleOf, sameRule } from "./intention_requests.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, usePermissions } from "../../permission_checks.js";
 import { address, go, useRoute } from "../../router.js";
-import { Access, PermissionList, accessOf, nameOf, sourceOf } from "./intentions.js";
+import { Access, PermissionList, accessOf, endsOf, nameOf, sourceOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";
 
 const NEW = { Action: "allow", Permissions: [], Description: "" };
@@ -22,12 +22,7 @@ const ACCESSES = [
   ["", "By request", "It may send those HTTP requests that the permissions allow."],
 ];
 
-// "[peer:NAME:]partition:namespace:source:partition:namespace:destination"
-function endsOf(id) {
-  const parts = id.split(":");
-  const peer = parts[0] === "peer" ? parts[1] : "";
-  return { peer, source: parts.at(-4), destination: parts.at(-1) };
-}
+const Absent = () => html`<${Empty} title="There is no such intention">It may have been deleted.<//>`;
 
 function exactPath(dc, { peer, source, destination }) {
   const from = peer ? `peer:${peer}/default/${source}` : source;
@@ -35,7 +30,7 @@ function exactPath(dc, { peer, source, destination }) {
 }
 
 function Ends({ dc, fields, onChange }) {
-  const services = useLive(url`/v1/catalog/services?dc=${dc}`).data;
+  const services = useLive(url`/v1/catalog/services?dc=${dc}`, { polls: true, every: 60 }).data;
   const options = useMemo(() => Object.keys(services || {}).map((name) => html`<option value=${name} />`), [services]);
   const field = (label, name, more) => html`<label class="field">${label}<input name=${name} value=${fields[name]}
     ...${more} onInput=${(event) => onChange({ [name]: event.target.value.trim() })} /></label>`;
@@ -112,8 +107,7 @@ function Form({ dc, stored, ends }) {
     setRefusal(null);
     draft.done();
   };
-  if (ends && !seen && !theirs && !("Action" in draft.fields))
-    return html`<${Empty} title="There is no such intention">It may have been deleted.<//>`;
+  if (ends && !seen && !theirs && !("Action" in draft.fields)) return html`<${Absent} />`;
   const title = !theirs
     ? "Somebody has deleted this intention"
     : seen
@@ -121,7 +115,7 @@ function Form({ dc, stored, ends }) {
       : "This intention exists already";
   const question = [
     "Delete this intention?",
-    `Connections from ${nameOf(source)} to ${nameOf(destination)} are then decided` +
+    `Connections from ${sourceOf(source, peer)} to ${nameOf(destination)} are then decided` +
       ` by the next intention that fits, or by the default policy.`,
     "Delete",
   ];
@@ -141,10 +135,12 @@ function Form({ dc, stored, ends }) {
 }
 
 export function Intention({ dc, id }) {
-  const ends = id === "create" ? null : endsOf(id);
+  const ends = endsOf(id);
+  const trail = [["Intentions", address(dc, "intentions")]];
   const result = useLive(ends && exactPath(dc, ends));
+  if (!ends && id !== "create") return html`<${Heading} title="Intention" trail=${trail} /><${Absent} />`;
   const title = ends ? `${sourceOf(ends.source, ends.peer)} → ${nameOf(ends.destination)}` : "New intention";
   const form = (stored) => html`<${Form} dc=${dc} stored=${stored} ends=${ends} />`;
-  return html`<${Heading} title=${title} trail=${[["Intentions", address(dc, "intentions")]]} />
+  return html`<${Heading} title=${title} trail=${trail} />
     ${ends ? html`<${Loaded} of=${result} what="The intention">${form}<//>` : form(null)}`;
 }

@@ -1,7 +1,7 @@
 // Changes one intention. It is a source in the service-intentions entry of its destination, whose other parts stay.
 import { url, write } from "../../api.js";
 import { askToConfirm } from "../../dialog.js";
-import { Conflict, changeEntry, primaryFor, readEntry, textOf } from "./entry_requests.js";
+import { Conflict, changeEntry, readEntry, textOf, validateDeletion } from "./entry_requests.js";
 
 const KIND = "service-intentions";
 
@@ -54,8 +54,7 @@ const askToConvert = (destination) =>
 // ends: {peer, source, destination}. seen: the rule that the user has seen, or null. rule: the new one, or null to
 // delete it. Resolves to false if the user cancels; throws a Conflict with the stored rule.
 export async function changeIntention(dc, ends, seen, rule) {
-  const sample = { Kind: KIND, Name: ends.destination };
-  const primary = await primaryFor(dc, JSON.stringify(sample), { deletes: true }); // any entry of this kind may be deleted
+  const { primary } = await validateDeletion(dc, KIND, ends.destination); // any entry of this kind may be deleted
   const entry = await readEntry(primary, KIND, ends.destination);
   const old = unchangedSource(entry, ends, seen);
   if (entry?.Sources?.some((source) => source.LegacyID)) {

@@ -2,31 +2,44 @@
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { url } from "../../api.js";
-import { Filters, List, matches } from "../../list.js";
+import { Filters, List, byText, select } from "../../list.js";
 import { useLive } from "../../live.js";
 import { Conditions } from "./conditions.js";
-import { Heading, Loaded, Nothing } from "../../parts.js";
+import { Heading, Loaded, Nothing, plural } from "../../parts.js";
 import { address, go, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
 
 await loadStyles("mesh");
 
-const CHOICES = [
-  {
-    name: "access",
-    label: "Access",
-    options: [
-      ["", "Any access"],
-      ["allow", "Allow"],
-      ["deny", "Deny"],
-      ["app-aware", "By request"],
-    ],
-  },
-];
-
 export const nameOf = (name) => (name === "*" ? "all services" : name);
 export const sourceOf = (name, peer) => nameOf(name) + (peer ? ` of ${peer}` : "");
 export const accessOf = (intention) => intention.Action || "app-aware";
+
+const bySource = byText((intention) => intention.SourceName);
+const byDestination = byText((intention) => intention.DestinationName);
+
+// The searched properties have the names of Consul's bookmarks. The order is always the one in which intentions apply.
+const LIST = {
+  choices: [
+    {
+      name: "access",
+      label: "Access",
+      options: [
+        ["", "Any access"],
+        ["allow", "Allow"],
+        ["deny", "Deny"],
+        ["app-aware", "By request"],
+      ],
+      test: (intention, access) => accessOf(intention) === access,
+    },
+  ],
+  search: {
+    SourceName: (intention) => [intention.SourceName, intention.SourcePeer],
+    DestinationName: (intention) => intention.DestinationName,
+    Description: (intention) => intention.Description,
+  },
+  orders: { byPrecedence: (a, b) => b.Precedence - a.Precedence, byDestination, bySource },
+};
 
 // Consul's UI names an intention by partition, namespace and name of both ends.
 export const idOf = (intention) =>
@@ -38,6 +51,13 @@ export const idOf = (intention) =>
     "default",
     intention.DestinationName,
   ].join(":");
+
+// The ends in such an ID; null if it is none. A name may have colons too.
+export function endsOf(id) {
+  const [, peer = "", source, destination] =
+    /^(?:peer:([^:]+)|default):default:(.+):default:default:(.+)$/.exec(id) || [];
+  return source ? { peer, source, destination } : null;
+}
 
 export const Access = ({ access }) => html`<span class=${`state ${
   { allow: "passing", deny: "critical" }[access] || "warning"
@@ -63,42 +83,41 @@ function Row({ dc, intention }) {
     </div></a></li>`;
 }
 
-// service: only those of this service.
-export function IntentionList({ dc, service }) {
+// A source at a peer is another service than the one of its name here.
+const appliesTo = (service, { SourceName, SourcePeer, DestinationName }) =>
+  [service, "*"].includes(DestinationName) || (!SourcePeer && [service, "*"].includes(SourceName));
+
+function Rows({ dc, all, result }) {
   const { query } = useRoute();
-  const intentions = useLive(url`/v1/connect/intentions?dc=${dc}`);
-  const create = html`<${Action} dc=${dc} needs=${[["intention", "write", service]]}
-    run=${() => go(address(dc, "intentions", "create") + url`?destination=${service}`)}>New intention<//>`;
-  return html`<div class="intention-tools"><${Filters} placeholder="Source, destination or description" choices=${CHOICES} />
-    ${service && create}</div>
-    <${Loaded} of=${intentions} what="Intentions">${(all) => {
-      const own = (all || []).filter(
-        (intention) =>
-          !service ||
-          [service, "*"].includes(intention.SourceName) ||
-          [service, "*"].includes(intention.DestinationName),
-      );
-      const matching = own
-        .filter((intention) => !query.access || accessOf(intention) === query.access)
-        .filter((intention) =>
-          matches(query.filter, intention.SourceName, intention.DestinationName, intention.Description),
-        )
-        .sort(
-          (a, b) =>
-            b.Precedence - a.Precedence ||
-            a.DestinationName.localeCompare(b.DestinationName) ||
-            a.SourceName.localeCompare(b.SourceName),
-        );
-      if (!own.length)
-        return html`<${Nothing} result=${intentions}
-        title="No intentions">They say which services may connect to which. Without one, the default policy of access control decides.<//>`;
-      if (!matching.length) return html`<${Nothing} title="No intention matches">Change the search or the filter.<//>`;
-      const row = (intention) => html`<${Row} key=${idOf(intention)} dc=${dc} intention=${intention} />`;
-      return html`<${List} items=${matching} row=${row} />
-        <p class="soft below">The first one that fits a connection decides.</p>`;
-    }}<//>`;
+  const matching = select(all, query, LIST);
+  if (!all.length)
+    return html`<${Nothing} result=${result} title="No intentions">They say which services may connect to which.
+      ${" "}Without one, the default policy decides.<//>`;
+  if (!matching.length)
+    return html`<${Nothing} result=${result} title="No intention matches">Change the search or the filter.<//>`;
+  const row = (intention) => html`<${Row} key=${idOf(intention)} dc=${dc} intention=${intention} />`;
+  return html`<${List} items=${matching} row=${row} />
+    <p class="soft below">The first one that fits a connection decides.
+      ${result.filtered && " Intentions that you may not read are left out."}</p>`;
 }
 
-export const Intentions = ({ dc }) => html`<${Heading} title="Intentions">
-    <a class="button main" href=${address(dc, "intentions", "create")}>New intention</a><//>
-  <${IntentionList} dc=${dc} />`;
+const useIntentions = (dc) => useLive(url`/v1/connect/intentions?dc=${dc}`);
+
+// service: only those of this service.
+export function IntentionList({ dc, service }) {
+  const result = useIntentions(dc);
+  const create = html`<${Action} dc=${dc} needs=${[["intention", "write", service]]}
+    run=${() => go(address(dc, "intentions", "create") + url`?destination=${service}`)}>New intention<//>`;
+  const rows = (all) => html`<${Rows} dc=${dc} result=${result}
+    all=${(all || []).filter((intention) => !service || appliesTo(service, intention))} />`;
+  return html`<div class="intention-tools">
+      <${Filters} placeholder="Source, destination or description" ...${LIST} />${service && create}</div>
+    <${Loaded} of=${result} what="Intentions">${rows}<//>`;
+}
+
+export function Intentions({ dc }) {
+  const count = useIntentions(dc).data?.length;
+  return html`<${Heading} title="Intentions" note=${count > 0 && plural(count, "intention")}>
+      <a class="button main" href=${address(dc, "intentions", "create")}>New intention</a><//>
+    <${IntentionList} dc=${dc} />`;
+}

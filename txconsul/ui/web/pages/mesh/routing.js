@@ -6,6 +6,7 @@ import { columnsOf, graphOf } from "./chain.js";
 import { Conditions, Value } from "./conditions.js";
 import { Graph, Legend } from "./graph.js";
 import { outlineOf, rowsOf } from "./layout.js";
+import { placeOf } from "./neighbours.js";
 import { TargetHealth, useTargetHealth } from "./target_health.js";
 import { Heading, Loaded, plural } from "../../parts.js";
 import { address, serviceAddress } from "../../router.js";
@@ -20,8 +21,6 @@ const LEGEND = [
   ["failing", "no healthy instance"],
 ];
 
-const placeOf = (target, dc) =>
-  target.Peer ? `of ${target.Peer}` : target.Datacenter !== dc && `in ${target.Datacenter}`;
 const nameOfTarget = (target, dc) =>
   [target.Service, target.ServiceSubset && `subset ${target.ServiceSubset}`, placeOf(target, dc)]
     .filter(Boolean)

@@ -1,10 +1,10 @@
 // The health of the instances that the mesh sends requests to.
 import { html, useEffect, useState } from "../../vendor/preact-htm.js";
-import { send, url } from "../../api.js";
+import { parseBody, send, url } from "../../api.js";
+import { OUT_OF_REACH, useOutage } from "../../connection.js";
 import { readEvenIfStale } from "../../live.js";
-import { allowingStale, outageFor } from "../../live_query.js";
+import { allowingStale, isFiltered, outageFor } from "../../live_query.js";
 import { followsChanges } from "../../settings.js";
-import { storedToken } from "../../token.js";
 
 const REFRESH_MS = 10000;
 const TARGETS_MAX = 40; // whose health is asked for
@@ -15,58 +15,89 @@ const pathOf = ({ service, dc, peer, filter, withoutProxy }) =>
   (peer ? url`&peer=${peer}` : "") +
   (filter ? url`&filter=${filter}` : "");
 
-const isFiltered = ({ headers }) =>
-  headers.get("X-Consul-Results-Filtered-By-ACLs") === "true" ||
-  (!storedToken() && headers.get("X-Consul-Default-Acl-Policy") === "deny");
-
-async function healthOf(target, signal) {
+async function instancesOf(target, signal) {
   const path = pathOf(target);
-  const response = await send(outageFor(path) ? allowingStale(path) : path, { signal });
-  const instances = (await response.json()) || [];
-  if (isFiltered(response)) return { unknown: "Your token may not read all instances." };
-  const usable = ({ Status }) => Status === "passing" || (Status === "warning" && !target.onlyPassing);
-  const healthy = instances.filter((instance) => instance.Checks.every(usable)).length;
-  const upstreams = instances.flatMap((instance) => instance.Service.Proxy?.Upstreams || []);
-  const health = { healthy, all: instances.length, upstreams };
-  if (healthy || !target.mayBeRouted) return health;
-  const { Chain } = await readEvenIfStale(url`/v1/discovery-chain/${target.service}?dc=${target.dc}`, { signal });
-  return { ...health, routed: !Chain.Default };
+  const outage = outageFor(path);
+  if (OUT_OF_REACH.includes(outage?.cause)) throw new Error(`${outage.title}.`);
+  const response = await send(outage ? allowingStale(path) : path, { signal });
+  if (isFiltered(response.headers)) throw new Error("Your token may not read all instances.");
+  return parseBody(await response.text()) || [];
 }
 
-// targets: {ID: target}. Returns a function from an ID to {healthy, all, upstreams, routed}, to {unknown: reason}, or to
-// {} while it is loading. With mayBeRouted, routed says that requests may go elsewhere if there is no healthy instance.
+// Does a route, a redirect or a failover lead to another service, datacenter or peer?
+async function leadsElsewhere({ service, dc }, signal) {
+  const { Chain } = await readEvenIfStale(url`/v1/discovery-chain/${service}?dc=${dc}`, { signal });
+  const isOther = (to) => to.Service.toLowerCase() !== service.toLowerCase() || to.Peer || to.Datacenter !== dc;
+  return Object.values(Chain.Targets).some(isOther);
+}
+
+async function healthOf(target, signal) {
+  const isUsable = ({ Checks }) =>
+    Checks.every(({ Status }) => Status === "passing" || (Status === "warning" && !target.onlyPassing));
+  let instances = await instancesOf(target, signal);
+  const upstreams = instances.flatMap((instance) => instance.Service.Proxy?.Upstreams || []);
+  // For a service behind a terminating gateway, the mesh has only the instances of the gateway.
+  const isLinked = ({ Service }) => Service.Kind === "terminating-gateway" && !target.withoutProxy;
+  const gateway = instances.length > 0 && instances.every(isLinked) && instances[0].Service.Service;
+  const gatewayFails = Boolean(gateway) && !instances.some(isUsable);
+  if (gateway) instances = await instancesOf({ ...target, withoutProxy: true }, signal);
+  const healthy = gatewayFails ? 0 : instances.filter(isUsable).length;
+  const routed = !healthy && target.mayBeRouted && (await leadsElsewhere(target, signal));
+  return {
+    healthy,
+    all: instances.length,
+    upstreams,
+    routed,
+    withoutProxy: target.withoutProxy,
+    gateway,
+    gatewayFails,
+  };
+}
+
+// targets: {ID: target}. Returns a function from an ID to the result of healthOf, to {unknown: reason}, or to {}
+// while it is loading. With mayBeRouted, routed says that requests may go elsewhere if there is no healthy instance.
 // The requests are sent one after the other, so they need one of the browser's connections.
 export function useTargetHealth(targets) {
   const [results, setResults] = useState({});
   const asked = Object.values(targets).slice(0, TARGETS_MAX);
+  const outage = useOutage();
   useEffect(() => {
     const stop = new AbortController();
     let timer = 0;
     const askAll = async () => {
-      for (const target of document.hidden ? [] : asked) {
+      for (const target of asked) {
         const health = await healthOf(target, stop.signal).catch((error) => ({ unknown: error.message }));
         if (stop.signal.aborted) return;
-        setResults((before) => ({ ...before, [JSON.stringify(target)]: health }));
+        const key = JSON.stringify(target);
+        setResults((before) => ({ ...before, [key]: { upstreams: before[key]?.upstreams, ...health } }));
       }
-      if (followsChanges()) timer = setTimeout(askAll, REFRESH_MS);
+      if (followsChanges()) timer = setTimeout(askIfVisible, REFRESH_MS);
     };
-    askAll();
+    const askIfVisible = () =>
+      document.hidden
+        ? document.addEventListener("visibilitychange", askAll, { once: true, signal: stop.signal })
+        : askAll();
+    askIfVisible();
     return () => {
       stop.abort();
       clearTimeout(timer);
     };
-  }, [JSON.stringify(asked)]);
+  }, [JSON.stringify(asked), outage?.cause]);
   const notAsked = { unknown: `Only the first ${TARGETS_MAX} are asked for.` };
   return (id) => (asked.includes(targets[id]) ? results[JSON.stringify(targets[id])] || {} : notAsked);
 }
 
 // optional: nothing says that the service should be in the mesh.
-export function TargetHealth({ health: { healthy, all, unknown, routed }, optional }) {
+export function TargetHealth({ health, optional }) {
+  const { healthy, all, unknown, routed, withoutProxy, gateway, gatewayFails } = health;
   if (unknown) return html`<div class="soft">Health is not known. ${unknown}</div>`;
   if (all === undefined) return html`<div class="soft">…</div>`;
+  if (gatewayFails) return html`<div class="target-health critical">Its gateway ${gateway} fails</div>`;
   if (!all && routed) return html`<div class="soft">No instances of its own</div>`;
-  if (!all && optional) return html`<div class="soft">No instance in the mesh</div>`;
+  if (!all && optional) return html`<div class="soft">Not in the mesh</div>`;
+  if (!all)
+    return html`<div class="target-health critical">No instances${!gateway && !withoutProxy && " in the mesh"}</div>`;
   const status = !healthy ? "critical" : healthy < all ? "warning" : "passing";
-  const text = all ? `${healthy} of ${all} healthy` : "No instance in the mesh";
-  return html`<div class=${`target-health ${status}`}>${text}</div>`;
+  return html`<div class=${`target-health ${status}`}>${healthy} of ${all} healthy</div>
+    ${gateway && html`<div class="soft">through ${gateway}</div>`}`;
 }

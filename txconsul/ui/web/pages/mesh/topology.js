@@ -1,13 +1,14 @@
 // Which services call this one, and which it calls.
 import { html, useState } from "../../vendor/preact-htm.js";
 import { url } from "../../api.js";
-import { Filters, matches } from "../../list.js";
+import { Filters, byText, matches } from "../../list.js";
 import { useLive } from "../../live.js";
 import { Graph, Legend } from "./graph.js";
 import { TargetHealth, useTargetHealth } from "./target_health.js";
-import { Loaded } from "../../parts.js";
+import { Empty, Loaded } from "../../parts.js";
 import { address, serviceAddress, useRoute } from "../../router.js";
 import { idOf } from "./intentions.js";
+import { inDatacenter, keyOf, linked, onlyElsewhere, placeOf, registered, upstreamsOf } from "./neighbours.js";
 
 const SHOWN = 8; // neighbours on each side, at first
 const STEP = 50;
@@ -23,13 +24,19 @@ const SIDES = [
   { title: "Upstreams", column: 2 },
 ];
 
+const DESTINATION = { unknown: "It is an address outside the catalog." };
+const ROUTED = { kind: "unknown", label: "routed" };
+const byName = byText((service) => service.Name);
+
 // health: of the destination.
-function edgeOf(intention, health) {
+function edgeOf({ Intention: intention, isOutside }, health) {
   const partial = intention?.HasPermissions;
+  if (health.routed && !health.all) return ROUTED; // the intentions of the targets count
   if (intention && !intention.Allowed && !partial) return { kind: "denied", label: "denied" };
-  if (health.healthy === 0 && !health.routed)
-    return { kind: "failing", label: partial ? "failing, partly allowed" : "failing" };
-  if (!intention) return { kind: "unknown", label: "not known" };
+  if (health.routed) return ROUTED;
+  if (health.healthy === 0) return { kind: "failing", label: partial ? "failing, partly allowed" : "failing" };
+  if (isOutside) return { kind: "open", label: "linked", quiet: true }; // intentions name the services, not their gateway
+  if (!intention) return { kind: "unknown", label: "unknown" };
   return partial ? { kind: "partial", label: "partly allowed" } : { kind: "open", label: "allowed", quiet: true };
 }
 
@@ -38,24 +45,12 @@ function urgencyOf({ Intention: intention, ChecksCritical, ChecksWarning }) {
   return ChecksCritical || !intention ? 2 : ChecksWarning || intention.HasPermissions ? 1 : 0;
 }
 
-const keyOf = (service) => JSON.stringify([service.Name.toLowerCase(), service.Datacenter, service.Peer || ""]);
-
-// The topology leaves out upstreams without instances here. The registrations of the proxies name them.
-function withRegistered(services, upstreams, dc) {
-  const all = new Map(services.map((service) => [keyOf(service), service]));
-  for (const { DestinationType: type, DestinationName: Name, DestinationPeer: Peer, Datacenter } of upstreams) {
-    const service = { Name, Peer, Datacenter: Datacenter || dc };
-    if (type !== "prepared_query" && Name && Name !== "*" && !all.has(keyOf(service))) all.set(keyOf(service), service);
-  }
-  return [...all.values()];
-}
-
-const targetOf = ({ Name, Datacenter, Peer, Kind }) => ({
+const targetOf = ({ Name, Datacenter, Peer, Kind, isOutside }) => ({
   service: Name,
   dc: Datacenter,
   peer: Peer,
-  withoutProxy: Boolean(Kind),
-  mayBeRouted: !Peer && !Kind,
+  withoutProxy: Boolean(Kind || isOutside),
+  mayBeRouted: !Peer && !Kind && !isOutside,
 });
 
 // A link to the intention that decides. If that is a wildcard or the default policy, to all of the destination.
@@ -67,25 +62,29 @@ function Reason({ dc, intention, source, destination }) {
   return html`<a href=${to} aria-label=${`${text} from ${source} to ${destination}`}>${text}</a>`;
 }
 
-function Neighbour({ dc, service, health, ends }) {
+function Neighbour({ dc, service, health, ends, note }) {
   const { Name: name, Datacenter: itsDatacenter, Peer: peer, Intention: intention } = service;
-  const place = peer ? `of ${peer}` : itsDatacenter !== dc ? `in ${itsDatacenter}` : service.Kind;
+  const place = placeOf(service, dc) || service.Kind;
   const to = serviceAddress(peer, itsDatacenter, name, peer ? "instances" : "topology");
   return html`<div class="box-line"><span><a href=${to}><strong>${name}</strong></a> <span class="soft">${place}</span></span>
-      <span class="soft">${intention && html`<${Reason} dc=${dc} intention=${intention} ...${ends} />`}
-        ${health.routed && html` <a href=${address(itsDatacenter, "routing-config", name)}>Routing</a>`}</span></div>
-    <${TargetHealth} health=${health} />`;
+      <span class="soft box-links">${intention && html`<${Reason} dc=${dc} intention=${intention} ...${ends} />`}
+        ${health.routed && html`<a href=${address(itsDatacenter, "routing-config", name)}>Routing</a>`}</span></div>
+    <${TargetHealth} health=${health} />${note && html`<div class="soft">${note}</div>`}`;
 }
 
 // The boxes and edges of one side. A box takes two rows, so that the shorter side can be centred.
 function sideOf({ title, column, all, shown, more, none }, { dc, name, rows, healthOf, own }) {
   const row = 1 + Math.max(rows - Math.max(shown.length, 1), 0);
   const neighbours = shown.map((service, i) => {
-    const [id, health] = [`${title} ${keyOf(service)}`, healthOf(keyOf(service))];
+    const id = `${title} ${keyOf(service)}`;
+    const health = service.isDestination ? DESTINATION : healthOf(keyOf(service));
     const [source, destination] = column ? [name, service.Name] : [service.Name, name];
     const ends = column ? { from: "self", to: id, labelAt: "to" } : { from: id, to: "self", labelAt: "from" };
-    const edge = { ...ends, ...edgeOf(service.Intention, column ? health : own) };
-    const content = html`<${Neighbour} dc=${dc} service=${service} health=${health} ends=${{ source, destination }} />`;
+    const elsewhere = !column && !service.TransparentProxy && onlyElsewhere(name, registered(health.upstreams), dc);
+    const state = elsewhere ? { kind: "standby", label: "not used" } : edgeOf(service, column ? health : own);
+    const edge = { ...ends, ...state };
+    const content = html`<${Neighbour} dc=${dc} service=${service} health=${health} ends=${{ source, destination }}
+      note=${elsewhere && `uses ${name} ${elsewhere}`} />`;
     return { id, name: service.Name, style: "box", content, edge, row: row + 2 * i, span: 2 };
   });
   const hidden = all.length - shown.length;
@@ -101,16 +100,17 @@ function sideOf({ title, column, all, shown, more, none }, { dc, name, rows, hea
     .map((box) => ({ ...box, column, depth: 1 }));
 }
 
-function Picture({ dc, name, kind, topology, filtered }) {
+// links: the services of a gateway.
+function Picture({ dc, name, kind, topology, links, filtered }) {
   const { query } = useRoute();
   const [counts, setCounts] = useState([SHOWN, SHOWN]);
   const own = useTargetHealth({ self: targetOf({ Name: name, Datacenter: dc, Kind: kind }) })("self");
-  const local = (services) => (services || []).map((service) => ({ ...service, Datacenter: service.Datacenter || dc }));
-  const lists = [local(topology.Downstreams), withRegistered(local(topology.Upstreams), own.upstreams || [], dc)];
+  const named = [...registered(own.upstreams), ...linked(links)];
+  const lists = [inDatacenter(topology.Downstreams, dc), upstreamsOf(topology, named, dc)];
   const sides = SIDES.map((side, i) => {
     const all = lists[i]
       .filter((service) => matches(query.filter, service.Name))
-      .sort((a, b) => urgencyOf(b) - urgencyOf(a) || a.Name.localeCompare(b.Name));
+      .sort((a, b) => urgencyOf(b) - urgencyOf(a) || byName(a, b));
     const none = lists[i].length ? "None matches." : filtered ? "None that you may read." : "None is known.";
     return {
       ...side,
@@ -124,7 +124,11 @@ function Picture({ dc, name, kind, topology, filtered }) {
   const healthOf = useTargetHealth(Object.fromEntries(shown.map((service) => [keyOf(service), targetOf(service)])));
   const rows = Math.min(Math.max(1, ...sides.map((side) => side.shown.length)), SHOWN);
   const [left, right] = sides.map((side) => sideOf(side, { dc, name, rows, healthOf, own }));
-  const facts = [kind, topology.Protocol, topology.TransparentProxy && "transparent proxy"].filter(Boolean);
+  const facts = [
+    kind,
+    kind !== "terminating-gateway" && topology.Protocol,
+    topology.TransparentProxy && "transparent proxy",
+  ].filter(Boolean);
   const content = html`<strong>${name}</strong><${TargetHealth} health=${own} optional=${!lists[0].length} />
     <div class="soft">${facts.join(" · ")}</div>`;
   const self = { id: "self", name, style: "box self", content, column: 1, row: 1, span: 2 * rows };
@@ -137,9 +141,20 @@ function Picture({ dc, name, kind, topology, filtered }) {
       <${Legend} entries=${LEGEND} /></div>`;
 }
 
-export function Topology({ dc, name, kind }) {
+function Neighbours({ dc, name, kind }) {
   const asked = kind === "ingress-gateway" || kind === "api-gateway" ? kind : "";
   const result = useLive(url`/v1/internal/ui/service-topology/${name}?dc=${dc}&kind=${asked}`);
-  return html`<${Loaded} of=${result} what="The topology">${(topology) => html`<${Picture} dc=${dc} name=${name}
-    kind=${kind} topology=${topology || {}} filtered=${result.filtered} />`}<//>`;
+  const hasLinks = kind === "ingress-gateway" || kind === "terminating-gateway";
+  const links = useLive(hasLinks && url`/v1/catalog/gateway-services/${name}?dc=${dc}`, { polls: true });
+  if (result.error?.message.includes("not an APIGateway"))
+    return html`<${Empty} title="No routes">This gateway needs an api-gateway config entry of its name.<//>`;
+  const picture = (topology) => html`<${Picture} dc=${dc} name=${name} kind=${kind} topology=${topology || {}}
+    links=${links.data} filtered=${result.filtered || links.filtered} />`;
+  return html`<${Loaded} of=${hasLinks ? [result, links] : result} what="The topology">${picture}<//>`;
 }
+
+export const Topology = ({ dc, name, kind }) =>
+  kind === "mesh-gateway"
+    ? html`<${Empty} title="No topology">A mesh gateway carries the connections of all services to other datacenters and
+      ${" "}peers.<//>`
+    : html`<${Neighbours} dc=${dc} name=${name} kind=${kind} />`;
