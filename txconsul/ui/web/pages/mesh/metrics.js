@@ -1,6 +1,7 @@
 // Graphs of a service, from the metrics that its Envoy proxies send to Prometheus.
 import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
 import { read, url } from "../../api.js";
+import { now } from "../../clock.js";
 import { Loaded, Nothing } from "../../parts.js";
 
 const SPAN_SECONDS = 15 * 60;
@@ -42,7 +43,7 @@ const GRAPHS = [
 
 // A row of times and one row of values for each query, as uPlot takes them; null where there is no value.
 async function fetchLines(queries) {
-  const end = Math.floor(Date.now() / 1000 / STEP_SECONDS) * STEP_SECONDS;
+  const end = Math.floor(now() / 1000 / STEP_SECONDS) * STEP_SECONDS;
   const start = end - SPAN_SECONDS;
   const results = await Promise.all(
     queries.map((query) =>

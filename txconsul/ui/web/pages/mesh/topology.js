@@ -64,7 +64,7 @@ function Reason({ dc, intention, source, destination }) {
 
 function Neighbour({ dc, service, health, ends, note }) {
   const { Name: name, Datacenter: itsDatacenter, Peer: peer, Intention: intention } = service;
-  const place = placeOf(service, dc) || service.Kind;
+  const place = placeOf(service, dc);
   const to = serviceAddress(peer, itsDatacenter, name, peer ? "instances" : "topology");
   return html`<div class="box-line"><span><a href=${to}><strong>${name}</strong></a> <span class="soft">${place}</span></span>
       <span class="soft box-links">${intention && html`<${Reason} dc=${dc} intention=${intention} ...${ends} />`}
@@ -84,12 +84,12 @@ function sideOf({ title, column, all, shown, more, none }, { dc, name, rows, hea
     const state = elsewhere ? { kind: "standby", label: "not used" } : edgeOf(service, column ? health : own);
     const edge = { ...ends, ...state };
     const content = html`<${Neighbour} dc=${dc} service=${service} health=${health} ends=${{ source, destination }}
-      note=${elsewhere && `uses ${name} ${elsewhere}`} />`;
+      note=${elsewhere ? `uses ${name} ${elsewhere}` : service.Kind} />`;
     return { id, name: service.Name, style: "box", content, edge, row: row + 2 * i, span: 2 };
   });
   const hidden = all.length - shown.length;
-  const button = html`<button onClick=${more}>Show ${Math.min(hidden, STEP)} more of ${hidden}</button>`;
-  const heading = html`<h2>${title} <span class="soft">${all.length || ""}</span></h2>`;
+  const button = html`<button onClick=${more}>Show ${Math.min(hidden, STEP)} more of ${hidden.toLocaleString("en")}</button>`;
+  const heading = html`<h2>${title} <span class="soft">${all.length > 0 && all.length.toLocaleString("en")}</span></h2>`;
   return [
     { id: title, style: "graph-title", content: heading, row: 0 },
     ...neighbours,
