@@ -53,7 +53,8 @@ function Module({ module, component, properties, frame = (note) => note }) {
   }, [isAway]);
   if (modules.has(module)) return html`<${modules.get(module)[component]} ...${properties} />`;
   if (error) return frame(html`<${NotLoaded} error=${error} />`);
-  return isAway || isSlow ? frame(html`<${Waiting} />`) : null;
+  if (isAway) return frame(html`<${Waiting} />`);
+  return isSlow ? frame(html`<${Empty} title="Loading this page" />`) : null;
 }
 
 // An error in the children leaves the rest of the UI working. They are tried again at another address.

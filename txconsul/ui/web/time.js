@@ -9,7 +9,7 @@ const UNITS = [
   [60, "min"],
 ];
 const SECOND_MS = 1000;
-const JUST_NOW_SECONDS = 3; // the agent's time is not known more exactly
+const JUST_NOW_SECONDS = 5; // so that the age of what is polled does not flicker
 
 // "45 s", "12 min", "3 h", "9 d", "4 years". Below two of a unit, the next smaller unit is used.
 export function duration(seconds) {
