@@ -27,13 +27,13 @@ class Source(NamedTuple):
     Rules, and where they come from.
 
     @ivar name: such as C{policy web of role ops}; empty for rules that are being edited.
-    @ivar applies: false if they have no effect in this datacenter.
+    @ivar position: their place in the order in which the authorizer merges; None if they have no effect here.
     @ivar datacenters: those to which they are limited.
     """
 
     name: str
     rules: str
-    applies: bool = True
+    position: int | None = 0
     datacenters: tuple[str, ...] | None = None
 
 
@@ -45,7 +45,8 @@ def sources_of(
 
     @param roles: those of the token, by ID; C{policies} likewise, with those of the roles.
     """
-    effective = set(policies_of(token, roles.get, policies.get, datacenter))
+    effective = policies_of(token, roles.get, policies.get, datacenter)
+    positions = {policy: position for position, policy in enumerate(effective)}
     holders: list[tuple[ACLToken | ACLRole, str]] = [(token, "")]
     holders += [(role, f" of role {role.name}") for role in roles.values()]
     sources = []
@@ -54,9 +55,10 @@ def sources_of(
         named: list[tuple[str, ACLPolicy | None]] = [(f"policy {policy.name}", policy) for policy in linked]
         named += [(_name_of(applied), synthetic_policy(applied)) for applied in templated_policies([holder])]
         sources += [
-            Source(name + suffix, policy.rules, policy in effective, policy.datacenters)
-            for name, policy in named
+            Source(name + suffix, policy.rules, positions.get(policy), policy.datacenters)
             if policy
+            else Source(name + suffix, "", None)
+            for name, policy in named
         ]
     return sources
 
@@ -71,20 +73,25 @@ def explain(sources: Sequence[Source], datacenter: str) -> Explanation:
     from txconsul.acl.rule_warnings import warnings_for_rules  # idle agents do not load difflib
 
     parsed: list[tuple[str, Policy]] = []
+    by_position: dict[int, list[Policy]] = {}
     problems, warnings = list[str](), list[str]()
-    for name, rules, applies, datacenters in sources:
+    for name, rules, position, datacenters in sources:
         prefix = f"{name}: " if name else ""
-        if not applies:
-            reason = f": it is limited to {', '.join(datacenters)}" if datacenters else ""
+        if position is None:
+            is_elsewhere = datacenters and datacenter not in datacenters
+            reason = f": it is limited to {', '.join(datacenters or ())}" if is_elsewhere else ""
             warnings.append(f"{name} has no effect in {datacenter}{reason}")
             continue
         try:
-            parsed.append((name, read_stored(rules) if name else read_rules(rules)))
+            policy = read_stored(rules) if name else read_rules(rules)
         except InvalidRequest as error:
             problems.append(f"{prefix}{error}")
         else:
+            parsed.append((name, policy))
+            by_position.setdefault(position, []).append(policy)
             warnings += [prefix + warning for warning in warnings_for_rules(rules)]
-    permissions = [*_permissions(merge_policies(policy for _, policy in parsed))]
+    merged = merge_policies(policy for position in sorted(by_position) for policy in by_position[position])
+    permissions = [] if problems else [*_permissions(merged)]  # the authorizer then refuses the token
     return Explanation(
         permissions=tuple(_with_sources(permissions[:PERMISSIONS_MAX], parsed)),
         omitted=max(0, len(permissions) - PERMISSIONS_MAX),

@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 from tests.api.acl.test_tokens import ACLTestCase, an_id
+from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS, NAMED
 from txconsul.acl.rule_explanation import PERMISSIONS_MAX, Source, explain
+from txconsul.api.acl.queries import AUTHORIZATIONS_MAX
 from txconsul.endpoints.acl.explanation import CHARACTERS_MAX, LINKS_MAX
 
 PATH = "/v1/txconsul/acl/explain"
+#: Few names, so that rules meet each other.
+NAMES = ("", "a", "ab", "b")
+QUESTIONS = [
+    {"Resource": resource, "Segment": name, "Access": access}
+    for resource in (*CLUSTER_WIDE, *NAMED, "intention")
+    for name in (("",) if resource in CLUSTER_WIDE else (*NAMES, "abc", "a-sidecar-proxy"))
+    for access in (("read", "list", "write") if resource == "key" else ("read", "write"))
+]
+#: Each includes those before it.
+LEVELS = ("deny", "read", "list", "write")
 
 
 def lines(explanation: dict[str, Any]) -> dict[str, list[str]]:
@@ -17,8 +30,68 @@ def lines(explanation: dict[str, Any]) -> dict[str, list[str]]:
     return {" ".join(one[name] for name in fields).strip(): one["Sources"] for one in explanation["Permissions"]}
 
 
+def allows(explanation: dict[str, Any], question: dict[str, str]) -> bool:
+    """What a reader concludes: an exact name counts first, then the longest prefix, then the default policy."""
+    resource, name = question["Resource"], question["Segment"]
+    rules = [
+        rule
+        for rule in explanation["Permissions"]
+        if rule["Resource"] == resource
+        and (name == rule["Name"] or (rule["Match"] == "prefix" and name.startswith(rule["Name"])))
+    ]
+    if not rules:
+        return explanation["DefaultPolicy"] == "allow" and resource != "acl"
+    rule = max(rules, key=lambda rule: (rule["Match"] == "exact", len(rule["Name"])))
+    return LEVELS.index(rule["Access"]) >= LEVELS.index(question["Access"])
+
+
+def some_rules(random: Random) -> str:
+    """The text of a policy. Permissions in capitals are valid, but merge in another way."""
+
+    def access(*more: str) -> str:
+        return random.choice(["deny", "read", "write", "DENY", "WRITE", *more])
+
+    rules = [f'{resource} = "{access()}"' for resource in random.sample(CLUSTER_WIDE, 2)]
+    for kind in random.choices(KINDS, k=20):
+        policy = access("list") if kind.startswith("key") else access()
+        intentions = f' intentions = "{access()}"' if kind.startswith("service") and random.random() < 0.5 else ""
+        rules.append(f'{kind} "{random.choice(NAMES)}" {{ policy = "{policy}"{intentions} }}')
+    return "\n".join(rules)
+
+
+def some_datacenters(random: Random) -> list[str]:
+    """Those to which something is limited."""
+    return random.sample(["dc1", "dc2"], random.randrange(3))
+
+
+def some_grants(random: Random, policies: list[dict[str, str]]) -> dict[str, object]:
+    """The fields that tokens and roles have in common."""
+
+    def names() -> list[str]:
+        return random.choices(NAMES[1:], k=random.randrange(3))
+
+    return {
+        "Policies": random.sample(policies, random.randrange(4)),
+        "ServiceIdentities": [{"ServiceName": name, "Datacenters": some_datacenters(random)} for name in names()],
+        "NodeIdentities": [{"NodeName": name, "Datacenter": random.choice(["dc1", "dc2"])} for name in names()],
+        "TemplatedPolicies": [
+            {
+                "TemplateName": random.choice(["builtin/service", "builtin/node"]),
+                "TemplateVariables": {"name": name},
+                "Datacenters": some_datacenters(random),
+            }
+            for name in names()
+        ],
+    }
+
+
 class ExplanationTests(ACLTestCase):
     """The agent's own parser explains."""
+
+    def setUp(self) -> None:
+        """The default policy is deny."""
+        super().setUp()
+        self.it.served.context.acl_default_allow = False
 
     def policy(self, name: str, rules: str, **more: object) -> dict[str, str]:
         """Make a policy, and return a link to it."""
@@ -97,6 +170,42 @@ class ExplanationTests(ACLTestCase):
             ],
         )
         self.assertEqual(explanation["DefaultPolicy"], "deny")
+
+    def test_agreesWithAuthorizer(self) -> None:
+        """For random tokens, the explanation before saving says what the saved token may do."""
+        random = Random(1)
+        policies = [self.policy(f"p{n}", some_rules(random), Datacenters=some_datacenters(random)) for n in range(8)]
+        roles = [
+            self.it.done("PUT", "/v1/acl/role", {"Name": f"r{n}", **some_grants(random, policies)}) for n in range(6)
+        ]
+        for _ in range(25):
+            links = [{"ID": role["ID"]} for role in random.sample(roles, random.randrange(3))]
+            token = {**some_grants(random, policies), "Roles": links}
+            explanation = self.it.done("POST", PATH, {"Token": token})
+            secret = self.it.done("PUT", "/v1/acl/token", token)["SecretID"]
+            for start in range(0, len(QUESTIONS), AUTHORIZATIONS_MAX):
+                questions = QUESTIONS[start : start + AUTHORIZATIONS_MAX]
+                decisions = self.it.done("POST", "/v1/internal/acl/authorize", questions, secret)
+                for question, decision in zip(questions, decisions, strict=True):
+                    self.assertEqual(allows(explanation, question), decision["Allow"], (question, token))
+
+    def test_sameServiceTwice(self) -> None:
+        """Saving joins two identities of a service, and keeps the datacenters that they name."""
+        identities = [{"ServiceName": "web"}, {"ServiceName": "web", "Datacenters": ["dc2"]}]
+        self.assertEqual(self.it.done("POST", PATH, {"Token": {"ServiceIdentities": identities}})["Permissions"], [])
+
+    def test_unusableLinks(self) -> None:
+        """A link without an ID is refused. An unknown template has a warning."""
+        for field, name in (("Policies", "global-management"), ("Roles", "ops")):
+            body = {"Token": {field: [{"Name": name}]}}
+            self.refused(400, "Cannot explain a policy or role without its ID", "POST", PATH, body)
+        explanation = self.it.done("POST", PATH, {"Token": {"TemplatedPolicies": [{"TemplateName": "new"}]}})
+        self.assertEqual(explanation["Warnings"], ["template new has no effect in dc1"])
+
+    def test_invalidStoredPolicy(self) -> None:
+        """The authorizer uses none of a token's policies if it cannot parse one."""
+        explanation = explain([Source("policy a", 'acl = "write"'), Source("policy b", "key {")], "dc1")
+        self.assertEqual((explanation.permissions, len(explanation.problems)), ((), 1))
 
     def test_permission(self) -> None:
         """It needs C{acl:read}."""

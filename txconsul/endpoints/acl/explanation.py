@@ -10,6 +10,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rule, call_method, server
 from txconsul.endpoints.acl.objects import read_policies, read_roles
+from txconsul.endpoints.acl.validation import merge_service_identities
 from txconsul.errors import BadRequest
 from txconsul.records.acl.explanation import ExplainRequest, Explanation
 from txconsul.records.acl.objects import ACLPolicy, ACLRole
@@ -30,6 +31,9 @@ async def explain_permissions(server: DoorContext, request: ExplainRequest, auth
     links = token.policies, token.roles, token.service_identities, token.node_identities, token.templated_policies
     if sum(len(some or ()) for some in links) > LINKS_MAX:
         raise BadRequest(f"Cannot explain more than {LINKS_MAX} policies, roles and identities")
+    if not all(link.id for link in (*(token.policies or ()), *(token.roles or ()))):
+        raise BadRequest("Cannot explain a policy or role without its ID")
+    token = replace(token, service_identities=merge_service_identities(token.service_identities or ()))  # as saved
     roles, policies = await _read_linked(server, request, Context(token=authorizer.secret))
     sources = [Source("", request.rules), *sources_of(token, roles, policies, datacenter)]
     if sum(len(source.rules) for source in sources) > CHARACTERS_MAX:
@@ -41,7 +45,7 @@ async def explain_permissions(server: DoorContext, request: ExplainRequest, auth
         for link in some or ()
         if link.id not in found
     ]
-    default_policy = "allow" if authorizer.default else "deny"
+    default_policy = "allow" if server.acl_default_allow else "deny"
     return replace(explanation, default_policy=default_policy, warnings=(*missing, *explanation.warnings))
 
 

@@ -96,7 +96,7 @@ def _find_record(find: Find, value: str, kind: str, field: str) -> ACLPolicy | A
 # ---- identities ----
 
 
-def _merge_service_identities(identities: Iterable[ACLServiceIdentity]) -> tuple[ACLServiceIdentity, ...] | None:
+def merge_service_identities(identities: Iterable[ACLServiceIdentity]) -> tuple[ACLServiceIdentity, ...] | None:
     """Each service once, with the datacenters of all its entries."""
     unique: dict[str, ACLServiceIdentity] = {}
     for identity in identities:
@@ -152,7 +152,7 @@ def normalize_role(role: ACLRole) -> ACLRole:
         templated.append(replace(policy, template_id=policy.template_id or template.id))
     return replace(
         role,
-        service_identities=_merge_service_identities(services),
+        service_identities=merge_service_identities(services),
         node_identities=nodes,
         templated_policies=unique_templated_policies(templated),
     )
@@ -186,7 +186,7 @@ def normalize_token(token: ACLToken) -> ACLToken:
         templated.append(replace(policy, template_id=template.id))
     return replace(
         token,
-        service_identities=_merge_service_identities(services),
+        service_identities=merge_service_identities(services),
         node_identities=nodes,
         templated_policies=unique_templated_policies(templated),
     )

@@ -44,7 +44,7 @@ class Explanation(Record, frozen=True):
 
     @ivar omitted: the number of further permissions, beyond the limit of a response.
     @ivar default_policy: C{allow} or C{deny}, where no rule applies.
-    @ivar problems: why rules are not valid. Then the permissions may be incomplete.
+    @ivar problems: why rules are not valid. Then there are no permissions.
     @ivar warnings: parts that have no effect.
     """
 

@@ -106,6 +106,7 @@ function Explanation({ dc, question, note, empty }) {
     ${!data.Permissions.length && !data.Problems.length && empty}
     ${
       question.Token &&
+      !data.Problems.length &&
       html`<p class="soft otherwise">${
         data.DefaultPolicy === "allow"
           ? "Everything else is allowed, except access control: the default policy is allow."
