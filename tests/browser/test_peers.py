@@ -49,7 +49,12 @@ class PeerTests(BrowserTestCase):
         self.click("Make a token")
         self.fill("Name of the other cluster", name)
         self.click("Make the token")
+        return self.made_token()
+
+    def made_token(self) -> str:
+        """The token in the dialog, which also says where it leads."""
         token = self.named("Token for the other cluster").get_attribute("value") or ""
+        self.sees(f"will connect to {self.bind_host}:8503", "addresses.grpc_tls")
         self.click("Done")
         return token
 
@@ -75,14 +80,22 @@ class PeerTests(BrowserTestCase):
     @task("see cluster peers")
     def test_peers(self) -> None:
         """A client agent makes a token, and later uses one. Its page shows what is shared, and a broken stream."""
-        token = self.make_token("west")
+        replaced = self.make_token("west")
         self.sees("pending")
         self.click("Make a token")
         self.fill("Name of the other cluster", "west")
         self.click("Make the token")
-        self.sees("There is a peer west already")  # and the first token stays valid
+        self.sees("There is a peer west already")
+        self.open("dc1/peers/west")
+        self.click("Make a new token")
+        self.click("Make the token")
+        token = self.made_token()
         self.browser.get(f"http://{self.other[0]}:{self.other[1]}/ui/west/peers")
-        self.enter_token("east", token)
+        self.enter_token("east", token[:100])
+        self.sees("This is not a peering token")
+        self.establish(replaced)
+        self.sees("a newer one was made")
+        self.establish(token)
         self.sees("The peering with east is established", "active")
         self.open("dc1/peers/west")
         self.sees("active", "from west to here")
@@ -90,7 +103,7 @@ class PeerTests(BrowserTestCase):
 
         closed = {"PeerName": "north", "ServerExternalAddresses": ["{}:{}".format(*self.own_address())]}
         self.enter_token("west", self.in_west("POST", "peering/token", closed)["PeeringToken"])
-        self.sees("failed to exchange peering secret", "must listen there", "The other cluster was not reached")
+        self.sees("failed to exchange peering secret", "addresses.grpc_tls", "Enter a token again")
         self.establish(self.in_west("POST", "peering/token", {"PeerName": "north"})["PeeringToken"])
         check = {"CheckID": "c", "Name": "http", "ServiceID": "billing", "Status": "critical"}
         node = {"Node": "w1", "Address": "10.0.0.1", "Service": {"Service": "billing"}, "Check": check}
@@ -106,6 +119,11 @@ class PeerTests(BrowserTestCase):
         self.sees("shop")
         self.click("Server addresses")
         self.sees(f"{self.other[0]}:8503")
+        self.click("Enter a new token")
+        self.establish(token)
+        self.sees("This token is not from west")
+        self.establish(self.in_west("POST", "peering/token", {"PeerName": "north"})["PeeringToken"])
+        self.sees("The peering with west is established")
 
         self.west.kill()
         self.sees("The stream with this peer is broken", "Failing for", "The last error", "Last heartbeat")
@@ -115,6 +133,32 @@ class PeerTests(BrowserTestCase):
         self.end_peering()
         self.open("west/peers")
         self.sees("The peers of west are not known here")
+
+
+class WithoutPortTests(BrowserTestCase):
+    """The server has no port for peers."""
+
+    more = {"ports": {"grpc_tls": -1}}
+
+    def test_setting(self) -> None:
+        """The page names the setting, which the API's error does not."""
+        self.open("dc1/peers")
+        self.click("Make a token")
+        self.fill("Name of the other cluster", "west")
+        self.click("Make the token")
+        self.sees("Set ports.grpc_tls on the servers")
+
+
+class WithoutPeeringTests(BrowserTestCase):
+    """Peering is off at the server, and not at the client agent."""
+
+    more = {"peering": {"enabled": False}}
+
+    def test_setting(self) -> None:
+        """The page names the setting, and offers no token."""
+        self.open("dc1/peers")
+        self.sees("Peering is off", "Set peering.enabled")
+        self.assertEqual(self.named("Make a token").get_dom_attribute("aria-disabled"), "true")
 
 
 def exported(service: str, peer: str) -> dict[str, object]:

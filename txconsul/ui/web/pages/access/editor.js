@@ -11,6 +11,7 @@ import { Restored, useFields } from "../../draft.js";
 import { clearCache } from "../../live.js";
 import { Missing, usePermissions } from "../../permission_checks.js";
 import { go } from "../../router.js";
+import { throwWithAdvice } from "./advice.js";
 import { agree, textOf } from "./fields.js";
 import { ACL_WRITE } from "./lists.js";
 
@@ -125,7 +126,7 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
     if (id && !editor.isEdited) return notify("Nothing has changed.");
     if (isSaving.current) return;
     isSaving.current = true;
-    await attempt(save);
+    await attempt(() => save().catch(throwWithAdvice));
     isSaving.current = false;
   }
 

@@ -7,6 +7,7 @@ import { useLive } from "../../live.js";
 import { Empty, Heading, Loaded, Nothing, plural } from "../../parts.js";
 import { address, go, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
+import { LoadedOrAdvice } from "./advice.js";
 
 await loadStyles("access");
 
@@ -43,7 +44,7 @@ export function AccessList({ dc, title, kind, search, choices, row, create, abou
   };
   return html`<${Heading} title=${title} note=${result.data?.length ? result.data.length.toLocaleString("en") : ""}>
     ${create && !result.error && html`<${Create} dc=${dc} to=${address(dc, "acls", kind, "create")}>${create}<//>`}<//>
-    <${Loaded} of=${result} what=${title}>${list}<//>`;
+    <${LoadedOrAdvice} of=${result} what=${title}>${list}<//>`;
 }
 
 // The result for an object with an ID. What is no ID belongs to none: the API would call it an error.

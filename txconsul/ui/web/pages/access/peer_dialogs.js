@@ -2,12 +2,22 @@
 import { html, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { read, write } from "../../api.js";
-import { Modal, messageOf, notify } from "../../dialog.js";
+import { Modal, notify } from "../../dialog.js";
+import { Failure, LISTENING } from "./advice.js";
 import { Copy } from "./secret.js";
 
 export const PEERING_WRITE = [["peering", "write"]];
-const UNREACHABLE =
-  ". The servers of the other cluster must listen there (addresses.grpc_tls or client_addr), or its token needs external addresses.";
+
+// The fields of a peering token, which is JSON in base64.
+function contentOf(token) {
+  try {
+    const content = JSON.parse(atob(token));
+    if (content.PeerID) return content;
+  } catch {
+    // the same error as for other JSON
+  }
+  throw new Error("This is not a peering token, or only a part of one. Copy it again.");
+}
 
 // The API would replace a peering of this name, or its token.
 async function refuseExisting(name) {
@@ -29,7 +39,7 @@ function PeerDialog({ title, text, verb, peering, run, onClose, children }) {
       tried.current = fields.name;
       await run(peering?.Name || fields.name, fields);
     } catch (error) {
-      setState({ problem: messageOf(error) + (/^failed to exchange/.test(error.message) ? UNREACHABLE : "") });
+      setState({ error });
     }
   };
   return html`<${Modal} label=${title} onClose=${onClose}><form method="post" onSubmit=${submit}>
@@ -39,16 +49,23 @@ function PeerDialog({ title, text, verb, peering, run, onClose, children }) {
       html`<label class="field">Name of the other cluster<input name="name" required autofocus maxlength="63"
         pattern="[a-z0-9]([a-z0-9\\-]*[a-z0-9])?" title="Small letters, digits and -" /></label>`
     }
-    ${children}${state.problem && html`<p class="problem" role="alert">${state.problem}</p>`}
+    ${children}${state.error && html`<${Failure} error=${state.error} />`}
     <div class="actions"><button type="button" onClick=${onClose}>Cancel</button>
-      <button class="main" aria-disabled=${Boolean(state.busy)}>${verb}</button></div></form><//>`;
+      <button class="main" aria-disabled=${Boolean(state.busy)}>${state.busy ? "Please wait…" : verb}</button></div></form><//>`;
+}
+
+function Destinations({ token }) {
+  const { ManualServerAddresses: manual, ServerAddresses: own } = contentOf(token);
+  return html`<p class="soft destinations">The other cluster will connect to${" "}
+    <code>${(manual?.length ? manual : own).join(", ")}</code>. ${LISTENING} here, so that it reaches them.</p>`;
 }
 
 const MadeToken = ({ token, onClose }) => html`<${Modal} label="Peering token" onClose=${onClose}>
   <h2>Enter this token at the other cluster</h2>
   <p class="soft">Go to Peers there, and choose “Enter a token”. It works once, and is not shown again.</p>
-  <label class="field">Token for the other cluster<textarea readonly rows="7" value=${token} autofocus
+  <label class="field">Token for the other cluster<textarea readonly rows="5" value=${token} autofocus
     onFocus=${(event) => event.target.select()}></textarea></label>
+  <${Destinations} token=${token} />
   <div class="actions"><${Copy} text=${token} /><button class="main" onClick=${onClose}>Done</button></div><//>`;
 
 function Generate({ peering, onClose }) {
@@ -71,14 +88,14 @@ function Generate({ peering, onClose }) {
 
 function Establish({ peering, onClose }) {
   const run = async (PeerName, { token }) => {
+    const PeeringToken = token.replace(/\s/g, "");
+    const { ServerName } = contentOf(PeeringToken);
+    // The API would replace the peer's authorities at once, even if the token then fails.
+    if (peering?.State === "ACTIVE" && ServerName !== peering.PeerServerName)
+      throw new Error(`This token is not from ${PeerName}, but from another cluster. Nothing was changed.`);
     // Establishing again replaces the metadata.
     const Meta = peering && (await read(`/v1/peering/${encodeURIComponent(PeerName)}`)).Meta;
-    await write(
-      "POST",
-      "/v1/peering/establish",
-      { PeerName, Meta, PeeringToken: token.replace(/\s/g, "") },
-      { seconds: 60 },
-    );
+    await write("POST", "/v1/peering/establish", { PeerName, Meta, PeeringToken }, { seconds: 60 });
     notify(`The peering with ${PeerName} is established.`);
     onClose();
   };

@@ -2,6 +2,7 @@
 import { html } from "../../vendor/preact-htm.js";
 import { useDiagnosis } from "../../diagnosis.js";
 import { Ago, Elapsed } from "../../time.js";
+import { LISTENING } from "./advice.js";
 
 // [the class of its colour, what it means]
 export const STATES = {
@@ -21,7 +22,7 @@ export const dials = (peering) => Boolean(peering.PeerServerAddresses?.length);
 
 const meaningOf = (peering) =>
   peering.State === "PENDING" && dials(peering)
-    ? "The other cluster was not reached, or has refused the token. It needs a new token."
+    ? "The other cluster was not reached, or has refused the token. Enter a token again."
     : STATES[peering.State]?.[1];
 
 // After a change of the leader, a broken peering is pending or establishing again.
@@ -54,6 +55,8 @@ export function Problem({ peering, job, unknown }) {
   const details =
     () => html`<p><${Since} job=${job} />. The last error, <${Ago} time=${job.LastErrorTime * 1000} />:</p>
     <pre class="output">${job.LastError}</pre><p>${job.Action}</p>`;
+  const waits = !job && peering.State === "PENDING" && !dials(peering);
   return html`<div class=${`note peer-problem ${tone}`}><strong>${meaning}</strong>${job && details()}
+    ${waits && html`<p>Enter the token there. ${LISTENING} here, if it cannot connect.</p>`}
     ${unknown && html`<p>Since when, and the last error, are not known: ${unknown}.</p>`}</div>`;
 }

@@ -9,7 +9,8 @@ import { homeDatacenter } from "../../options.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Status, Tabs, plural } from "../../parts.js";
 import { address, go, serviceAddress, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
-import { Ago } from "../../time.js";
+import { Ago, dateOf } from "../../time.js";
+import { LoadedOrAdvice, adviceFor } from "./advice.js";
 import { EnterToken, MakeToken, PEERING_WRITE } from "./peer_dialogs.js";
 import { Problem, STATES, ShortProblem, State, dials, useStreamJobs } from "./peer_state.js";
 
@@ -75,9 +76,10 @@ export function Peers({ dc }) {
   if (dc !== homeDatacenter) return html`<${Elsewhere} dc=${dc} />`;
   const none = html`<${Nothing} title="No peers">Peered clusters can use each other's services. Make a token
     in one of them, and enter it in the other.<//>`;
-  return html`<${Heading} title="Peers"><${EnterToken} dc=${dc}>Enter a token<//>
-      <${MakeToken} dc=${dc} kind="main">Make a token<//><//>
-    <${Loaded} of=${peers} what="Peers">${(all) => (all?.length ? html`<${PeerList} dc=${dc} peerings=${all} />` : none)}<//>`;
+  const unavailable = adviceFor(peers.error)?.text;
+  return html`<${Heading} title="Peers"><${EnterToken} dc=${dc} unavailable=${unavailable}>Enter a token<//>
+      <${MakeToken} dc=${dc} kind="main" unavailable=${unavailable}>Make a token<//><//>
+    <${LoadedOrAdvice} of=${peers} what="Peers">${(all) => (all?.length ? html`<${PeerList} dc=${dc} peerings=${all} />` : none)}<//>`;
 }
 
 // path: of the API. none: why there may be none. row: the markup of a service.
@@ -117,6 +119,10 @@ const TABS = {
   addresses: ["Server addresses", Addresses],
 };
 
+// The first one comes 15 seconds after the stream has started.
+const Heartbeat = ({ peering, time }) =>
+  isActive(peering) && !dateOf(time) ? "none yet" : html`<${Ago} time=${time} />`;
+
 function Details({ dc, peering, tab }) {
   const { Name, StreamStatus: stream, Remote, Meta } = peering;
   const problem = useStreamJobs(dc, [peering])(peering);
@@ -127,7 +133,7 @@ function Details({ dc, peering, tab }) {
       ["State", html`<${State} peering=${peering} />`],
       ["Datacenter", Remote?.Datacenter],
       ["Connection", dials(peering) ? `from here to ${Name}` : `from ${Name} to here`],
-      ["Last heartbeat", html`<${Ago} time=${stream?.LastHeartbeat} />`],
+      ["Last heartbeat", html`<${Heartbeat} peering=${peering} time=${stream?.LastHeartbeat} />`],
       ["Last received", html`<${Ago} time=${stream?.LastReceive} />`],
       ["Last sent", html`<${Ago} time=${stream?.LastSend} />`],
     ]} />
@@ -153,6 +159,6 @@ export function Peer({ dc, name, tab }) {
   const missing = html`<${Empty} title="There is no such peer"><a href=${address(dc, "peers")}>See all peers</a><//>`;
   return html`<${Heading} title=${name} trail=${[["Peers", address(dc, "peers")]]}>
       ${result.data && html`<${PeerActions} dc=${dc} peering=${result.data} />`}<//>
-    <${Loaded} of=${result} what="The peer">${(peering) =>
+    <${LoadedOrAdvice} of=${result} what="The peer">${(peering) =>
       peering ? html`<${Details} dc=${dc} peering=${peering} tab=${tab} />` : missing}<//>`;
 }
