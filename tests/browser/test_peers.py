@@ -16,7 +16,7 @@ class PeerTests(BrowserTestCase):
     def more(self) -> dict[str, Any]:  # type: ignore[override]
         """Peers talk at the gRPC port of the address that a server advertises, so ours listens there."""
         acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}
-        return {"client_addr": self.bind_host, "acl": acl}
+        return {"addresses": {"http": f"unix://{self.socket_path}", "grpc_tls": self.bind_host}, "acl": acl}
 
     def setUp(self) -> None:
         """Start the other cluster too."""

@@ -3,8 +3,9 @@ import { html } from "../../vendor/preact-htm.js";
 import { messageOf } from "../../dialog.js";
 import { Empty, Loaded } from "../../parts.js";
 
+// client_addr would do too, but it also opens the HTTP API to the network.
 export const LISTENING =
-  "By default, servers listen for peers only on 127.0.0.1. Set addresses.grpc_tls or client_addr on each server";
+  "By default, servers listen for peers only on 127.0.0.1. For another address, set addresses.grpc_tls on each server";
 
 // [the error, what is wrong, what to do]
 const ADVICE = [

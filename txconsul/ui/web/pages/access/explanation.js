@@ -67,7 +67,7 @@ function Permissions({ permissions, omitted }) {
       onInput=${(event) => setSearch(event.target.value)} />`
   }
     <ul>${found.slice(0, ROWS_MAX).map((permission) => html`<${Permission} permission=${permission} />`)}</ul>
-    ${all.length < permissions.length && html`<p class="soft otherwise">It can also read the intentions of these services.</p>`}
+    ${all.length < permissions.length && html`<p class="soft otherwise">Where it may read a service, it may also read its intentions.</p>`}
     ${hidden > 0 && html`<p class="soft">${plural(hidden, "more rule")}: search for them.</p>`}
     ${omitted > 0 && html`<p class="problem">${plural(omitted, "further rule")} cannot be listed here.</p>`}`;
 }

@@ -57,7 +57,7 @@ function PeerDialog({ title, text, verb, peering, run, onClose, children }) {
 function Destinations({ token }) {
   const { ManualServerAddresses: manual, ServerAddresses: own } = contentOf(token);
   return html`<p class="soft destinations">The other cluster will connect to${" "}
-    <code>${(manual?.length ? manual : own).join(", ")}</code>. ${LISTENING} here, so that it reaches them.</p>`;
+    <code>${(manual?.length ? manual : own).join(", ")}</code>. ${LISTENING} here.</p>`;
 }
 
 const MadeToken = ({ token, onClose }) => html`<${Modal} label="Peering token" onClose=${onClose}>

@@ -57,6 +57,6 @@ export function Problem({ peering, job, unknown }) {
     <pre class="output">${job.LastError}</pre><p>${job.Action}</p>`;
   const waits = !job && peering.State === "PENDING" && !dials(peering);
   return html`<div class=${`note peer-problem ${tone}`}><strong>${meaning}</strong>${job && details()}
-    ${waits && html`<p>Enter the token there. ${LISTENING} here, if it cannot connect.</p>`}
+    ${waits && html`<p>Enter the token there. ${LISTENING} here.</p>`}
     ${unknown && html`<p>Since when, and the last error, are not known: ${unknown}.</p>`}</div>`;
 }
