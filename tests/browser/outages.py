@@ -33,7 +33,7 @@ return [
   all("aside nav .mark").filter((one) => one.dataset.count > (expected[entry(one)] || 0)).map(entry),
   document.querySelector(".banner")?.dataset.cause ?? "",
   all(".panel .group").map((one) => one.innerText).join("\\n"),
-  all(".overview:not(.outdated) .sign.passing").length > 0,
+  all(".overview .sign.passing").length > 0,
 ];
 """
 

@@ -6,9 +6,33 @@ import json
 import tarfile
 
 from tests.browser.browser import MANAGER, BrowserTestCase, task
+from tests.browser.test_catalog import refusing
 from tests.real.process import until
 
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}
+DISK = {"Name": "disk", "Status": "critical"}
+#: Changes each diagnosis by the function C{window.change}, if there is one.
+CHANGE_DIAGNOSIS = """{
+  const ask = fetch;
+  window.fetch = async (path, options) => {
+    const response = await ask(path, options);
+    if (!path.includes("/diagnosis") || !response.ok || !window.change) return response;
+    const diagnosis = await response.json();
+    change(diagnosis);
+    return new Response(JSON.stringify(diagnosis));
+  };
+}"""
+WITH_JOBS = """window.change = (diagnosis) => {
+  const job = (Name, Subject, State) => ({Name, Subject, State, Title: `Title of ${Name}`, Node: "one", LastSuccess: 1e9});
+  diagnosis.Findings = [];
+  diagnosis.Summary.Jobs = [
+    job("backup", "/backups", "ok"), job("peering", "west", "ok"), job("peering_updates", "west", "retrying")
+  ];
+}"""
+WITHOUT_LEADER = "window.change = ({Summary}) => Object.assign(Summary, {Leader: '', Jobs: []})"
+GREEN_JOBS = """return [...document.querySelectorAll(".group, .tile")]
+  .filter((one) => /^(Backups|Peers|Last backup)/.test(one.innerText) && one.querySelector("[aria-label=healthy]")).length
+"""
 MARKS = (
     "return [...document.querySelectorAll('aside nav .mark')].map((one) => [one.parentNode.innerText, one.ariaLabel])"
 )
@@ -56,12 +80,29 @@ class ClusterTests(BrowserTestCase):
         self.click("Overview")
         self.log_in()
         self.sees("2 failing services", "<b>db", "2 of 5 healthy", "2 failing, 1 in maintenance", "moving")
-        self.sees("No server can fail", "Not configured")
+        self.sees("No server can fail", "Not configured", "3 of 5 passing")
         self.click("Key/Value")
         self.comes(lambda: self.marks().get("Services"), "critical, 2 problems")
         self.register("web")
         self.click("Overview")
         self.comes(lambda: self.marks().get("Services"), "warning, 1 problem")
+
+        self.run_first(refusing("/health/failing", 404))  # the servers run Consul
+        self.api("PUT", "/v1/catalog/register", {"Node": "n2", "Address": "10.0.0.2", "Check": DISK})
+        self.open("")
+        self.sees("1 failing service, 1 failing node", "check of <b>db", "3 of 5 healthy", "3 of 4 healthy", "moving")
+
+    def test_jobs(self) -> None:
+        """A job that is repeated is not called healthy. Without a leader, the last known state stays, but not green."""
+        self.run_first(CHANGE_DIAGNOSIS)
+        self.open("")
+        self.browser.execute_script(WITH_JOBS)
+        self.log_in()
+        self.sees("dc1 works, but not all its jobs", "west Title of peering_updates", "Written and verified")
+        self.comes(lambda: self.browser.execute_script(GREEN_JOBS), 3)
+        self.browser.execute_script(WITHOUT_LEADER)
+        self.sees("last known", "/backups", "was connected", "The last one known")
+        self.assertEqual(self.browser.execute_script(GREEN_JOBS), 0)
 
     def test_servers(self) -> None:
         """The servers are listed, a snapshot is downloaded, and the agent's requests are counted."""

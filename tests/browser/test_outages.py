@@ -47,6 +47,10 @@ class OutageTests(WindowTestCase):
 
         return until(meets, lambda: f"not {name}: {look(self.browser)}\n{self.text()}")
 
+    def activate(self, name: str) -> None:
+        """Press a button with the keyboard. A click could miss it, since findings and banners move the page."""
+        self.use(name, lambda button: button.send_keys("\n"))
+
     def assertNamed(self, *faults: Fault) -> None:
         """The overview comes to show all signs of some faults."""
         for fault in faults:
@@ -76,8 +80,8 @@ class OutageTests(WindowTestCase):
         self.shows(lambda view: view.is_healthy, "healthy")
         dead_server = self.independent_faults()
         self.lost_quorum()
+        self.paused_agent()  # meanwhile the dead server gets its vote back
         self.shows(dead_server.is_gone, "gone")
-        self.paused_agent()
         self.transfer_of_leadership()
 
     def independent_faults(self) -> Fault:
@@ -87,8 +91,9 @@ class OutageTests(WindowTestCase):
         dead_server = outages.kill_server(self.datacenter)
         self.assertNamed(*faults, dead_server)
         self.sees("dc1 needs attention now", "No server can fail", "txconsul force-leave server")
+        self.sees("1 failed server removed")
         self.assertAccessible()
-        self.click(f"Copy txconsul force-leave {self.datacenter.other.name}")
+        self.activate(f"Copy txconsul force-leave {self.datacenter.other.name}")
         self.sees("The command is copied.")
         self.assertRepaired(*faults)
         self.click("Servers")
@@ -100,8 +105,8 @@ class OutageTests(WindowTestCase):
         """The banner appears and stays. After a reload there are stale data, with their age."""
         fault = outages.lose_quorum(self.datacenter)
         self.sees("dc1 has no leader")
+        self.assertNamed(fault)  # the banner alone may be left of an election
         self.browser.execute_script(WATCH_BANNER)
-        self.assertNamed(fault)
         self.sees("Not known without a leader")
         self.assertAccessible()
         self.until(lambda page: page.execute_script("return window.probes >= 3"), "a third probe")
@@ -112,7 +117,8 @@ class OutageTests(WindowTestCase):
         self.named(SERVICE)
         self.open("")
         self.assertNamed(fault)
-        self.assertRepaired(fault)
+        fault.repair()
+        self.shows(lambda view: not (view.banner or view.finds("servers", problem="lost-quorum")), "with a leader")
 
     def paused_agent(self) -> None:
         """While the page's own agent does not respond, nothing looks healthy."""
@@ -127,12 +133,12 @@ class OutageTests(WindowTestCase):
 
     def transfers(self) -> bool:
         """Try once. On a busy machine, Raft may give a transfer up, or elect another server soon after it."""
-        self.click("Make leader…")
+        self.activate("Make leader…")
         question = self.until(lambda page: page.execute_script("return document.querySelector('dialog h2')?.innerText"))
         name = question.removesuffix("?").split()[-1]
-        self.click("Transfer")
+        self.activate("Transfer")
         note = self.until(lambda page: page.execute_script("return document.querySelector('.notes span')?.innerText"))
-        self.click("Close")
+        self.activate("Close")
         servers = call(self.datacenter.viewer, "GET", "/v1/operator/raft/configuration")["Servers"]
         leaders = [server["Node"] for server in servers if server["Leader"]]
         return note == f"Leadership was transferred to {name}." and leaders == [name]

@@ -107,6 +107,10 @@ class FailingTests(SynchronousTestCase):
         self.assertEqual(columns([self.failing("limit=1")], *counts), [(4, 1, 6, 1, 1)])
         self.assertEqual(columns(self.failing("limit=1")["Services"], "Name"), [("db",)])
         self.assertEqual(found["Checks"], [])
+        checks = ask(self.client, "GET", "health/state/any", secret=ROOT).json()
+        statuses = [check["Status"] for check in checks if "_maintenance" not in check["CheckID"]]
+        self.assertEqual(found["TotalChecks"], len(statuses))
+        self.assertEqual(found["FailingChecks"], len(statuses) - statuses.count("passing"))
         self.assertEqual(columns(self.failing("service=WEB")["Checks"], "Node", "CheckID"), [("a", "web-proxy")])
         self.assertEqual(columns(self.failing("node=a")["Checks"], "CheckID"), [("db",), ("web-proxy",)])
         self.assertEqual(ask(self.client, "GET", f"{ROUTE}?limit=1001").status, 400)
@@ -134,6 +138,7 @@ class FailingTests(SynchronousTestCase):
         self.assertEqual(self.failing()["FailingServices"], 2)  # this response is cached now
         found = self.failing(secret=secret)
         self.assertEqual(columns(found["Services"], "Name", "Status", "Instances"), [("web", "warning", 1)])
+        self.assertEqual(columns([found], "FailingChecks", "TotalChecks"), [(1, None)])
         self.assertEqual(
             columns([found], "Nodes", "FailingNodes", "TotalServices", "TotalNodes"), [([], 0, None, None)]
         )

@@ -351,6 +351,7 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
     checks = [] if is_whole else (yield from long_reads.sort_rows(search.causes, lambda cause: cause.key))
     failing_services = sum([counts.cause is not None for counts in services])
     failing_nodes = sum([cause.status != MAINTENANCE for cause in nodes])
+    maintenance_checks = sum([cause.status == MAINTENANCE for cause in search.causes])
     has_totals = is_whole and authorizer.reads_catalog
     return index, Failing(
         services=tuple((yield from long_reads.map_rows(_Counts.record, services[:limit]))),
@@ -358,8 +359,10 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
         checks=tuple((yield from long_reads.map_rows(_check_record, checks[:limit]))),
         failing_services=failing_services,
         failing_nodes=failing_nodes,
+        failing_checks=len(search.causes) - maintenance_checks,
         services_in_maintenance=len(services) - failing_services,
         nodes_in_maintenance=len(nodes) - failing_nodes,
         total_services=(yield from search.total_services()) if has_totals else None,
         total_nodes=len(store.tables.nodes) if has_totals else None,
+        total_checks=len(store.tables.checks) - maintenance_checks if has_totals else None,
     )

@@ -83,7 +83,8 @@ class Failing(Record, frozen=True):
 
     @ivar checks: only if the request names a service or a node.
     @ivar total_services: without proxies; None if the token may not read the whole catalog, or if the request names a
-        service or a node. C{total_nodes} likewise.
+        service or a node. C{total_nodes} and C{total_checks} likewise.
+    @ivar failing_checks: without those that stand for maintenance, which C{total_checks} lacks too.
     """
 
     services: tuple[FailingService, ...] = ()
@@ -91,10 +92,12 @@ class Failing(Record, frozen=True):
     checks: tuple[FailingCheck, ...] = ()
     failing_services: int = 0
     failing_nodes: int = 0
+    failing_checks: int = 0
     services_in_maintenance: int = 0
     nodes_in_maintenance: int = 0
     total_services: int | None = None
     total_nodes: int | None = None
+    total_checks: int | None = None
 
     def __len__(self) -> int:
         """Its size in rows, for the cache of responses."""

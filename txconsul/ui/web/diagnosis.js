@@ -1,13 +1,24 @@
 // What is wrong in a datacenter, for the overview and for the marks in the sidebar.
 import { url } from "./api.js";
 import { useLive } from "./live.js";
+import { storedToken } from "./token.js";
 
 const ON_A_PAGE = { every: 3 };
 const FAILING_MAX = 12;
 
-// The doctor's diagnosis. Without a datacenter, nothing is requested.
-export const useDiagnosis = (dc, options = ON_A_PAGE) =>
-  useLive(dc && url`/v1/txconsul/diagnosis?dc=${dc}`, { polls: true, ...options });
+let lastWithLeader = {};
+
+// The doctor's diagnosis. Without a datacenter, nothing is requested. The result also has "withLeader": the last
+// diagnosis with a leader that this window has read with the same token, if any.
+export function useDiagnosis(dc, options = ON_A_PAGE) {
+  const result = useLive(dc && url`/v1/txconsul/diagnosis?dc=${dc}`, { polls: true, ...options });
+  const key = `${storedToken()?.SecretID} ${dc}`;
+  if (hasJobsOfLeader(result.data?.Summary)) lastWithLeader = { key, diagnosis: result.data };
+  return { ...result, withLeader: result.data && lastWithLeader.key === key ? lastWithLeader.diagnosis : undefined };
+}
+
+// Backups, replication and peers are jobs of the leader.
+export const hasJobsOfLeader = (summary) => Boolean(summary?.Jobs?.some((job) => job.Node === summary.Leader));
 
 // The worst of the failing services and nodes, and how many there are.
 export const useWorstOfCatalog = (dc, options = ON_A_PAGE) =>

@@ -38,6 +38,25 @@ export function useFailing(dc, { limit = 100, service = "", node = "", ...option
   return useLive(dc && url`/v1/txconsul/health/failing?dc=${dc}&limit=${limit}` + only, { polls: true, ...options });
 }
 
+// What the failing checks tell about a service, for servers without /v1/txconsul/health/failing.
+export function healthByChecks(checks) {
+  const owned = new Map();
+  for (const check of checks || []) {
+    const owner = check.ServiceName ? `service ${check.ServiceName}` : `node ${check.Node}`;
+    if (!owned.has(owner)) owned.set(owner, []);
+    owned.get(owner).push(check);
+  }
+  return (service) => {
+    const owners = [`service ${service.Name}`, ...(service.Nodes || []).map((node) => `node ${node}`)];
+    const failing = owners.flatMap((owner) => owned.get(owner) || []);
+    const [first] = failing.sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
+    if (!first) return undefined;
+    const isComplete = failing.length === service.ChecksCritical + service.ChecksWarning; // a sidecar's are missing
+    if (statusOfCheck(first) === "maintenance") return isComplete && { Status: "maintenance", Reason: first.Notes };
+    return { Status: statusOf(service), Node: first.Node, Check: first.Name || first.CheckID, Output: first.Output };
+  };
+}
+
 // "for 5 min" or "for at least 5 min". of: a row of useFailing, if something is failing.
 export function Since({ of: row }) {
   if (!row) return null;

@@ -67,7 +67,7 @@ export function Account() {
   const name = token.Description || token.AccessorID?.slice(0, 8);
   return html`<div class="me">${
     name && token.AccessorID !== ANONYMOUS
-      ? html`Logged in as <strong>${name}</strong>`
+      ? html`<span title=${name}>Logged in as <strong>${name}</strong></span>`
       : html`<strong>Your token is no longer valid</strong>`
   }
     <button onClick=${() => logOut(token)}>Log out</button></div>`;

@@ -1,7 +1,7 @@
 // All services, those that need attention first, with the reason beside them.
 import { html, useMemo } from "../vendor/preact-htm.js";
 import { url } from "../api.js";
-import { GOSSIP_CHECK, ServiceHealth, attention, rank, statusOf, statusOfCheck, useFailing } from "../health.js";
+import { GOSSIP_CHECK, ServiceHealth, attention, healthByChecks, statusOf, useFailing } from "../health.js";
 import { isProxy } from "../instances.js";
 import { byText } from "../list.js";
 import { useLive } from "../live.js";
@@ -62,25 +62,6 @@ const ORDERS = {
   Count: (a, b) => a.InstanceCount - b.InstanceCount,
 };
 const sourcesOf = (service) => (service.ExternalSources?.length ? service.ExternalSources : ["consul"]);
-
-// What the failing checks tell about a service, for servers without /v1/txconsul/health/failing.
-function healthByChecks(checks) {
-  const owned = new Map();
-  for (const check of checks || []) {
-    const owner = check.ServiceName ? `service ${check.ServiceName}` : `node ${check.Node}`;
-    if (!owned.has(owner)) owned.set(owner, []);
-    owned.get(owner).push(check);
-  }
-  return (service) => {
-    const owners = [`service ${service.Name}`, ...(service.Nodes || []).map((node) => `node ${node}`)];
-    const failing = owners.flatMap((owner) => owned.get(owner) || []);
-    const [first] = failing.sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
-    if (!first) return undefined;
-    const isComplete = failing.length === service.ChecksCritical + service.ChecksWarning; // a sidecar's are missing
-    if (statusOfCheck(first) === "maintenance") return isComplete && { Status: "maintenance", Reason: first.Notes };
-    return { Status: statusOf(service), Node: first.Node, Check: first.Name || first.CheckID, Output: first.Output };
-  };
-}
 
 function healthByName(rows) {
   const byName = new Map(rows.map((row) => [row.Name.toLowerCase(), row]));

@@ -1,5 +1,5 @@
 // Parts of the overview, and of the pages of servers, members and requests.
-import { html } from "../../vendor/preact-htm.js";
+import { createContext, html, useContext } from "../../vendor/preact-htm.js";
 import { homeDatacenter as home } from "../../options.js";
 import { address } from "../../router.js";
 import { loadStyles } from "../../styles.js";
@@ -8,9 +8,19 @@ await loadStyles("overview");
 
 const MEANINGS = { passing: "healthy", unknown: "not known" };
 
-// A status as a small sign: critical, warning, passing, left or unknown.
-export const Sign = ({ status }) =>
-  html`<span class=${`sign ${status}`} role="img" aria-label=${MEANINGS[status] || status}></span>`;
+const IsOutdated = createContext(false);
+
+export const useIsOutdated = () => useContext(IsOutdated);
+
+// A part of a page that shows a result of useLive. While that is old, nothing in it has the sign for "healthy".
+export const Current = ({ of: result, children }) =>
+  html`<${IsOutdated.Provider} value=${useIsOutdated() || isOld(result)}>${children}<//>`;
+
+// A status as a small sign: critical, warning, maintenance, passing, left or unknown.
+export function Sign({ status }) {
+  const shown = useIsOutdated() && status === "passing" ? "unknown" : status;
+  return html`<span class=${`sign ${shown}`} role="img" aria-label=${MEANINGS[shown] || shown}></span>`;
+}
 
 export const Tiles = ({ children }) => html`<div class="tiles">${children}</div>`;
 

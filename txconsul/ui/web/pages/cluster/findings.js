@@ -31,7 +31,7 @@ function detailsOf(dc, { Area: area, Subject: subject, Job: job }) {
 function causeOf({ Title: title, Cause: cause }) {
   const rest = title && cause.startsWith(title) ? cause.slice(title.length) : "";
   if (rest.startsWith(" at ")) return `At${rest.slice(3)}`;
-  return rest.startsWith(": ") ? rest.slice(2) : cause;
+  return /^[:.,] /.test(rest) ? rest.slice(2) : cause;
 }
 
 // The commands are part of the action's text. One at its end is shown only once, in its box.

@@ -6,7 +6,7 @@ import { useLive } from "../../live.js";
 import { homeDatacenter as home } from "../../options.js";
 import { Empty, Heading, Loaded, Nothing, Tabs, plural } from "../../parts.js";
 import { address, useRoute } from "../../router.js";
-import { Sign, Table, isOld } from "./cluster_parts.js";
+import { Current, Sign, Table } from "./cluster_parts.js";
 import { ForceLeave } from "./force_leave.js";
 
 const POLL_SECONDS = 5;
@@ -126,8 +126,8 @@ export function Members({ dc, pool = "lan" }) {
   ];
   const unavailable = wan && !result.isMember ? "Open the web UI of a server to do this in the WAN pool." : "";
   const list = () => html`<${Filters} placeholder="Name, address or version" choices=${CHOICES} />
-    <div class=${isOld(result) ? "outdated" : ""}>
-      <${MemberTable} dc=${dc} wan=${wan} members=${members} unavailable=${unavailable} /></div>
+    <${Current} of=${result}>
+      <${MemberTable} dc=${dc} wan=${wan} members=${members} unavailable=${unavailable} /><//>
     <p class="soft below">${versions.join(", ")}${result.filtered && ". Your token may not read the other members."}</p>`;
   return html`<${Heading} title="Gossip members" note=${note.join(", ")} /><${Tabs} tabs=${tabs} at=${wan ? "wan" : "lan"} />
     <${Loaded} of=${result} what="The members">${() =>

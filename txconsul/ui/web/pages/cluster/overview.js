@@ -5,15 +5,16 @@ import { openLogin } from "../../login.js";
 import { Heading, plural } from "../../parts.js";
 import { Ago } from "../../time.js";
 import { storedToken } from "../../token.js";
-import { Sign, Tiles, isOld, serversAddress } from "./cluster_parts.js";
+import { Current, Sign, Tiles, isOld, serversAddress } from "./cluster_parts.js";
+import { useConsulCatalog } from "./consul_catalog.js";
 import { Findings } from "./findings.js";
-import { CatalogTile, FailingCatalog } from "./overview_catalog.js";
-import { BackupTile, Cluster } from "./overview_cluster.js";
+import { CatalogTile, FailingCatalog, readsAll } from "./overview_catalog.js";
+import { BackupTile, Cluster, isUnwell } from "./overview_cluster.js";
 import { ServersTile } from "./server_state.js";
 
 const isLoading = (result) => result.data === undefined && !result.error;
 const isDenied = (result) => [401, 403].includes(result.error?.status);
-const readsAll = (failing) => [failing.TotalServices, failing.TotalNodes].every((total) => typeof total === "number");
+const unwellJobs = (diagnosis) => (diagnosis?.Summary?.Jobs || []).filter(isUnwell).length;
 
 // In a few words, for a tile.
 function whyUnknown(result) {
@@ -33,8 +34,6 @@ function gapsOf(doctor, catalog) {
   } else if (doctor.error) gaps.push(`The cluster could not be examined: ${doctor.error.message}`);
   else if (doctor.data === null) gaps.push("The agent cannot examine the cluster.");
   if (catalog.error) gaps.push(`The health of services and nodes is not known: ${catalog.error.message}`);
-  else if (catalog.data === null)
-    gaps.push("These servers do not summarize services and nodes. Their pages show their health.");
   else if (catalog.data && !readsAll(catalog.data))
     gaps.push("Only services and nodes that your token may read were checked. That needs service:read and node:read.");
   return gaps;
@@ -64,6 +63,12 @@ function verdictOf(dc, doctor, catalog, gaps) {
   if (isDenied(doctor) && !storedToken()) return ["unknown", `Log in to see the state of ${dc}`];
   if (gaps.length)
     return ["unknown", `The state of ${dc} is ${doctor.data || catalog.data ? "only partly" : "not"} known`];
+  if (unwellJobs(doctor.data))
+    return [
+      "warning",
+      `${dc} works, but not all its jobs`,
+      `${plural(unwellJobs(doctor.data), "job")} to be tried again`,
+    ];
   if (doctor.data.NotChecked?.length)
     return ["passing", `Nothing wrong was found in ${dc}`, "Some things could not be checked"];
   return ["passing", `${dc} is healthy`, "Everything that was checked works"];
@@ -95,27 +100,30 @@ function Checked({ diagnosis, catalog, isClean }) {
 
 export function Overview({ dc }) {
   const doctor = useDiagnosis(dc);
-  const catalog = useWorstOfCatalog(dc);
+  const worst = useWorstOfCatalog(dc);
+  const ofConsul = useConsulCatalog(worst.data === null && dc);
+  const catalog = worst.data === null ? ofConsul : worst;
   const [diagnosis, failing] = [doctor.data, catalog.data];
   const summary = diagnosis?.Limited ? null : diagnosis?.Summary;
   const findings = findingsOf(diagnosis);
   const gaps = gapsOf(doctor, catalog);
   const unchecked = [...gaps, ...(diagnosis?.NotChecked || [])];
-  const isClean = !markOfAll(diagnosis, failing) && !isOld(doctor) && !isOld(catalog);
+  const isClean = !markOfAll(diagnosis, failing) && !unwellJobs(diagnosis) && !isOld(doctor) && !isOld(catalog);
   const note = diagnosis?.Agent && html`checked by ${diagnosis.Agent}, <${Ago} time=${diagnosis.Time} />`;
-  const catalogTile = (kind) =>
-    html`<${CatalogTile} dc=${dc} kind=${kind} catalog=${failing} unknown=${whyUnknown(catalog)} old=${isOld(catalog)} />`;
+  const removed = summary?.Servers?.filter((server) => server.Role === "removed").length;
+  const catalogTile = (kind) => html`<${CatalogTile} dc=${dc} kind=${kind} catalog=${failing} old=${isOld(catalog)}
+    unknown=${whyUnknown(catalog)} removed=${kind === "Nodes" ? removed : 0} />`;
   return html`<${Heading} title="Overview" note=${note}>
       ${isDenied(doctor) && html`<button class="main" onClick=${openLogin}>${storedToken() ? "Use another token" : "Log in"}</button>`}<//>
-    <div class=${isOld(doctor) ? "overview outdated" : "overview"}>
+    <${Current} of=${doctor}><div class="overview">
       <div class="summary list"><${Verdict} verdict=${verdictOf(dc, doctor, catalog, gaps)} />
         <${Tiles}><${ServersTile} diagnosis=${diagnosis} to=${serversAddress(dc)} unknown=${whyUnknown(doctor)} />
-          ${catalogTile("Services")}${catalogTile("Nodes")}
-          <${BackupTile} summary=${summary} unknown=${whyUnknown(doctor)} /><//></div>
+          ${["Services", "Nodes", "Checks"].map(catalogTile)}
+          <${BackupTile} summary=${summary} withLeader=${doctor.withLeader} unknown=${whyUnknown(doctor)} /><//></div>
       <div class="details">
         ${findings.length > 0 && html`<section aria-label="Findings"><${Findings} dc=${dc} findings=${findings} /></section>`}
         ${failing && html`<${FailingCatalog} dc=${dc} failing=${failing} />`}
         <${Words} title="Not checked" status="unknown" words=${unchecked} />
         <${Checked} diagnosis=${diagnosis} catalog=${failing} isClean=${isClean} /></div>
-      ${summary && html`<${Cluster} dc=${dc} summary=${summary} />`}</div>`;
+      ${summary && html`<${Cluster} dc=${dc} summary=${summary} withLeader=${doctor.withLeader} />`}</div><//>`;
 }

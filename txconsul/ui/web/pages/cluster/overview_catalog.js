@@ -1,6 +1,6 @@
 // The services and nodes that fail or are in maintenance, for the overview.
 import { html } from "../../vendor/preact-htm.js";
-import { markOfCatalog } from "../../diagnosis.js";
+import { markOfAll, markOfCatalog } from "../../diagnosis.js";
 import { ServiceHealth, Since, cause } from "../../health.js";
 import { Status, plural } from "../../parts.js";
 import { address } from "../../router.js";
@@ -12,26 +12,39 @@ const number = (count) => count.toLocaleString("en");
 const inMaintenance = (row) => row.Status === "maintenance";
 const listAddress = (dc, kind) => address(dc, kind.toLowerCase());
 
-function noteOf({ failing, resting, isWhole, old }) {
-  if (!isWhole) return "No permission for all";
+export const readsAll = (catalog) => typeof catalog.TotalNodes === "number";
+
+function noteOf(catalog, old, counts) {
+  if (!readsAll(catalog)) return "No permission for all";
   if (old) return "May be outdated";
-  const notes = [failing && `${number(failing)} failing`, resting && `${number(resting)} in maintenance`];
-  return notes.filter(Boolean).join(", ") || "None failing";
+  const notes = counts.filter(([count]) => count).map(([count, words]) => `${number(count)} ${words}`);
+  return notes.join(", ") || "None failing";
 }
 
-// kind: "Services" or "Nodes". unknown: what to say if nothing is known. old: the numbers may be outdated.
-export function CatalogTile({ dc, kind, catalog, unknown, old }) {
-  const to = listAddress(dc, kind);
+function figureOf(catalog, total, failing, resting, word) {
+  if (typeof total === "number") {
+    return { value: number(Math.max(total - failing - resting, 0)), unit: `of ${number(total)} ${word}` };
+  }
+  return failing || readsAll(catalog) ? { value: number(failing), unit: "failing" } : { value: "–" };
+}
+
+// kind: "Services", "Nodes" or "Checks". unknown: what to say if nothing is known. old: the numbers may be outdated.
+// removed: the number of failed servers that are no longer in the catalog.
+export function CatalogTile({ dc, kind, catalog, unknown, old, removed = 0 }) {
+  const isOfChecks = kind === "Checks";
+  const to = isOfChecks ? null : listAddress(dc, kind);
   if (!catalog) return html`<${Tile} title=${kind} status="unknown" value="–" to=${to} note=${unknown} />`;
-  const failing = catalog[`Failing${kind}`];
-  const resting = catalog[`${kind}InMaintenance`];
-  const total = catalog[`Total${kind}`];
-  const isWhole = typeof total === "number";
-  const status = markOfCatalog(catalog, kind)?.status || (isWhole && !old ? "passing" : "unknown");
-  const figure = isWhole
-    ? { value: number(total - failing - resting), unit: `of ${number(total)} healthy` }
-    : { value: failing ? number(failing) : "–", unit: failing ? "failing" : "" };
-  const note = noteOf({ failing, resting, isWhole, old });
+  const failing = catalog[`Failing${kind}`] || 0;
+  const resting = catalog[`${kind}InMaintenance`] || 0;
+  const mark = isOfChecks ? markOfAll(null, catalog) : markOfCatalog(catalog, kind);
+  const otherwise = !readsAll(catalog) || old ? "unknown" : resting ? "maintenance" : "passing";
+  const status = failing || removed ? mark?.status || "warning" : otherwise;
+  const note = noteOf(catalog, old, [
+    [failing, "failing"],
+    [removed, removed === 1 ? "failed server removed" : "failed servers removed"],
+    [resting, "in maintenance"],
+  ]);
+  const figure = figureOf(catalog, catalog[`Total${kind}`], failing, resting, isOfChecks ? "passing" : "healthy");
   return html`<${Tile} title=${kind} status=${status} to=${to} note=${note} ...${figure} />`;
 }
 

@@ -1,20 +1,27 @@
 // The side of the overview: servers, background jobs and certificates.
 import { html } from "../../vendor/preact-htm.js";
+import { hasJobsOfLeader } from "../../diagnosis.js";
 import { plural } from "../../parts.js";
 import { usePermissions } from "../../permission_checks.js";
 import { address } from "../../router.js";
 import { Ago, Elapsed, Until } from "../../time.js";
-import { Sign, Tile, serversAddress } from "./cluster_parts.js";
-import { conditionOf, roleOf, signOf } from "./server_state.js";
+import { Current, Sign, Tile, serversAddress, useIsOutdated } from "./cluster_parts.js";
+import { Condition, roleOf, signOf } from "./server_state.js";
 
 const SIGNS = { ok: "passing", retrying: "warning", failing: "critical", waiting: "unknown" };
 const ORDER = ["failing", "retrying", "ok", "waiting"];
 const PATH_MAX = 24;
 const SHOWN_MAX = 4; // rows of a group, unless more are unwell
 // By the name of a job. The others have the group "other".
-const GROUPS = { backup: "backups", replication: "replication", kv_replication: "replication", peering: "peers" };
+const GROUPS = {
+  backup: "backups",
+  replication: "replication",
+  kv_replication: "replication",
+  peering: "peers",
+  peering_updates: "peers",
+};
 
-const isUnwell = (job) => ["failing", "retrying"].includes(job.State);
+export const isUnwell = (job) => ["failing", "retrying"].includes(job.State);
 const milliseconds = (seconds) => seconds * 1000;
 
 // The jobs of a group, the worst first.
@@ -23,18 +30,33 @@ const jobsOf = (summary, group) =>
     .filter((job) => (GROUPS[job.Name] || "other") === group)
     .sort((a, b) => ORDER.indexOf(a.State) - ORDER.indexOf(b.State));
 
-// Backups, replication and peers are jobs of the leader. Why they are not known; empty if they are.
+// Why the leader's jobs are not known; empty if they are.
 function whyUnknown(summary) {
   if (!summary?.Leader) return "Not known without a leader";
-  return summary.Jobs?.some((job) => job.Node === summary.Leader) ? "" : "Not known: the leader does not report it";
+  return hasJobsOfLeader(summary) ? "" : "Not known: the leader does not report it";
+}
+
+// While no leader reports its jobs, they are taken from an earlier diagnosis, and are stale. Returns {jobs, stale}.
+function jobsOfLeader(summary, withLeader, group) {
+  const jobs = jobsOf(summary, group);
+  const earlier = jobs.length || hasJobsOfLeader(summary) ? [] : jobsOf(withLeader?.Summary, group);
+  return earlier.length ? { jobs: earlier, stale: { time: withLeader.Time } } : { jobs };
 }
 
 const Row = ({ status, name, to, note, children }) => html`<li><${Sign} status=${status} />
   <span class="name">${to ? html`<a href=${to}>${name}</a>` : name}${note && html` <span class="soft">${note}</span>`}</span>
   <span class=${`detail ${status}`}>${children}</span></li>`;
 
-const Group = ({ title, to, empty, rows, more = [] }) => html`<section class="group" aria-label=${`State of ${title}`}>
+const Group = ({
+  title,
+  to,
+  empty,
+  stale,
+  rows,
+  more = [],
+}) => html`<section class="group" aria-label=${`State of ${title}`}>
   <div class="line"><h2>${to ? html`<a href=${to}>${title}</a>` : title}</h2>
+    ${stale && html`<span class="soft">last known, <${Ago} time=${stale.time} /></span>`}
     ${!rows.length && !more.length && html`<span class="soft">${empty}</span>`}</div>
   ${rows.length > 0 && html`<ul>${rows}</ul>`}
   ${
@@ -43,10 +65,11 @@ const Group = ({ title, to, empty, rows, more = [] }) => html`<section class="gr
       <ul>${more}</ul></details>`
   }</section>`;
 
-function resultOf(job) {
+function Result({ job }) {
+  const connected = useIsOutdated() ? "was connected" : "connected";
   if (job.State === "waiting") return "no result yet";
   if (job.State === "ok")
-    return job.Name === "peering" ? "connected" : html`<${Ago} time=${milliseconds(job.LastSuccess)} />`;
+    return job.Name === "peering" ? connected : html`<${Ago} time=${milliseconds(job.LastSuccess)} />`;
   return job.FailingSince ? html`${job.State} for <${Elapsed} time=${milliseconds(job.FailingSince)} />` : job.State;
 }
 
@@ -58,14 +81,17 @@ function destinationOf({ Subject: destination }) {
 
 // describe: gives the name, note and address of a job's row.
 function Jobs({ jobs, describe, shown = SHOWN_MAX, ...properties }) {
-  const rows = jobs.map((job) => html`<${Row} status=${SIGNS[job.State]} ...${describe(job)}>${resultOf(job)}<//>`);
+  const rows = jobs.map(
+    (job) => html`<${Row} status=${SIGNS[job.State]} ...${describe(job)}><${Result} job=${job} /><//>`,
+  );
   const count = Math.max(shown, jobs.filter(isUnwell).length);
-  return html`<${Group} rows=${rows.slice(0, count)} more=${rows.slice(count)} ...${properties} />`;
+  return html`<${Current} of=${properties}>
+    <${Group} rows=${rows.slice(0, count)} more=${rows.slice(count)} ...${properties} /><//>`;
 }
 
 function Servers({ dc, summary }) {
   const row = (server) => html`<${Row} status=${signOf(server)} name=${server.Name} note=${roleOf(server)}>
-    ${conditionOf(server, summary.Leader)}<//>`;
+    <${Condition} server=${server} leader=${summary.Leader} /><//>`;
   return html`<${Group} title="Servers" to=${serversAddress(dc)} empty="Not known" rows=${(summary.Servers || []).map(row)} />`;
 }
 
@@ -80,34 +106,40 @@ function Certificates({ summary }) {
     rows=${rows.slice(0, SHOWN_MAX)} more=${rows.slice(SHOWN_MAX)} />`;
 }
 
-export function Cluster({ dc, summary }) {
+export function Cluster({ dc, summary, withLeader }) {
   const unknown = whyUnknown(summary);
   const mayReadPeers = usePermissions(dc, [["peering", "read"]]).all;
-  const of = (group) => jobsOf(summary, group);
+  const of = (group) => jobsOfLeader(summary, withLeader, group);
   const bySubject = (job) => ({ name: job.Subject || job.Title });
+  const ofPeer = (job) => ({
+    ...bySubject(job),
+    note: job.Subject && job.Name !== "peering" && job.Title,
+    to: job.Subject && address(dc, "peers", job.Subject),
+  });
   return html`<div class="list panel"><${Servers} dc=${dc} summary=${summary} />
-    <${Jobs} title="Backups" jobs=${of("backups")} describe=${destinationOf} empty=${unknown || "Not configured"} />
-    <${Jobs} title="Replication" jobs=${of("replication")} describe=${bySubject} empty=${unknown || "Not configured"} />
-    <${Jobs} title="Peers" to=${address(dc, "peers")} jobs=${of("peers")}
-      describe=${(job) => ({ ...bySubject(job), to: job.Subject && address(dc, "peers", job.Subject) })}
+    <${Jobs} title="Backups" ...${of("backups")} describe=${destinationOf} empty=${unknown || "Not configured"} />
+    <${Jobs} title="Replication" ...${of("replication")} describe=${bySubject} empty=${unknown || "Not configured"} />
+    <${Jobs} title="Peers" to=${address(dc, "peers")} ...${of("peers")}
+      describe=${ofPeer}
       empty=${unknown || (mayReadPeers ? "Not configured" : "Needs peering:read")} />
     <${Certificates} summary=${summary} />
-    <${Jobs} title="Other jobs" jobs=${of("other")} shown=${0} empty="Not known"
+    <${Jobs} title="Other jobs" jobs=${jobsOf(summary, "other")} shown=${0} empty="Not known"
       describe=${(job) => ({ name: [job.Title, job.Subject].filter(Boolean).join(": "), note: job.Node })} /></div>`;
 }
 
 // The age of the newest backup, at the destination that is furthest behind. unknown: what to say without a summary.
-export function BackupTile({ summary, unknown }) {
-  const jobs = jobsOf(summary, "backups");
+export function BackupTile({ summary, withLeader, unknown }) {
+  const { jobs, stale } = jobsOfLeader(summary, withLeader, "backups");
+  const isOutdated = useIsOutdated() || stale;
   if (!jobs.length) {
     return html`<${Tile} title="Last backup" status="unknown" value="–"
       note=${summary ? whyUnknown(summary) || "Not configured" : unknown} />`;
   }
   const time = milliseconds(Math.min(...jobs.map((job) => job.LastSuccess)));
   const failing = jobs.filter(isUnwell).length;
-  const good = time ? "Written and verified" : "None is known yet";
+  const good = !time ? "None is known yet" : isOutdated ? "The last one known" : "Written and verified";
   const bad = jobs.length > 1 ? `${failing} of ${jobs.length} destinations fail` : "The last attempt failed";
-  return html`<${Tile} title="Last backup" status=${failing || time ? SIGNS[jobs[0].State] : "unknown"}
+  return html`<${Tile} title="Last backup" status=${failing || (time && !isOutdated) ? SIGNS[jobs[0].State] : "unknown"}
     value=${time ? html`<${Elapsed} time=${time} />` : "–"} unit=${time ? "ago" : ""}
     note=${failing ? bad : good} />`;
 }

@@ -3,7 +3,7 @@ import { html } from "../../vendor/preact-htm.js";
 import { findingsOf, markOfFindings } from "../../diagnosis.js";
 import { plural } from "../../parts.js";
 import { Ago, dateOf } from "../../time.js";
-import { Tile } from "./cluster_parts.js";
+import { Tile, useIsOutdated } from "./cluster_parts.js";
 
 const ROLES = { "read-replica": "read replica", removed: "removed", unknown: "role not known" };
 
@@ -11,15 +11,16 @@ export const roleOf = (server) => ROLES[server.Role] || server.Role;
 
 export const signOf = (server) => (server.Healthy ? "passing" : server.Status === "alive" ? "warning" : "critical");
 
-export function conditionOf(server, hasLeader) {
-  if (server.Healthy) return "healthy";
+export function Condition({ server, leader }) {
+  const isOutdated = useIsOutdated();
+  if (server.Healthy) return isOutdated ? "was healthy" : "healthy";
   if (server.Status === "failed")
     return dateOf(server.FailedAt) ? html`failed <${Ago} time=${server.FailedAt} />` : "failed";
   if (server.Status !== "alive") return "does not respond";
-  return hasLeader ? "does not keep up" : "has no leader";
+  return leader ? "does not keep up" : "has no leader";
 }
 
-export function toleranceOf({ Leader: leader, FailureTolerance: spare }) {
+function toleranceOf({ Leader: leader, FailureTolerance: spare }) {
   if (typeof spare !== "number") return "Fault tolerance not known";
   if (!leader) return "No leader";
   return spare ? `${plural(spare, "server")} can fail` : "No server can fail";
@@ -27,13 +28,14 @@ export function toleranceOf({ Leader: leader, FailureTolerance: spare }) {
 
 // unknown: what to say if the diagnosis has no servers.
 export function ServersTile({ diagnosis, to, unknown }) {
+  const isOutdated = useIsOutdated();
   const servers = diagnosis?.Summary?.Servers;
   const mark = markOfFindings(findingsOf(diagnosis, "servers"));
   if (!servers?.length) {
     return html`<${Tile} title="Servers" status=${mark?.status || "unknown"} value="–" to=${to}
       note=${unknown} />`;
   }
-  const note = toleranceOf(diagnosis.Summary);
+  const note = isOutdated ? "May be outdated" : toleranceOf(diagnosis.Summary);
   if (!diagnosis.Summary.Leader) {
     const alive = servers.filter((server) => server.Status === "alive").length;
     return html`<${Tile} title="Servers" status="critical" value=${alive} unit=${`of ${servers.length} responding`} to=${to}

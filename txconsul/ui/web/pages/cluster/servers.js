@@ -6,10 +6,10 @@ import { findingsOf, useDiagnosis } from "../../diagnosis.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago, dateOf, duration } from "../../time.js";
-import { Sign, Table, Tile, Tiles, isOld, onlyAtHome } from "./cluster_parts.js";
+import { Current, Sign, Table, Tile, Tiles, onlyAtHome } from "./cluster_parts.js";
 import { Findings } from "./findings.js";
 import { ForceLeave } from "./force_leave.js";
-import { ServersTile, conditionOf, roleOf, signOf } from "./server_state.js";
+import { Condition, ServersTile, roleOf, signOf } from "./server_state.js";
 
 const MILLISECOND_NS = 1e6;
 const SNAPSHOT_SECONDS = 300; // for which the leader may work before it sends something
@@ -67,7 +67,7 @@ function Server({ dc, server, leader }) {
   return html`<tr>
     <th scope="row">${server.Role === "removed" ? name : html`<a href=${address(dc, "nodes", server.Name)}>${name}</a>`}
       <div class="soft wide">${server.Address}</div><div class="soft narrow">${roleOf(server)} · ${server.Version}</div></th>
-    <td><span class="signed"><${Sign} status=${signOf(server)} /><span>${conditionOf(server, leader)}</span></span></td>
+    <td><span class="signed"><${Sign} status=${signOf(server)} /><span><${Condition} server=${server} leader=${leader} /></span></span></td>
     <td class="wide"><span class=${server.Role === "leader" ? "tag yours" : ""}>${roleOf(server)}</span>${removed}</td>
     <td class="wide">${server.Version || html`<span class="soft">not known</span>`}</td>
     <td class="wide number">${lastContact(server)}</td>
@@ -105,6 +105,6 @@ export function Servers({ dc }) {
   const summary = doctor.data?.Summary;
   return html`<${Heading} title="Servers" note=${note}>
       <${DownloadSnapshot} dc=${dc} stale=${Boolean(summary) && !summary.Leader} /><//>
-    <div class=${isOld(doctor) ? "outdated" : ""}>
-      <${Loaded} of=${doctor} what="The servers">${(diagnosis) => html`<${State} dc=${dc} diagnosis=${diagnosis} />`}<//></div>`;
+    <${Current} of=${doctor}>
+      <${Loaded} of=${doctor} what="The servers">${(diagnosis) => html`<${State} dc=${dc} diagnosis=${diagnosis} />`}<//><//>`;
 }
