@@ -23,15 +23,16 @@ CHANGE_DIAGNOSIS = """{
   };
 }"""
 WITH_JOBS = """window.change = (diagnosis) => {
-  const job = (Name, Subject, State) => ({Name, Subject, State, Title: `Title of ${Name}`, Node: "one", LastSuccess: 1e9});
+  const job = (Name, Subject, State) => ({Name, Subject, State, Title: Name, Node: "one", LastSuccess: 1e9});
   diagnosis.Findings = [];
   diagnosis.Summary.Jobs = [
     job("backup", "/backups", "ok"), job("peering", "west", "ok"), job("peering_updates", "west", "retrying")
   ];
 }"""
 WITHOUT_LEADER = "window.change = ({Summary}) => Object.assign(Summary, {Leader: '', Jobs: []})"
-GREEN_JOBS = """return [...document.querySelectorAll(".group, .tile")]
-  .filter((one) => /^(Backups|Peers|Last backup)/.test(one.innerText) && one.querySelector("[aria-label=healthy]")).length
+GREEN_PARTS = """return [...document.querySelectorAll(".group, .tile")]
+  .filter((one) => /^(Backups|Peers|Last backup|Nodes)/.test(one.innerText))
+  .filter((one) => one.querySelector("[aria-label=healthy]")).length
 """
 MARKS = (
     "return [...document.querySelectorAll('aside nav .mark')].map((one) => [one.parentNode.innerText, one.ariaLabel])"
@@ -98,11 +99,11 @@ class ClusterTests(BrowserTestCase):
         self.open("")
         self.browser.execute_script(WITH_JOBS)
         self.log_in()
-        self.sees("dc1 works, but not all its jobs", "west Title of peering_updates", "Written and verified")
-        self.comes(lambda: self.browser.execute_script(GREEN_JOBS), 3)
+        self.sees("dc1 works, but not all its jobs", "west peering_updates", "Written and verified")
+        self.comes(lambda: self.browser.execute_script(GREEN_PARTS), 4)
         self.browser.execute_script(WITHOUT_LEADER)
         self.sees("last known", "/backups", "was connected", "The last one known")
-        self.assertEqual(self.browser.execute_script(GREEN_JOBS), 0)
+        self.assertEqual(self.browser.execute_script(GREEN_PARTS), 0)
 
     def test_servers(self) -> None:
         """The servers are listed, a snapshot is downloaded, and the agent's requests are counted."""

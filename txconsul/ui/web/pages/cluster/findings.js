@@ -5,6 +5,9 @@ import { address } from "../../router.js";
 import { Elapsed, dateOf } from "../../time.js";
 import { Sign, serversAddress } from "./cluster_parts.js";
 
+// These follow from settings and dates, not from a failure. Nobody asks when they began.
+const WITHOUT_START = ["expiring-certificate", "ignored-mesh-setting", "two-voters", "wan-without-tls"];
+
 // Browsers have a clipboard for HTTPS and localhost only. Elsewhere they copy what is selected.
 async function copy(code) {
   getSelection().selectAllChildren(code);
@@ -44,7 +47,8 @@ function Remedy({ action, commands }) {
 function Finding({ dc, finding }) {
   const to = detailsOf(dc, finding);
   const title = finding.Title || finding.Problem;
-  const since = dateOf(finding.Since) ? html`for <${Elapsed} time=${finding.Since} />` : "start not known";
+  const unknown = WITHOUT_START.includes(finding.Problem) ? "" : "start not known";
+  const since = dateOf(finding.Since) ? html`for <${Elapsed} time=${finding.Since} />` : unknown;
   return html`<li class=${`finding ${finding.Severity}`} data-problem=${finding.Problem} data-area=${finding.Area}>
     <${Sign} status=${finding.Severity} />
     <div><div class="line"><h3>${to && to !== location.pathname ? html`<a href=${to}>${title}</a>` : title}</h3>

@@ -98,6 +98,19 @@ function Checked({ diagnosis, catalog, isClean }) {
   );
 }
 
+const FindingsSection = ({ label, dc, findings }) =>
+  findings.length > 0 && html`<section aria-label=${label}><${Findings} dc=${dc} findings=${findings} /></section>`;
+
+// The doctor's warnings come after critical services and nodes.
+function Problems({ dc, diagnosis, failing }) {
+  const findings = findingsOf(diagnosis);
+  const isCatalogCritical = markOfAll(null, failing)?.status === "critical";
+  const canWait = (finding) => isCatalogCritical && finding.Severity !== "critical";
+  return html`<${FindingsSection} label="Findings" dc=${dc} findings=${findings.filter((one) => !canWait(one))} />
+    ${failing && html`<${FailingCatalog} dc=${dc} failing=${failing} />`}
+    <${FindingsSection} label="Warnings" dc=${dc} findings=${findings.filter(canWait)} />`;
+}
+
 export function Overview({ dc }) {
   const doctor = useDiagnosis(dc);
   const worst = useWorstOfCatalog(dc);
@@ -105,13 +118,13 @@ export function Overview({ dc }) {
   const catalog = worst.data === null ? ofConsul : worst;
   const [diagnosis, failing] = [doctor.data, catalog.data];
   const summary = diagnosis?.Limited ? null : diagnosis?.Summary;
-  const findings = findingsOf(diagnosis);
   const gaps = gapsOf(doctor, catalog);
   const unchecked = [...gaps, ...(diagnosis?.NotChecked || [])];
   const isClean = !markOfAll(diagnosis, failing) && !unwellJobs(diagnosis) && !isOld(doctor) && !isOld(catalog);
   const note = diagnosis?.Agent && html`checked by ${diagnosis.Agent}, <${Ago} time=${diagnosis.Time} />`;
+  const isCatalogOld = isOld(catalog) || summary?.Leader === ""; // only a leader updates the catalog
   const removed = summary?.Servers?.filter((server) => server.Role === "removed").length;
-  const catalogTile = (kind) => html`<${CatalogTile} dc=${dc} kind=${kind} catalog=${failing} old=${isOld(catalog)}
+  const catalogTile = (kind) => html`<${CatalogTile} dc=${dc} kind=${kind} catalog=${failing} old=${isCatalogOld}
     unknown=${whyUnknown(catalog)} removed=${kind === "Nodes" ? removed : 0} />`;
   return html`<${Heading} title="Overview" note=${note}>
       ${isDenied(doctor) && html`<button class="main" onClick=${openLogin}>${storedToken() ? "Use another token" : "Log in"}</button>`}<//>
@@ -121,8 +134,7 @@ export function Overview({ dc }) {
           ${["Services", "Nodes", "Checks"].map(catalogTile)}
           <${BackupTile} summary=${summary} withLeader=${doctor.withLeader} unknown=${whyUnknown(doctor)} /><//></div>
       <div class="details">
-        ${findings.length > 0 && html`<section aria-label="Findings"><${Findings} dc=${dc} findings=${findings} /></section>`}
-        ${failing && html`<${FailingCatalog} dc=${dc} failing=${failing} />`}
+        <${Problems} dc=${dc} diagnosis=${diagnosis} failing=${failing} />
         <${Words} title="Not checked" status="unknown" words=${unchecked} />
         <${Checked} diagnosis=${diagnosis} catalog=${failing} isClean=${isClean} /></div>
       ${summary && html`<${Cluster} dc=${dc} summary=${summary} withLeader=${doctor.withLeader} />`}</div><//>`;

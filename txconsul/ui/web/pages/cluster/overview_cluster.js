@@ -22,6 +22,7 @@ const GROUPS = {
 };
 
 export const isUnwell = (job) => ["failing", "retrying"].includes(job.State);
+const capitalized = (words) => words.replace(/^[a-z](?![A-Z])/, (letter) => letter.toUpperCase()); // not "gRPC"
 const milliseconds = (seconds) => seconds * 1000;
 
 // The jobs of a group, the worst first.
@@ -99,7 +100,7 @@ function Certificates({ summary }) {
   const certificates = [...(summary.Certificates || [])].sort((a, b) => new Date(a.Ends) - new Date(b.Ends));
   const rows = certificates.map(({ Name: name, Nodes: nodes, Ends: ends, Expiring: expiring }) => {
     const expired = new Date(ends) < Date.now();
-    return html`<${Row} status=${expired ? "critical" : expiring ? "warning" : "passing"} name=${name[0].toUpperCase() + name.slice(1)}
+    return html`<${Row} status=${expired ? "critical" : expiring ? "warning" : "passing"} name=${capitalized(name)}
       note=${nodes?.length === 1 && nodes[0]}>${expired ? "ended" : "ends"} <${Until} time=${ends} /><//>`;
   });
   return html`<${Group} title="Certificates" empty=${whyUnknown(summary) || "Not configured"}

@@ -21,7 +21,7 @@ export function Condition({ server, leader }) {
 }
 
 function toleranceOf({ Leader: leader, FailureTolerance: spare }) {
-  if (typeof spare !== "number") return "Fault tolerance not known";
+  if (typeof spare !== "number") return "None reports";
   if (!leader) return "No leader";
   return spare ? `${plural(spare, "server")} can fail` : "No server can fail";
 }
