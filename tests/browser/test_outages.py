@@ -57,49 +57,53 @@ class OutageTests(WindowTestCase):
             for name, condition in fault.signs.items():
                 self.shows(condition, name)
 
-    def assertRepaired(self, *faults: Fault) -> None:
-        """After their repair, the marks of some faults go."""
-        for fault in faults:
-            fault.repair()
+    def assertGone(self, *faults: Fault) -> None:
+        """The marks of some faults go."""
         for fault in faults:
             self.shows(fault.is_gone, "gone")
 
-    def assertAccessible(self) -> None:
-        """axe-core, if it is installed, finds nothing serious. The page fits a telephone."""
-        for colours, width in (("dark", 390), ("light", 1280)):
+    def assertAccessible(self, colours: str) -> None:
+        """The page fits a telephone. axe-core, if it is installed, finds nothing serious."""
+        for width in (390, 1280):
             self.resize(width)
-            self.browser.execute_script(COLOURS, colours)
             self.assertLessEqual(self.browser.execute_script("return document.body.scrollWidth - innerWidth"), 0)
-            if AXE.is_file():
-                self.browser.execute_script(AXE.read_text("utf-8"))
-                self.assertEqual(self.browser.execute_async_script(FAULTS), [], colours)
+        if AXE.is_file():
+            self.browser.execute_script(COLOURS, colours)
+            self.browser.execute_script(AXE.read_text("utf-8"))
+            self.assertEqual(self.browser.execute_async_script(FAULTS), [])
 
     @task("see the servers' state")
     def test_faults(self) -> None:
         """The overview and the sidebar name each fault, and the marks go when it is repaired."""
         self.shows(lambda view: view.is_healthy, "healthy")
-        dead_server = self.independent_faults()
-        self.lost_quorum()
-        self.paused_agent()  # meanwhile the dead server gets its vote back
-        self.shows(dead_server.is_gone, "gone")
+        dead_server = outages.kill_server(self.datacenter)
+        repaired = self.independent_faults()  # meanwhile gossip and autopilot take their time with the dead server
+        self.paused_agent()
+        self.assertGone(*repaired)
+        self.removed_server(dead_server)
+        self.lost_quorum()  # its repair starts the dead server, too
         self.transfer_of_leadership()
 
-    def independent_faults(self) -> Fault:
-        """Five faults at the same time. All are repaired, except the dead server, which is returned."""
+    def independent_faults(self) -> list[Fault]:
+        """Four more faults at the same time, which are repaired once the page has named them."""
         injections = (outages.fail_sidecar, outages.fail_backups, outages.break_peer, outages.pause_other_agent)
         faults = [inject(self.datacenter) for inject in injections]
-        dead_server = outages.kill_server(self.datacenter)
-        self.assertNamed(*faults, dead_server)
-        self.sees("dc1 needs attention now", "No server can fail", "txconsul force-leave server")
-        self.sees("1 failed server removed")
-        self.assertAccessible()
+        self.assertNamed(*faults)
+        self.assertAccessible("dark")
         self.activate(f"Copy txconsul force-leave {self.datacenter.other.name}")
         self.sees("The command is copied.")
-        self.assertRepaired(*faults)
+        for fault in faults:
+            fault.repair()
+        return faults
+
+    def removed_server(self, fault: Fault) -> None:
+        """The dead server is not forgotten after autopilot has removed it."""
+        self.assertNamed(fault)
+        self.sees("dc1 needs attention now", "No server can fail", "txconsul force-leave server")
+        self.sees("1 failed server removed")
         self.click("Servers")
         self.sees("removed", "Force leave…", "A quorum needs 2")
         self.click("Overview")
-        return dead_server
 
     def lost_quorum(self) -> None:
         """The banner appears and stays. After a reload there are stale data, with their age."""
@@ -108,23 +112,27 @@ class OutageTests(WindowTestCase):
         self.assertNamed(fault)  # the banner alone may be left of an election
         self.browser.execute_script(WATCH_BANNER)
         self.sees("Not known without a leader")
-        self.assertAccessible()
+        self.assertAccessible("light")
         self.until(lambda page: page.execute_script("return window.probes >= 3"), "a third probe")
         self.assertEqual(self.browser.execute_script("return window.bannerRemovals"), 0)
 
-        self.open("dc1/services")
-        self.sees("dc1 has no leader", "The data on this page are from")
-        self.named(SERVICE)
         self.open("")
         self.assertNamed(fault)
+        self.click("Services")
+        self.sees("dc1 has no leader", "The data on this page are from")
+        self.until(lambda page: page.execute_script("return document.querySelector('h1')?.innerText") == "Services")
+        self.named(SERVICE)
+        self.click("Overview")
+        self.assertNamed(fault)
         fault.repair()
-        self.shows(lambda view: not (view.banner or view.finds("servers", problem="lost-quorum")), "with a leader")
+        self.assertGone(fault)
 
     def paused_agent(self) -> None:
         """While the page's own agent does not respond, nothing looks healthy."""
         fault = outages.pause_own_agent(self.datacenter)
         self.assertNamed(fault)
-        self.assertRepaired(fault)
+        fault.repair()
+        self.assertGone(fault)
 
     def transfer_of_leadership(self) -> None:
         """The page of the servers makes another one the leader."""

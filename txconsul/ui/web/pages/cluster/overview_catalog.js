@@ -14,9 +14,10 @@ const listAddress = (dc, kind) => address(dc, kind.toLowerCase());
 
 export const readsAll = (catalog) => typeof catalog.TotalNodes === "number";
 
-function noteOf(catalog, old, counts) {
+function noteOf(catalog, total, old, counts) {
   if (!readsAll(catalog)) return "No permission for all";
   if (old) return "May be outdated";
+  if (total === undefined) return "Total not known";
   const notes = counts.filter(([count]) => count).map(([count, words]) => `${number(count)} ${words}`);
   return notes.join(", ") || "None failing";
 }
@@ -39,12 +40,13 @@ export function CatalogTile({ dc, kind, catalog, unknown, old, removed = 0 }) {
   const mark = isOfChecks ? markOfAll(null, catalog) : markOfCatalog(catalog, kind);
   const otherwise = !readsAll(catalog) || old ? "unknown" : resting ? "maintenance" : "passing";
   const status = failing || removed ? mark?.status || "warning" : otherwise;
-  const note = noteOf(catalog, old, [
+  const total = catalog[`Total${kind}`];
+  const note = noteOf(catalog, total, old, [
     [failing, "failing"],
     [removed, removed === 1 ? "failed server removed" : "failed servers removed"],
     [resting, "in maintenance"],
   ]);
-  const figure = figureOf(catalog, catalog[`Total${kind}`], failing, resting, isOfChecks ? "passing" : "healthy");
+  const figure = figureOf(catalog, total, failing, resting, isOfChecks ? "passing" : "healthy");
   return html`<${Tile} title=${kind} status=${status} to=${to} note=${note} ...${figure} />`;
 }
 

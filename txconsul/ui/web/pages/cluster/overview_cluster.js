@@ -1,5 +1,6 @@
 // The side of the overview: servers, background jobs and certificates.
 import { html } from "../../vendor/preact-htm.js";
+import { now } from "../../clock.js";
 import { hasJobsOfLeader } from "../../diagnosis.js";
 import { plural } from "../../parts.js";
 import { usePermissions } from "../../permission_checks.js";
@@ -99,7 +100,7 @@ function Servers({ dc, summary }) {
 function Certificates({ summary }) {
   const certificates = [...(summary.Certificates || [])].sort((a, b) => new Date(a.Ends) - new Date(b.Ends));
   const rows = certificates.map(({ Name: name, Nodes: nodes, Ends: ends, Expiring: expiring }) => {
-    const expired = new Date(ends) < Date.now();
+    const expired = new Date(ends) < now();
     return html`<${Row} status=${expired ? "critical" : expiring ? "warning" : "passing"} name=${capitalized(name)}
       note=${nodes?.length === 1 && nodes[0]}>${expired ? "ended" : "ends"} <${Until} time=${ends} /><//>`;
   });
