@@ -64,13 +64,14 @@ class OutageTests(WindowTestCase):
 
     def assertAccessible(self, colours: str) -> None:
         """The page fits a telephone. axe-core, if it is installed, finds nothing serious."""
+        run = self.browser.execute_script
         for width in (390, 1280):
             self.resize(width)
-            self.assertLessEqual(self.browser.execute_script("return document.body.scrollWidth - innerWidth"), 0)
+            self.comes(lambda: max(run("return document.body.scrollWidth - innerWidth"), 0), 0)
         if AXE.is_file():
-            self.browser.execute_script(COLOURS, colours)
-            self.browser.execute_script(AXE.read_text("utf-8"))
-            self.assertEqual(self.browser.execute_async_script(FAULTS), [])
+            run(COLOURS, colours)
+            run(AXE.read_text("utf-8"))
+            self.comes(lambda: self.browser.execute_async_script(FAULTS), [])  # the page changes while axe reads it
 
     @task("see the servers' state")
     def test_faults(self) -> None:
@@ -119,9 +120,9 @@ class OutageTests(WindowTestCase):
         self.open("")
         self.assertNamed(fault)
         self.click("Services")
-        self.sees("dc1 has no leader", "The data on this page are from")
         self.until(lambda page: page.execute_script("return document.querySelector('h1')?.innerText") == "Services")
         self.named(SERVICE)
+        self.sees("dc1 has no leader", "The data on this page are from")
         self.click("Overview")
         self.assertNamed(fault)
         fault.repair()
