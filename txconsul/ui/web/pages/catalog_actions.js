@@ -22,7 +22,8 @@ const quoted = (word) => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.replaceAll
 const writeToAgent = (path, parameters = "") =>
   write("PUT", path + url`?expect-agent=${`${options.agent.node}.${options.agent.dc}`}` + parameters);
 
-const deregister = (dc, what) => write("PUT", url`/v1/catalog/deregister?dc=${dc}`, what);
+// This route ignores ?dc.
+const deregister = (Datacenter, what) => write("PUT", "/v1/catalog/deregister", { Datacenter, ...what });
 
 // Unlike /v1/catalog/register, a transaction does not bring back a node that is gone.
 async function writeCheck(dc, Verb, Check) {

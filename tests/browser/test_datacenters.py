@@ -1,0 +1,96 @@
+"""The pages of another datacenter than that of the agent that serves them."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from tests.browser.browser import MANAGER, BrowserTestCase
+
+ACL = {"enabled": True, "default_policy": "deny", "enable_token_replication": True}
+
+
+class OtherDatacenterTests(BrowserTestCase):
+    """The page is served in dc1. The datacenter dc2 has the same names of nodes, services and keys."""
+
+    more = {"acl": {**ACL, "tokens": {"initial_management": MANAGER}}, "primary_datacenter": "dc1"}
+
+    def start_other(self) -> None:
+        """Start the server of dc2."""
+        host, _ = self.own_address()
+        tokens = dict.fromkeys(("initial_management", "agent", "replication"), MANAGER)
+        configuration = {
+            "server": True,
+            "bootstrap_expect": 1,
+            "datacenter": "dc2",
+            "primary_datacenter": "dc1",
+            "node_name": "one",
+            "data_dir": str(self.directory / "dc2"),
+            "bind_addr": host,
+            "retry_join_wan": [self.bind_host],
+            "retry_interval_wan": "1s",
+            "acl": {**ACL, "tokens": tokens},
+            "ports": {"http": -1, "dns": -1},
+        }
+        path = self.directory / "dc2.json"
+        path.write_text(json.dumps(configuration))
+        self.run_agent("-config-file", str(path))
+
+    def fill_both(self) -> None:
+        """The same node, instance, session and keys in each datacenter."""
+        for dc in ("dc1", "dc2"):
+            path = f"/v1/kv/a/b?dc={dc}"
+            self.comes(lambda path=path: self.ask("PUT", path, "old", headers={"X-Consul-Token": MANAGER}).status, 200)
+            node = {"Datacenter": dc, "Node": "n1", "Address": "10.0.0.1"}
+            self.api("PUT", "/v1/catalog/register", {**node, "Service": {"Service": "web"}})
+            self.api("PUT", f"/v1/session/create?dc={dc}", {"Node": "n1", "Name": f"in {dc}", "NodeChecks": []})
+
+    def state(self, dc: str) -> dict[str, Any]:
+        """What the test changes."""
+        node = self.api("GET", f"/v1/catalog/node/n1?dc={dc}")
+        keys = self.api("GET", f"/v1/kv/?keys&dc={dc}") or []
+        return {
+            "services": node and [*node["Services"]],
+            "checks": [check["CheckID"] for check in self.api("GET", f"/v1/health/node/n1?dc={dc}")],
+            "sessions": len(self.api("GET", f"/v1/session/list?dc={dc}")),
+            "keys": {key: self.api("GET", f"/v1/kv/{key}?dc={dc}")[0]["Value"] for key in keys},
+        }
+
+    def do(self, *steps: str | tuple[str, str], until: str, **changes: object) -> None:
+        """Click buttons and fill fields until a text appears. Then dc2 must have these changes, and dc1 none."""
+        expected = {"dc1": self.state("dc1"), "dc2": {**self.state("dc2"), **changes}}
+        for step in steps:
+            if isinstance(step, tuple):
+                self.fill(*step)
+            elif step == "confirm":
+                self.click_at("dialog .actions button:last-child:enabled")
+            else:
+                self.click(step)
+        self.sees(until)
+        self.assertEqual({dc: self.state(dc) for dc in expected}, expected)
+
+    def test_writes(self) -> None:
+        """Changes of keys, sessions and the catalog arrive in the chosen datacenter, and only there."""
+        self.start_other()
+        self.fill_both()
+        self.open("dc2/kv/a/b/edit")
+        self.log_in()
+        self.do(("Value", "new"), "Save…", "confirm", until="Saved a/b", keys={"a/b": "bmV3"})
+        self.open("dc2/kv/a/")
+        self.do("New key", ("Name", "c"), "Create", until="Created a/c", keys={"a/b": "bmV3", "a/c": None})
+        self.open("dc2/kv/a/c/edit")
+        self.do("Delete", "confirm", until="Deleted a/c", keys={"a/b": "bmV3"})
+        self.open("dc2/kv/a/")
+        self.do("Rename…", ("New name", "d"), "confirm", until="Renamed to d/", keys={"d/b": "bmV3"})
+        self.open("dc2/kv/d/")
+        self.do("Delete", "confirm", until="Deleted d/", keys={})
+
+        self.open("dc2/nodes/n1/lock-sessions")
+        self.sees("in dc2")
+        self.do("End", "confirm", until="The session has ended", sessions=0)
+        self.do("Start maintenance…", ("Reason", "disks"), "confirm", until="has started", checks=["_node_maintenance"])
+        self.do("End maintenance", "confirm", until="The maintenance has ended", checks=[])
+        self.open("dc2/services/web/instances/n1/web")
+        self.do("Deregister", "confirm", until="web is deregistered", services=[])
+        self.open("dc2/nodes/n1")
+        self.do("Deregister", "confirm", until="n1 is deregistered", services=None)
