@@ -13,6 +13,7 @@ from typing import Protocol
 
 from txconsul.door.pending_writes import PendingWrites
 from txconsul.records.catalog.coordinates import Coordinate
+from txconsul.records.kv.keys import DirEntry
 from txconsul.records.kv.sessions import Session
 
 
@@ -34,10 +35,13 @@ class Positions(Protocol):
 
 
 class ExpirySupport(Protocol):
-    """Knows whether keys can expire in this group of servers."""
+    """Knows whether keys can expire in this group of servers, and when."""
 
     def other_servers(self) -> list[str]:
         """The addresses of the servers that do not know when keys expire: Consul's own."""
+
+    def after_renewals(self, entry: DirEntry) -> int | None:
+        """The time of expiry of a key once its proposed renewals are applied; None if that cannot be known yet."""
 
 
 #: The number of delays at which expired ones are first removed.

@@ -146,6 +146,21 @@ class BrowsingTests(SynchronousTestCase):
         self.assertFalse(self.json("PUT", f"{ROUTE}/a/c?cas=0&ttl_of=a/b"))
         self.assertEqual(self.json("GET", "/v1/kv/?keys"), [])
 
+    def test_keepExpiryDuringRenewal(self) -> None:
+        """A renewal counts that the leader has proposed, but not applied yet."""
+        self.json("PUT", f"{ROUTE}/a/b?ttl=10s", b"one")
+        before = self.row("a/b")
+        leader = next(self.cluster[name] for name in ("server1", "server2", "server3") if self.cluster[name].leads)
+        for name in ("server1", "server2", "server3"):
+            if self.cluster[name] is not leader:
+                self.cluster[name].pause(0.2)
+        writes = []
+        for query, value in (("ttl=60s", b"one"), (f"cas={before['ModifyIndex']}&ttl_of=a/b", b"two")):
+            writes.append(leader.request("PUT", f"{ROUTE}/a/b?{query}", value, {"X-Consul-Token": MANAGER}))
+            self.cluster.advance(0.05)
+        self.assertEqual([self.cluster.result(write).text.strip() for write in writes], ["true", "true"])
+        self.assertGreaterEqual(self.row("a/b")["ExpiresAt"], before["ExpiresAt"] + 50_000)
+
 
 class ListPolicyTests(SynchronousTestCase):
     """With C{enable_key_list_policy}."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -11,6 +12,7 @@ from tests.endpoints.serving import BEGINNING, SECOND, Served
 from txconsul.errors import DiskFull
 from txconsul.leader.kv.expiry import BATCH, KeyExpiry
 from txconsul.records.kv.keys import DirEntry, ExpiringWriteRequest, KVSRequest
+from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
 
 
 class KeyExpiryTests(SynchronousTestCase):
@@ -110,6 +112,24 @@ class KeyExpiryTests(SynchronousTestCase):
         self.put(b"renewed")
         self.clock.advance(10)
         self.assertTrue(self.lives(b"renewed"))
+
+    def test_afterRenewals(self) -> None:
+        """The last renewal counts that will succeed. Whether a transaction will is not known."""
+        self.put(b"a", 5)
+        entry = self.served.store.kv.get(b"a")[1]
+        first, second = (KVSRequest(op="cas", dir_ent=replace(entry, expires_at=time)) for time in (7, 8))
+        stale = KVSRequest(op="cas", dir_ent=replace(entry, modify_index=0, expires_at=9))
+        other = KVSRequest(op="set", dir_ent=replace(entry, key=b"b", expires_at=9))
+        transaction = TxnRequest(ops=(TxnOp(kv=TxnKVOp(verb="set", dir_ent=replace(entry, expires_at=0))),))
+        for waiting, expected in (
+            ([stale, other], entry.expires_at),
+            ([first, second, stale], 8),
+            ([first, transaction], None),
+            ([transaction, first], 7),
+            (None, None),
+        ):
+            self.consensus.waiting = waiting
+            self.assertEqual(self.expiry.after_renewals(entry), expected)
 
     def test_restoring(self) -> None:
         """Nothing is deleted while a snapshot is being restored."""

@@ -15,7 +15,7 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Rows, read, write
 from txconsul.endpoints.acl import filters as acl_filters
-from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded
+from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded, Unavailable
 from txconsul.language.go.quote import quote
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import (
@@ -213,9 +213,12 @@ def apply_keeping_expiry(
     source, existing = store.kv.get(request.source)[1], store.kv.get(request.write.dir_ent.key)[1]
     if source is None or isinstance(prepared, NoCommit):
         return NoCommit(False)
-    if source.expires_at:
+    expires_at = leader.expiry.after_renewals(source)
+    if expires_at is None:
+        raise Unavailable(f"Nothing was written: the time of expiry of {quote(source.key)} is being changed. Try again")
+    if expires_at:
         _require_expiry(leader)
-    entry = replace(prepared.dir_ent, expires_at=source.expires_at, lock_index=existing.lock_index if existing else 0)
+    entry = replace(prepared.dir_ent, expires_at=expires_at, lock_index=existing.lock_index if existing else 0)
     return replace(prepared, dir_ent=entry)
 
 

@@ -81,6 +81,23 @@ class KeyExpiry(StateWatcher):
             self._known_until = now + KNOWN_SECONDS
         return self._others
 
+    def after_renewals(self, entry: DirEntry) -> int | None:
+        proposed = self._consensus.unapplied()
+        if proposed is None:
+            return None
+        expires_at: int | None = entry.expires_at
+        for record in proposed:
+            for op, written in _operations(record):
+                if written.key != entry.key or not _may_renew(entry, op, written):
+                    continue
+                if op == "cas" and written.modify_index != entry.modify_index:
+                    continue
+                if isinstance(record, KVSRequest):
+                    expires_at = written.expires_at
+                elif written.expires_at != expires_at:
+                    expires_at = None  # another operation of the transaction may fail
+        return expires_at
+
     def _check(self) -> None:
         """Delete what has expired, then wait for the next key."""
         self._unwatch()
@@ -136,13 +153,18 @@ def _writes(proposed: list[object]) -> dict[bytes, list[tuple[str, DirEntry]]]:
     """The operations on each key in commands that are not applied yet."""
     by_key: dict[bytes, list[tuple[str, DirEntry]]] = {}
     for record in proposed:
-        if isinstance(record, KVSRequest):
-            by_key.setdefault(record.dir_ent.key, []).append((record.op, record.dir_ent))
-        elif isinstance(record, TxnRequest):
-            for op in record.ops or ():
-                if op.kv is not None:
-                    by_key.setdefault(op.kv.dir_ent.key, []).append((op.kv.verb, op.kv.dir_ent))
+        for op, written in _operations(record):
+            by_key.setdefault(written.key, []).append((op, written))
     return by_key
+
+
+def _operations(record: object) -> list[tuple[str, DirEntry]]:
+    """The operations on keys in a command."""
+    if isinstance(record, KVSRequest):
+        return [(record.op, record.dir_ent)]
+    if isinstance(record, TxnRequest):
+        return [(op.kv.verb, op.kv.dir_ent) for op in record.ops or () if op.kv is not None]
+    return []
 
 
 def _may_renew(entry: DirEntry, op: str, written: DirEntry) -> bool:
