@@ -169,6 +169,11 @@ class WindowTestCase(ProcessTestCase):
 
         self.until(attempt)
 
+    def is_disabled(self, button: str, reason: str) -> None:
+        """Wait until a button is disabled for this reason."""
+        self.until(lambda _: reason in (self.named(button).get_dom_attribute("title") or ""), reason)
+        self.assertEqual(self.named(button).get_dom_attribute("aria-disabled"), "true")
+
     def click(self, name: str) -> None:
         """Click a link or a button."""
         self.use(name, lambda element: element.click())

@@ -48,11 +48,6 @@ class KeyTestCase(BrowserTestCase):
         """Wait until the field has this text."""
         self.until(lambda _: self.named("Value").get_attribute("value") == text, repr(text))
 
-    def is_disabled(self, button: str, reason: str) -> None:
-        """Wait until a button is disabled for this reason."""
-        self.until(lambda _: reason in (self.named(button).get_dom_attribute("title") or ""), reason)
-        self.assertEqual(self.named(button).get_dom_attribute("aria-disabled"), "true")
-
     def save(self, *question: str) -> None:
         """Save the value, after a question with these texts."""
         self.click("Save…")

@@ -149,3 +149,21 @@ class PagesWithAccessControlTests(PageTests):
         self.api("PUT", "/v1/acl/role", {"Name": "operators", "Description": "on call", "Policies": policies})
         self.open("")
         self.log_in()
+
+    def test_readOnly(self) -> None:
+        """A token that may write nothing cannot begin a change, also where the name is not typed yet."""
+        token = self.api("PUT", "/v1/acl/token", {"Policies": [{"Name": "builtin/global-read-only"}]})
+        self.click("Log out")
+        self.log_in(token["SecretID"])
+        for path, button, reason in (
+            ("kv/a/", "New key", 'key:write for any name in "a/"'),
+            ("kv/a/b/edit", "Copy…", "key:write."),
+            ("intentions", "New intention", "intention:write."),
+            ("config", "New entry", "service:write or intention:write or mesh:write."),
+            ("config/create", "Review and save", "mesh:write."),
+        ):
+            self.open(f"dc1/{path}")
+            self.is_disabled(button, reason)
+        self.open("dc1/intentions/create")
+        self.sees("lacks the permission intention:write")
+        self.assertFalse(self.named("Save").is_enabled())

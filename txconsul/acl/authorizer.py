@@ -68,11 +68,11 @@ class _Names:
             return False
         return rule
 
-    def any(self, verb: str) -> bool | None:
-        """Return whether the rules allow this for at least one name."""
-        if any(verb in permission for _, permission in self._all()):
+    def any(self, verb: str, prefix: str) -> bool | None:
+        """Return whether the rules allow this for at least one name with a prefix."""
+        if any(verb in permission and name.startswith(prefix) for name, permission in self._all()):
             return True
-        return False if "" in self._prefixes else None
+        return self.may_name(verb, prefix, exact=False)
 
     def names(self) -> tuple[Iterable[str], Iterable[str]]:
         """The names that have a rule of their own, and the prefixes with a rule."""
@@ -150,9 +150,15 @@ class Authorizer:
         """Return whether the token has a permission for every resource of a type whose name has a prefix."""
         return self._or_default(self._named[resource].under(verb, prefix))
 
-    def may_some(self, verb: str, resource: str) -> bool:
-        """Return whether the token has a permission for at least one resource of a type."""
-        return self._or_default(self._named[resource].any(verb))
+    def may_some(self, verb: str, resource: str, prefix: str = "") -> bool:
+        """Return whether the token has a permission for at least one resource of a type whose name has a prefix."""
+        return self._or_default(self._named[resource].any(verb, prefix))
+
+    def may_any_name(self, verb: str, resource: str, prefix: str) -> bool:
+        """Like L{may}, to read or write at least one name with a prefix."""
+        if verb not in _VERBS:
+            raise BadRequest(f"Invalid access level: expected read or write, got {quote(verb)}")
+        return self.may_some(verb, resource, prefix) if resource in self._named else self.may(verb, resource)
 
     def names_with_rules(self, resource: str) -> tuple[Iterable[str], Iterable[str]]:
         """The names of this type that have a rule of their own, and the prefixes with a rule."""

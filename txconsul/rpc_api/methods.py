@@ -102,6 +102,7 @@ def _rows_from_declarations() -> Iterator[Method]:
 METHODS = (
     *_rows_from_declarations(),
     _row(queries.authorize, replies.records(ACLAuthorizationResponse)),
+    _row(queries.authorize_any, replies.records(ACLAuthorizationResponse)),
     _row(catalog.datacenters, replies.STRINGS, requests.DATACENTERS),
     _row(catalog.services, replies.SERVICES),
     _row(catalog.services, replies.SERVICE_NAMES, wire="Catalog.ServiceList"),

@@ -110,6 +110,24 @@ class ExplanationTests(ACLTestCase):
             self.assertEqual([*lines(explanation)], ["write acl", "list key prefix a}"], rules)
             self.assertEqual((explanation["Problems"], explanation["Warnings"]), ([], []))
 
+    def test_anyName(self) -> None:
+        """A token learns whether it may write at least one name with a prefix."""
+        rules = """
+            key_prefix "a/" { policy = "write" } key_prefix "a/b/" { policy = "read" }
+            key "a/b/c/d" { policy = "write" } service "web" { policy = "write" } operator = "write"
+        """
+        secret = self.it.done("PUT", "/v1/acl/token", {"Policies": [self.policy("some", rules)]})["SecretID"]
+        allowed = ["key ", "key a", "key a/x/", "key a/b/", "key a/b/c/d", "service ", "mesh "]
+        denied = ["key b", "key a/b/x/", "key a/b/c/d/", "service db", "intention ", "acl "]
+        asked = [
+            dict(zip(("Resource", "Segment"), one.split(" "), strict=True), Access="write") for one in allowed + denied
+        ]
+        path = "/v1/txconsul/acl/authorize-any"
+        decisions = self.it.done("POST", path, asked, secret)
+        self.assertEqual([one["Allow"] for one in decisions], [True] * len(allowed) + [False] * len(denied))
+        for wrong in ({"Resource": "key", "Access": "list"}, {"Resource": "keys", "Access": "write"}):
+            self.assertEqual(self.it.say("POST", path, [wrong], secret)[0], 400)
+
     def test_implied(self) -> None:
         """Rules for operators and services also decide about the mesh, peers and intentions."""
         rules = 'operator = "write" mesh = "read" service "a" { policy = "write" }'

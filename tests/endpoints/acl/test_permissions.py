@@ -241,6 +241,7 @@ REQUESTS: dict[str, Any] = {
 #: Whom anybody may ask, and why.
 FREE = {
     "ACL.Authorize": "it says what the asker may do",
+    "ACL.AuthorizeAny": "it says what the asker may do",
     "ACL.BootstrapTokens": "it makes the first token, once",
     "ACL.Login": "who logs in has no token yet",
     "ACL.Logout": "who shows a token may give it back",

@@ -45,6 +45,7 @@ _ROWS = """
     GET                /v1/acl/templated-policy/name/
     POST               /v1/acl/templated-policy/preview/
     POST               /v1/internal/acl/authorize
+    POST               /v1/txconsul/acl/authorize-any
     POST               /v1/txconsul/acl/explain
 """
 

@@ -6,6 +6,8 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
+from functools import partial
+
 from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN
@@ -27,6 +29,7 @@ from txconsul.api.route_definition import (
     respond,
 )
 from txconsul.codec import json
+from txconsul.door.method_registry import Method
 from txconsul.endpoints.acl import explanation, queries
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
@@ -36,6 +39,7 @@ from txconsul.records.acl.explanation import ExplainRequest
 from txconsul.records.acl.objects import ACLTemplatedPolicyVariables
 from txconsul.records.acl.requests import (
     ACLAuthorizationRequest,
+    ACLAuthorizationResponse,
     ACLTemplatedPolicyRequest,
     RemoteACLAuthorizationRequest,
 )
@@ -45,7 +49,12 @@ from txconsul.records.query import QueryOptions
 AUTHORIZATIONS_MAX = 64
 
 
-def _serve_authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_authorize(
+    method: Method[RemoteACLAuthorizationRequest, list[ACLAuthorizationResponse]],
+    api: API,
+    call: Call,
+    request: Request,
+) -> Response | Deferred[Response]:
     try:
         items = json.parse(request.body)
         if items is not None and not isinstance(items, list):
@@ -59,7 +68,7 @@ def _serve_authorize(api: API, call: Call, request: Request) -> Response | Defer
         return json_value(api.settings, [], call.pretty)
     dc = datacenter(api, call.target)
     record = RemoteACLAuthorizationRequest(datacenter=dc, requests=requests, options=QueryOptions(allow_stale=True))
-    return respond(api, call, queries.authorize, record, render_value)
+    return respond(api, call, method, record, render_value)
 
 
 def _serve_replication_status(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
@@ -118,6 +127,7 @@ ROUTES = [
     ),
     Route(b"/v1/acl/templated-policy/name/", {"GET": calls(queries.templates, _template_request, _render_template)}),
     Route(b"/v1/acl/templated-policy/preview/", {"POST": calls(queries.preview, _preview_request)}),
-    Route(b"/v1/internal/acl/authorize", {"POST": Action(_serve_authorize)}),
+    Route(b"/v1/internal/acl/authorize", {"POST": Action(partial(_serve_authorize, queries.authorize))}),
+    Route(b"/v1/txconsul/acl/authorize-any", {"POST": Action(partial(_serve_authorize, queries.authorize_any))}),
     Route(b"/v1/txconsul/acl/explain", {"POST": calls(explanation.explain_permissions, _explain_request)}),
 ]

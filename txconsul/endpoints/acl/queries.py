@@ -6,6 +6,7 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
@@ -102,10 +103,24 @@ def authorize(
     server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
 ) -> list[ACLAuthorizationResponse]:
     """For each permission in the request, whether the caller's token has it."""
+    return _decisions(request, authorizer.may)
+
+
+@server("ACL.AuthorizeAny", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls, reads_state=True)
+def authorize_any(
+    server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
+) -> list[ACLAuthorizationResponse]:
+    """Like L{authorize}, for at least one name that starts with each segment. Consul has no such method."""
+    return _decisions(request, authorizer.may if authorizer.decision is None else authorizer.decision.may_any_name)
+
+
+def _decisions(
+    request: RemoteACLAuthorizationRequest, may: Callable[[str, str, str], bool]
+) -> list[ACLAuthorizationResponse]:
     return [
         ACLAuthorizationResponse(
             access=item.access,
-            allow=authorizer.may(item.access, item.resource, item.segment),
+            allow=may(item.access, item.resource, item.segment),
             resource=item.resource,
             segment=item.segment,
         )

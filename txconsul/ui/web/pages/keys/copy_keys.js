@@ -5,7 +5,7 @@ import { Action } from "../../action.js";
 import { bytesOf } from "../../api.js";
 import { Modal, messageOf, notify } from "../../dialog.js";
 import { plural } from "../../parts.js";
-import { Missing, usePermissions } from "../../permission_checks.js";
+import { Missing, useAnyWrite, usePermissions } from "../../permission_checks.js";
 import { go, keyAddress } from "../../router.js";
 import {
   OPERATIONS_MAX,
@@ -150,12 +150,13 @@ function NewName({ dc, from, isFolder, renames, filtered, end }) {
 // The two buttons. needs: the permissions to delete the old keys. unavailable, notRenamed: why both, or one, are disabled.
 export function CopyAndRename({ dc, from, isFolder, needs, unavailable, notRenamed, filtered }) {
   const [question, setQuestion] = useState(null);
+  const { missing } = useAnyWrite(dc, ["key"]);
   const run = (renames) => async () => {
     const to = await new Promise((end) => setQuestion({ renames, end }));
     setQuestion(null);
     if (to) await copy({ dc, from, to, isFolder }, renames);
   };
-  return html`<${Action} dc=${dc} kind="quiet" unavailable=${unavailable} run=${run(false)}>Copy…<//>
+  return html`<${Action} dc=${dc} kind="quiet" unavailable=${unavailable || missing} run=${run(false)}>Copy…<//>
     <${Action} dc=${dc} kind="quiet" needs=${needs} unavailable=${unavailable || notRenamed} run=${run(true)}>Rename…<//>
     ${question && html`<${NewName} dc=${dc} from=${from} isFolder=${isFolder} filtered=${filtered} ...${question} />`}`;
 }

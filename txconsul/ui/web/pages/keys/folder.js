@@ -5,7 +5,8 @@ import { url } from "../../api.js";
 import { Filters } from "../../list.js";
 import { useLive } from "../../live.js";
 import { Heading, Loaded, Nothing } from "../../parts.js";
-import { keyAddress, setQuery, useRoute } from "../../router.js";
+import { useAnyWrite } from "../../permission_checks.js";
+import { go, keyAddress, setQuery, useRoute } from "../../router.js";
 import { CopyAndRename } from "./copy_keys.js";
 import { deleteFolder } from "./delete_folder.js";
 import { KeyList, choicesOf } from "./key_list.js";
@@ -63,7 +64,7 @@ export function Folder({ dc, folder }) {
   const { filter, after = "", in: place } = useRoute().query;
   const result = useFolder(dc, folder, after);
   const needs = [["key", "write-prefix", folder]];
-  // The token may be able to create some names and not others, so the form of a new key tells.
+  const { missing } = useAnyWrite(dc, ["key"], folder);
   return html`<${Heading} title=${folder ? folder.replace(/\/$/, "").split("/").pop() || "/" : "Key/Value"}
     trail=${folder && trailOf(dc, folder)}>
       ${
@@ -71,7 +72,7 @@ export function Folder({ dc, folder }) {
         html`<${Action} dc=${dc} needs=${needs} kind="quiet danger" run=${() => deleteFolder(dc, folder)}>Delete<//>
         <${CopyAndRename} dc=${dc} from=${folder} isFolder needs=${needs} filtered=${result.filtered} />`
       }
-      <a class="button main" href=${keyAddress(dc, folder, "create")}>New key</a><//>
+      <${Action} dc=${dc} kind="main" unavailable=${missing} run=${() => go(keyAddress(dc, folder, "create"))}>New key<//><//>
     <${Filters} placeholder=${folder ? "Search this folder and all below it" : "Search all keys"}
       choices=${[PLACES, ...choicesOf(!result.data || result.data.detailed)]} />
     ${

@@ -1,11 +1,13 @@
 // The config entries of all kinds.
 import { html } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
 import { url } from "../../api.js";
 import { Filters, List, byText, select } from "../../list.js";
 import { useLive } from "../../live.js";
-import { KINDS, nameOfEntry } from "./entry_kinds.js";
+import { KINDS, RESOURCES, nameOfEntry } from "./entry_kinds.js";
 import { Heading, Loaded, Nothing, plural } from "../../parts.js";
-import { address, useRoute } from "../../router.js";
+import { useAnyWrite } from "../../permission_checks.js";
+import { address, go, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
 
 await loadStyles("mesh");
@@ -85,10 +87,11 @@ export function ConfigEntries({ dc }) {
   const { query } = useRoute();
   const result = useLive(url`/v1/config/?dc=${dc}`); // all kinds in one blocking query
   const create = address(dc, "config", "create") + (query.kind ? url`?kind=${query.kind}` : "");
+  const { missing } = useAnyWrite(dc, RESOURCES);
   const count = result.data?.length > 0 && plural(result.data.length, "entry", "entries");
   const entries = (all) => html`<${Entries} dc=${dc} all=${all || []} result=${result} />`;
   return html`<${Heading} title="Config entries" note=${count}>
-      <a class="button main" href=${create}>New entry</a><//>
+      <${Action} dc=${dc} kind="main" unavailable=${missing} run=${() => go(create)}>New entry<//><//>
     <${Filters} placeholder="Name or kind" ...${LIST} />
     <${Loaded} of=${result} what="Config entries">${entries}<//>`;
 }

@@ -7,11 +7,11 @@ import { Restored, useFields } from "../../draft.js";
 import { useLive } from "../../live.js";
 import { ConflictNote } from "./conflict.js";
 import { Editor, isJSON, useValidation } from "./entry_editor.js";
-import { KINDS, nameOfEntry, permissionsToWrite } from "./entry_kinds.js";
+import { KINDS, RESOURCES, nameOfEntry, permissionsToWrite } from "./entry_kinds.js";
 import { Conflict, changeEntry, entryPath, readEntry, textOf, validate, validateDeletion } from "./entry_requests.js";
 import { parseExactly } from "./exact_json.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
-import { Missing, usePermissions } from "../../permission_checks.js";
+import { Missing, useAnyWrite, usePermissions } from "../../permission_checks.js";
 import { address, go, setQuery, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
 
@@ -118,7 +118,8 @@ function Form({ dc, kind, name, stored }) {
     refusal?.stored === stored ? refusal.theirs : now.identity && now.identity === seen.identity ? now : seen;
   const conflicts = !saving && (theirs.text !== seen.text || theirs.identity !== seen.identity);
   const needs = name === undefined ? [] : permissionsToWrite(kind, name);
-  const may = usePermissions(dc, needs);
+  const [named, unnamed] = [usePermissions(dc, needs), useAnyWrite(dc, name === undefined ? RESOURCES : [])];
+  const may = name === undefined ? unnamed : named;
   const readOnly = KINDS.get(kind)?.resource === "" && "Only the servers write entries of this kind.";
   const unchanged = text === now.text && "Nothing is changed.";
   const validation = useValidation(dc, unchanged || readOnly ? null : withKey(text, stored));

@@ -78,6 +78,9 @@ export const KINDS = new Map(
 
 export const nameOfEntry = (entry) => entry.Name ?? entry.Kind; // the only entry of the kind mesh has no name
 
+// For useAnyWrite.
+export const RESOURCES = ["service", "intention", "mesh"];
+
 // For usePermissions.
 export function permissionsToWrite(kindName, name) {
   const resource = KINDS.get(kindName)?.resource || "mesh";

@@ -10,7 +10,7 @@ import { ConflictNote } from "./conflict.js";
 import { Conflict } from "./entry_requests.js";
 import { changeIntention, ruleOf, sameRule } from "./intention_requests.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
-import { Missing, usePermissions } from "../../permission_checks.js";
+import { Missing, useAnyWrite, usePermissions } from "../../permission_checks.js";
 import { address, go, useRoute } from "../../router.js";
 import { Access, PermissionList, accessOf, endsOf, nameOf, sourceOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";
@@ -77,7 +77,8 @@ function Form({ dc, stored, ends }) {
   const theirs = refusal && refusal.stored === stored ? refusal.theirs : ends ? ruleOf(stored) : seen;
   const conflicts = !saving && !sameRule(theirs, seen);
   const needs = destination ? [["intention", "write", destination]] : [];
-  const may = usePermissions(dc, needs);
+  const [named, unnamed] = [usePermissions(dc, needs), useAnyWrite(dc, ends ? [] : ["intention"])];
+  const may = destination ? named : unnamed;
   const change = async (rule, message) => {
     setSaving(true);
     try {

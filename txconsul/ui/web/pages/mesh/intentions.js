@@ -6,6 +6,7 @@ import { Filters, List, byText, select } from "../../list.js";
 import { useLive } from "../../live.js";
 import { Conditions } from "./conditions.js";
 import { Heading, Loaded, Nothing, plural } from "../../parts.js";
+import { useAnyWrite } from "../../permission_checks.js";
 import { address, go, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
 
@@ -117,7 +118,9 @@ export function IntentionList({ dc, service }) {
 
 export function Intentions({ dc }) {
   const count = useIntentions(dc).data?.length;
+  const { missing } = useAnyWrite(dc, ["intention"]);
   return html`<${Heading} title="Intentions" note=${count > 0 && plural(count, "intention")}>
-      <a class="button main" href=${address(dc, "intentions", "create")}>New intention</a><//>
+      <${Action} dc=${dc} kind="main" unavailable=${missing}
+        run=${() => go(address(dc, "intentions", "create"))}>New intention<//><//>
     <${IntentionList} dc=${dc} />`;
 }
