@@ -5,14 +5,14 @@ import { isOutdated, useOutage } from "./connection.js";
 import { staleResults, tryNow } from "./live.js";
 import { followsChanges } from "./settings.js";
 import { useSignal } from "./signal.js";
-import { Ago, Elapsed } from "./time.js";
+import { Ago, Elapsed, dateAndTime, timeOfDay } from "./time.js";
 
 const sentence = (text) => text && `${text.replace(/\.$/, "")}.`;
 
 function Since({ outage: { since, sinceIsKnown } }) {
   const date = new Date(atAgent(since));
   const isToday = date.toDateString() === new Date(now()).toDateString();
-  return html`${sinceIsKnown ? "since" : "at least since"} ${isToday ? date.toLocaleTimeString() : date.toLocaleString()}
+  return html`${sinceIsKnown ? "since" : "at least since"} ${isToday ? timeOfDay(date) : dateAndTime(date)}
     ${" "}(<${Elapsed} time=${date.getTime()} />)`;
 }
 

@@ -6,7 +6,7 @@ const PATHS = {
   menu: "M3 6h14M3 10h14M3 14h14",
   services: "M3 3h5.5v5.5H3zM11.5 3H17v5.5h-5.5zM3 11.5h5.5V17H3zM11.5 11.5H17V17h-5.5z",
   nodes: "M3 4h14v5H3zM3 11h14v5H3zM6 6.5h.01M6 13.5h.01",
-  kv: "M7 10a3.5 3.5 0 1 0 0 .01M10.5 10H17M14 10v3M17 10v2.5",
+  kv: "M9 10a3.2 3.2 0 1 0 0 .01M9 10h8M14 10v3M17 10v2.5",
   folder: "M3 5.5h5l1.5 2H17V16H3z",
   key: "M5 3h7l3 3v11H5z",
   intentions: "M3 7h13M12.5 3.5 16 7l-3.5 3.5M17 13H4M7.5 9.5 4 13l3.5 3.5",

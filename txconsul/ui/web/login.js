@@ -70,7 +70,7 @@ export function Account() {
       ? html`<span title=${name}>Logged in as <strong>${name}</strong></span>`
       : html`<strong>Your token is no longer valid</strong>`
   }
-    <button onClick=${() => logOut(token)}>Log out</button></div>`;
+    <button class="small" onClick=${() => logOut(token)}>Log out</button></div>`;
 }
 
 function whyNoLogin(error, method) {

@@ -46,8 +46,7 @@ export function Loaded({ of, what, children }) {
 
 function Refused({ error, what }) {
   if (error.status !== 403 && error.status !== 401)
-    return html`<${Empty}
-    title=${`${what} cannot be shown`}>${error.message}<//>`;
+    return html`<div class="empty unread"><h2>${what} cannot be shown</h2><p>${error.message}</p></div>`;
   if (/ACL support disabled/i.test(error.message)) {
     return html`<${Empty} title="Access control is off">Set <code>acl { enabled = true }</code> in the configuration of
       the servers to use tokens, policies and roles.<//>`;
@@ -79,8 +78,9 @@ export function Nothing({ result, title, children }) {
     : html`<${Denied} title="Log in to see this" text="Access control is on, and you have not logged in." />`;
 }
 
-export const Facts = ({ facts }) =>
-  html`<dl class="facts">${facts
+// facts: [[name, value], ...]. across: side by side, as the summary at the top of a page.
+export const Facts = ({ facts, across }) =>
+  html`<dl class=${across ? "facts across" : "facts"}>${facts
     .filter(([, value]) => value !== undefined && value !== null && value !== "")
     .map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 

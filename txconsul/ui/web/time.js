@@ -17,6 +17,22 @@ export function duration(seconds) {
   return `${Math.floor(Math.max(seconds, 0) / length).toLocaleString("en")} ${unit}`;
 }
 
+const API_UNITS = { h: "h", m: "min", s: "s", ms: "ms" };
+
+// A duration of the API in the same units, and not rounded: "1h30m0s" is "1 h 30 min".
+export function exactDuration(text) {
+  if (!/^([\d.]+(ms|[hms]))+$/.test(text)) return text;
+  const parts = [...text.matchAll(/([\d.]+)(ms|[hms])/g)].filter(([, count]) => Number(count) > 0);
+  return parts.map(([, count, unit]) => `${count} ${API_UNITS[unit]}`).join(" ") || "0 s";
+}
+
+const twoDigits = (numbers) => numbers.map((number) => String(number).padStart(2, "0"));
+
+// "19:39:49" and "2025-12-26 19:39:49", in the browser's time zone.
+export const timeOfDay = (date) => twoDigits([date.getHours(), date.getMinutes(), date.getSeconds()]).join(":");
+export const dateAndTime = (date) =>
+  `${twoDigits([date.getFullYear(), date.getMonth() + 1, date.getDate()]).join("-")} ${timeOfDay(date)}`;
+
 // time: text of RFC 3339, or milliseconds. Null if it is absent, or the zero time of the API.
 export function dateOf(time) {
   const date = new Date(time || 0);
@@ -24,7 +40,7 @@ export function dateOf(time) {
 }
 
 // A time that follows the agent's clock. words: gives the text for the seconds that have passed since.
-function Relative({ time, words }) {
+export function Relative({ time, words }) {
   const [, setNow] = useState(0);
   const date = dateOf(time);
   const passed = date ? (now() - date) / SECOND_MS : Infinity;
@@ -33,7 +49,7 @@ function Relative({ time, words }) {
     return () => clearTimeout(timer);
   });
   if (!date) return "not known";
-  return html`<time datetime=${date.toISOString()} title=${date.toLocaleString()}>${words(passed)}</time>`;
+  return html`<time datetime=${date.toISOString()} title=${dateAndTime(date)}>${words(passed)}</time>`;
 }
 
 const ago = (passed) => (passed < JUST_NOW_SECONDS ? "just now" : `${duration(passed)} ago`);

@@ -7,6 +7,7 @@
 import { html, useState } from "../vendor/preact-htm.js";
 import { Action } from "../action.js";
 import { read, url, write } from "../api.js";
+import { Command } from "../copy.js";
 import { Modal } from "../dialog.js";
 import { agentState, maintenanceOf, ownChecks } from "../instances.js";
 import { options } from "../options.js";
@@ -232,6 +233,6 @@ export function Commands({ actions }) {
   return html`<section class="commands"><h2>On the command line</h2><ul class="list">${elsewhere.map(
     ({ label, unavailable, where, command }) => html`<li class="row" key=${label}>
       <div><strong>${label.replace("…", "")}</strong><div class="soft">${unavailable} Run on ${where}:</div></div>
-      <code>${command}</code></li>`,
+      <${Command} text=${command} /></li>`,
   )}</ul></section>`;
 }

@@ -5,6 +5,7 @@ import { agentState, isGossipCheck, maintenanceOf } from "../instances.js";
 import { byText } from "../list.js";
 import { Empty } from "../parts.js";
 import { useRoute } from "../router.js";
+import { exactDuration } from "../time.js";
 import { FilteredList, sortChoice, statusChoice, valueChoices } from "./catalog_rows.js";
 
 const nameOf = (check) => check.Name || check.CheckID;
@@ -35,7 +36,7 @@ function ownerOf(check) {
 
 function Check({ check, since }) {
   const status = statusOfCheck(check);
-  const facts = [ownerOf(check), typeOf(check), check.Interval && `every ${check.Interval}`].filter(Boolean);
+  const facts = [ownerOf(check), typeOf(check), check.Interval && `every ${exactDuration(check.Interval)}`].filter(Boolean);
   return html`<li class="row check"><div><${Status} status=${status} /></div>
     <div><strong>${nameOf(check)}</strong> <span class="soft about">${facts.join(" · ")}</span>
       ${check.Notes && html`<div class="soft">${check.Notes}</div>`}

@@ -32,7 +32,8 @@ const Addresses = ({ instance }) =>
 function Metadata({ instance: { Service: service } }) {
   if (!service.Tags?.length && !Object.keys(service.Meta || {}).length)
     return html`<${Empty} title="No tags or metadata">The registration of the instance sets them.<//>`;
-  return html`${service.Tags?.length > 0 && html`<section><h2>Tags</h2><${Tags} tags=${service.Tags} /></section>`}
+  return html`${service.Tags?.length > 0 && html`<section><h2>Tags</h2>
+    <div class="card"><${Tags} tags=${service.Tags} /></div></section>`}
     <${Pairs} title="Metadata" pairs=${service.Meta} />`;
 }
 
@@ -59,7 +60,7 @@ function Summary({ dc, peer, instance, timeOf }) {
     ...sidecars.map(({ Service, ID }) => ["Sidecar", html`<a href=${to(Service, node.Node, ID)}>${ID}</a>`]),
     ["Registered by", service.Meta?.["external-source"]],
   ];
-  return html`<div class="summary"><${Facts} facts=${facts} /></div>`;
+  return html`<${Facts} across facts=${facts} />`;
 }
 
 function Details({ dc, peer, name, instance, tab, timeOf }) {

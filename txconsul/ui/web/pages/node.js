@@ -44,7 +44,7 @@ function Summary({ node, instances, timeOf }) {
     ["Agent", AGENTS[agentState(checks)]],
     ["Consul version", node.Meta?.["consul-version"]],
   ];
-  return html`<div class="summary"><${Facts} facts=${facts} /></div>`;
+  return html`<${Facts} across facts=${facts} />`;
 }
 
 function Details({ dc, result, tab }) {

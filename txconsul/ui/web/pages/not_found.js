@@ -1,7 +1,7 @@
 // The page for an unknown address.
 import { html } from "../vendor/preact-htm.js";
-import { Heading } from "../parts.js";
+import { Empty, Heading } from "../parts.js";
 import { address } from "../router.js";
 
-export const NotFound = ({ dc }) => html`<${Heading} title="There is no such page" />
-  <p><a href=${address(dc)}>Go to the overview</a></p>`;
+export const NotFound = ({ dc }) => html`<${Heading} title="Not found" />
+  <${Empty} title="There is no such page">Check the address, or <a href=${address(dc)}>go to the overview</a>.<//>`;

@@ -24,7 +24,7 @@ const AllTags = ({ instances }) =>
   html`<${Loaded} of=${instances} what="Tags">${(all) => {
     const tags = [...new Set(all.flatMap((instance) => instance.Service.Tags || []))].sort();
     return tags.length
-      ? html`<${Tags} tags=${tags} />`
+      ? html`<div class="card"><${Tags} tags=${tags} /></div>`
       : html`<${Nothing} result=${instances} title="No tags">No instance has a tag.<//>`;
   }}<//>`;
 

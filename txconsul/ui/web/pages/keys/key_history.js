@@ -9,7 +9,7 @@ import { Filters, List } from "../../list.js";
 import { readEvenIfStale } from "../../live.js";
 import { Heading, Loaded, plural, size } from "../../parts.js";
 import { go, keyAddress, useRoute } from "../../router.js";
-import { Ago } from "../../time.js";
+import { Ago, dateAndTime } from "../../time.js";
 import { keptOf } from "./key_editor.js";
 import { comparable, historyAddress, sizeOf, trailOf } from "./key_parts.js";
 import { putKey } from "./key_requests.js";
@@ -40,7 +40,7 @@ function Reach({ result, none }) {
   const since = result.data.findLast((part) => part.Since)?.Since;
   if (!since)
     return html`<p class="soft below">The server's history has just begun. What happened before is not known.</p>`;
-  const time = html`${new Date(since).toLocaleString()} (<${Ago} time=${since} />)`;
+  const time = html`${dateAndTime(new Date(since))} (<${Ago} time=${since} />)`;
   const rest = Before ? "The server has more." : "The server keeps nothing older.";
   return html`<div class="key-pages below" role="status">
     <span class="soft">${none ? `No ${none} since ` : "This goes back to "}${time}. ${rest}</span>

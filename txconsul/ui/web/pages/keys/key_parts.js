@@ -1,10 +1,9 @@
 // What several pages of keys are made of.
 import { html, useEffect, useState } from "../../vendor/preact-htm.js";
 import { bytesOf } from "../../api.js";
-import { now } from "../../clock.js";
 import { LANGUAGES, languageOf, problemOf } from "../../languages.js";
 import { keyAddress } from "../../router.js";
-import { duration } from "../../time.js";
+import { Relative, duration } from "../../time.js";
 import { textOf } from "./key_requests.js";
 
 // The renewal of a key wakes no blocking query, so its time of expiry is polled.
@@ -42,17 +41,8 @@ export function comparable(...values) {
 }
 
 // time: in milliseconds. A key may have been renewed when its time has passed, so it is never called expired.
-export function Expiry({ time }) {
-  const [, setNow] = useState(0);
-  const seconds = (time - now()) / 1000;
-  useEffect(() => {
-    const timer = setTimeout(() => setNow(Date.now()), seconds < 150 ? 1000 : 30000);
-    return () => clearTimeout(timer);
-  });
-  const date = new Date(time);
-  return html`<time datetime=${date.toISOString()} title=${date.toLocaleString()}>
-    ${seconds < 1 ? "expires now" : `expires in ${duration(seconds)}`}</time>`;
-}
+export const Expiry = ({ time }) => html`<${Relative} time=${time}
+  words=${(passed) => (passed > -1 ? "expires now" : `expires in ${duration(-passed)}`)} />`;
 
 // The field of a value. name: of the key, which tells the language of a new text.
 export function Value({ name, text, onChange, readonly }) {

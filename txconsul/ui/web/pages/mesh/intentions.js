@@ -61,7 +61,7 @@ export function endsOf(id) {
 }
 
 export const Access = ({ access }) => html`<span class=${`state ${
-  { allow: "passing", deny: "critical" }[access] || "warning"
+  { allow: "allow", deny: "critical" }[access] || "warning app-aware"
 }`}>
   ${access === "app-aware" ? "by request" : access}</span>`;
 
