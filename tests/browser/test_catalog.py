@@ -29,7 +29,7 @@ class CatalogTests(BrowserTestCase):
         self.register("shop", "critical", f"503 {EVIL}")
         self.register("mail", "warning", "slow", node="n2")
         self.open("dc1/services")
-        self.sees(f"503 {EVIL}", "2 of 4 need attention")
+        self.sees(f"503 {EVIL}", "2 of 4 services need attention")
         self.assertEqual(self.names()[:3], ["shop", "mail", "api"])
         self.choose("Sort by", "Name, Z to A")
         self.until(lambda _: self.names() == ["shop", "mail", "consul", "api"])
@@ -50,7 +50,7 @@ class CatalogTests(BrowserTestCase):
             "filter=n2&searchproperty=Name,Tags": [],
         }.items():
             self.open(f"dc1/services?{query}")
-            self.sees("2 of 5 need attention")
+            self.sees("2 of 5 services need attention")
             self.assertEqual(self.names(), names, query)
         self.click_at(".find button")
         self.until(lambda _: self.names() == ["mail"])

@@ -222,7 +222,7 @@ class ConfigEntryTests(MeshBrowserTestCase):
 
     def save(self, *differences: str) -> None:
         """Review, see these texts, and agree."""
-        self.click("Review and save")
+        self.click("Save…")
         self.sees("As it will be stored", *differences)
         self.click_at("dialog button.main")
 
@@ -241,7 +241,7 @@ class ConfigEntryTests(MeshBrowserTestCase):
         self.save('"Protocol": "tcp"')
         self.sees("This entry exists already", '"grpc"')
         self.assertEqual(self.entry("service-defaults", "web")["Protocol"], "grpc")
-        self.click("Keep my text")
+        self.click("Keep my changes")
         self.save()
         self.sees("The entry is saved", "protocol tcp")
 
@@ -282,7 +282,7 @@ class ConfigEntryTests(MeshBrowserTestCase):
         self.write("inline-certificate", "site", Certificate=certificate, PrivateKey=key)
         self.open("dc1/config/inline-certificate/site")
         self.paste(json.dumps({**json.loads(self.typed()), "Meta": {"a": "b"}}))
-        self.click("Review and save")
+        self.click("Save…")
         self.sees("As it will be stored")
         everything = self.typed() + self.text() + self.browser.execute_script("return JSON.stringify(sessionStorage)")
         self.assertNotIn(key.splitlines()[1], everything)

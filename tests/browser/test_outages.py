@@ -92,7 +92,7 @@ class OutageTests(WindowTestCase):
         self.assertNamed(*faults)
         self.assertAccessible("dark")
         self.activate(f"Copy txconsul force-leave {self.datacenter.other.name}")
-        self.sees("The command is copied.")
+        self.sees("Copied.")
         for fault in faults:
             fault.repair()
         return faults

@@ -106,15 +106,14 @@ export function ServiceHealth({ service }) {
   }</span>${all > 1 && html`<${Bar} service=${service} />`}</span>`;
 }
 
-// The note of a list's heading. all: how many there are, as a number or in words. result: of useLive.
+// The note of a list's heading. all: how many there are, in words. result: of useLive.
 export function attention(statuses, all, { filtered, stale }) {
   const failing = statuses.filter(isFailing).length;
   const paused = statuses.filter((status) => status === "maintenance").length;
-  const total = all.toLocaleString("en");
   const maintenance = paused ? `, ${paused.toLocaleString("en")} in maintenance` : "";
   const limits = [filtered && "as far as you may read", stale && "may be outdated"].filter(Boolean);
   const caveat = limits.length ? ` (${limits.join("; ")})` : "";
   const healthy = stale ? "" : ", all healthy";
-  if (!failing) return `${total}${maintenance || healthy}${caveat}`;
-  return `${failing.toLocaleString("en")} of ${total} ${failing === 1 ? "needs" : "need"} attention${maintenance}${caveat}`;
+  if (!failing) return `${all}${maintenance || healthy}${caveat}`;
+  return `${failing.toLocaleString("en")} of ${all} ${failing === 1 ? "needs" : "need"} attention${maintenance}${caveat}`;
 }

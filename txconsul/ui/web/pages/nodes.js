@@ -76,7 +76,7 @@ function NodeRow({ dc, node, leader, since }) {
 function headingNote(nodes, result) {
   const note = attention(
     nodes.map((node) => node.status),
-    nodes.length,
+    plural(nodes.length, "node"),
     result,
   );
   const count = nodes.filter((node) => isFailing(node.ofServices)).length;

@@ -131,7 +131,7 @@ export function Services({ dc }) {
   const services = useHealth(dc, listed);
   const statuses = (services || []).map((service) => service.status);
   return html`<${Heading} title="Services"
-      note=${statuses.length ? attention(statuses, statuses.length, result) : ""} />
+      note=${statuses.length ? attention(statuses, plural(statuses.length, "service"), result) : ""} />
     <${Loaded} of=${{ ...result, data: services }} what="Services">${() =>
       services.length
         ? html`<${FilteredList} items=${services} what="service" placeholder="Name, tag or node"

@@ -4,6 +4,7 @@ import { url } from "../../api.js";
 import { useLive } from "../../live.js";
 import { Facts, Heading, Pairs } from "../../parts.js";
 import { address } from "../../router.js";
+import { exactDuration } from "../../time.js";
 import { BindingRules } from "./binding_rules.js";
 import { AccessList, Stored, Users, searchIn } from "./lists.js";
 import { Secret } from "./secret.js";
@@ -14,10 +15,10 @@ const row = (method) => html`<div><strong>${method.DisplayName || method.Name}</
     <div class="soft">${method.Description}</div></div>
   <div class="tags"><span class="tag">${method.Type}</span>
     <span class="tag">${method.TokenLocality || "local"} tokens</span>
-    ${method.MaxTokenTTL && html`<span class="tag">expire after ${method.MaxTokenTTL}</span>`}</div>`;
+    ${method.MaxTokenTTL && html`<span class="tag">expire after ${exactDuration(method.MaxTokenTTL)}</span>`}</div>`;
 
 export const AuthMethods = ({ dc }) => html`<${AccessList} dc=${dc} title="Auth methods" kind="auth-methods"
-  idOf=${(method) => method.Name} row=${row}
+  noun="auth method" idOf=${(method) => method.Name} row=${row}
   search=${searchIn("Name", "DisplayName", "Description", "Type")}
   about="They let users log in with an identity from elsewhere, such as a JWT. Make one with txconsul acl auth-method create." />`;
 
@@ -40,7 +41,7 @@ const Details = ({ dc, method, rules }) => html`
     ["Type", method.Type],
     ["Display name", method.DisplayName],
     ["Description", method.Description],
-    ["Tokens expire", method.MaxTokenTTL ? `after ${method.MaxTokenTTL}` : "never"],
+    ["Tokens expire", method.MaxTokenTTL ? `after ${exactDuration(method.MaxTokenTTL)}` : "never"],
     ["Tokens are valid", method.TokenLocality === "global" ? "in all datacenters" : `only in ${dc}`],
     ["Tokens from logins", html`<${Users} dc=${dc} kind="tokens" by="authmethod" id=${method.Name} />`],
   ]} />

@@ -5,6 +5,7 @@
 import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { APIError, read, url, write } from "../../api.js";
+import { ConflictNote } from "../../conflict.js";
 import { attempt, notify } from "../../dialog.js";
 import { Diff, reviewThenSave } from "../../diff.js";
 import { Restored, useFields } from "../../draft.js";
@@ -77,12 +78,9 @@ export function useEditor(target, live) {
 }
 
 function Conflict({ editor: { conflict, stored } }) {
-  return html`<div class="conflict" role="alert" tabindex="-1">
-    <p><strong>Somebody else has changed this while you were editing.</strong>${" "}
-      Your changes are still in the form, and are not saved. Add to them what you want to keep of this change.</p>
-    <${Diff} before=${conflict.before} after=${textOf(stored)} label="The other change" />
-    <div class="actions"><button type="button" onClick=${conflict.takeTheirs}>Use their version</button>
-      <button type="button" onClick=${conflict.keepMine}>Continue with mine</button></div></div>`;
+  return html`<${ConflictNote} title="Somebody else has changed this while you were editing" discard="Use their version"
+    onKeep=${conflict.keepMine} onDiscard=${conflict.takeTheirs}>
+    <${Diff} before=${conflict.before} after=${textOf(stored)} label="Their change" /><//>`;
 }
 
 // Leave a form whose object has changed, so that no page shows its old state.
@@ -137,7 +135,7 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
     ${readOnly ? html`<p class="soft">${readOnly}</p>` : html`<${Missing} permission=${may} />`}
     <div class="actions">${id && actions}<i class="space"></i>
       <a class="button" href=${back} onClick=${draft.done}>${reason ? "Back" : "Cancel"}</a>
-      <button class="main" disabled=${Boolean(reason)} title=${reason || null}>Save</button></div></form>`;
+      <button class="main" disabled=${Boolean(reason)} title=${reason || null}>${id ? "Save…" : "Save"}</button></div></form>`;
 }
 
 // text: what follows from deleting the object.

@@ -28,7 +28,7 @@ export const searchIn = (...fields) => Object.fromEntries(fields.map((field) => 
 
 // kind: the last part of the address and of the API's path. search, choices: see select. row: the content of a row.
 // create: the text of the button, if there is one.
-export function AccessList({ dc, title, kind, search, choices, row, create, about, idOf = (item) => item.ID }) {
+export function AccessList({ dc, title, noun, kind, search, choices, row, create, about, idOf = (item) => item.ID }) {
   const { query } = useRoute();
   const result = useLive(url`/v1/acl/${kind}?dc=${dc}`);
   const link = (item) => html`<li key=${idOf(item)}>
@@ -42,7 +42,8 @@ export function AccessList({ dc, title, kind, search, choices, row, create, abou
         : html`<${Nothing} title="Nothing matches">Change the search.<//>`
     }`;
   };
-  return html`<${Heading} title=${title} note=${result.data?.length ? result.data.length.toLocaleString("en") : ""}>
+  const count = result.data?.length;
+  return html`<${Heading} title=${title} note=${count > 0 && plural(count, noun, title.toLowerCase())}>
     ${create && !result.error && html`<${Create} dc=${dc} to=${address(dc, "acls", kind, "create")}>${create}<//>`}<//>
     <${LoadedOrAdvice} of=${result} what=${title}>${list}<//>`;
 }

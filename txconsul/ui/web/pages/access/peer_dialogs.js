@@ -2,9 +2,9 @@
 import { html, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { read, write } from "../../api.js";
+import { Copy } from "../../copy.js";
 import { Modal, notify } from "../../dialog.js";
 import { Failure, LISTENING } from "./advice.js";
-import { Copy } from "./secret.js";
 
 export const PEERING_WRITE = [["peering", "write"]];
 

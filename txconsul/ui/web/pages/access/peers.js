@@ -129,7 +129,7 @@ function Details({ dc, peering, tab }) {
   const at = Object.hasOwn(TABS, tab) ? tab : "imported-services";
   const tabs = Object.entries(TABS).map(([name, [text]]) => [name, address(dc, "peers", Name, name), text]);
   return html`<${Problem} peering=${peering} ...${problem} />
-    <${Facts} facts=${[
+    <${Facts} across facts=${[
       ["State", html`<${State} peering=${peering} />`],
       ["Datacenter", Remote?.Datacenter],
       ["Connection", dials(peering) ? `from here to ${Name}` : `from ${Name} to here`],

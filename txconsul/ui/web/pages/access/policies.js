@@ -14,7 +14,7 @@ const row = (policy) => html`<div><strong>${policy.Name}</strong><div class="sof
     ${policy.Datacenters?.length > 0 && html`<span class="tag">only in ${policy.Datacenters.join(", ")}</span>`}</div>`;
 
 export const Policies = ({ dc }) => html`<${AccessList} dc=${dc} title="Policies" kind="policies" create="New policy"
-  search=${searchIn("Name", "Description", "ID", "Datacenters")} row=${row} />`;
+  noun="policy" search=${searchIn("Name", "Description", "ID", "Datacenters")} row=${row} />`;
 
 function PolicyForm({ dc, live }) {
   const editor = useEditor({ dc, what: "policy", id: live.ID, isGlobal: true }, live);

@@ -12,7 +12,7 @@ const row = (role) => html`<div><strong>${role.Name}</strong><div class="soft">$
   <${GrantTags} holder=${role} />`;
 
 export const Roles = ({ dc }) => html`<${AccessList} dc=${dc} title="Roles" kind="roles" create="New role"
-  about="A role gives a name to some policies, so that many tokens can share them."
+  noun="role" about="A role gives a name to some policies, so that many tokens can share them."
   search=${{ ...searchIn("Name", "Description", "ID"), Policy: grantsOf }} row=${row} />`;
 
 function RoleForm({ dc, live }) {

@@ -6,7 +6,7 @@ import { logInWith } from "../../login.js";
 import { Facts, Heading } from "../../parts.js";
 import { homeDatacenter } from "../../options.js";
 import { address } from "../../router.js";
-import { Ago, Until, dateOf } from "../../time.js";
+import { Ago, Until, dateAndTime, dateOf } from "../../time.js";
 import { storedToken } from "../../token.js";
 import { Delete, Form, TextField, leave, useEditor } from "./editor.js";
 import { ExplainedGrants } from "./explanation.js";
@@ -53,12 +53,12 @@ const row = (token) => html`<div><strong>${nameOfToken(token)}</strong>
   <${GrantTags} holder=${token} />`;
 
 export const Tokens = ({ dc }) => html`<${AccessList} dc=${dc} title="Tokens" kind="tokens" create="New token"
-  idOf=${(token) => token.AccessorID} row=${row} choices=${CHOICES} search=${SEARCH} />`;
+  noun="token" idOf=${(token) => token.AccessorID} row=${row} choices=${CHOICES} search=${SEARCH} />`;
 
 function TokenFacts({ dc, token }) {
   const { AccessorID, SecretID, ExpirationTime, AuthMethod } = token;
   const expiry = () =>
-    html`<${Until} time=${ExpirationTime} /> <span class="soft">${dateOf(ExpirationTime).toLocaleString()}</span>`;
+    html`<${Until} time=${ExpirationTime} /> <span class="soft">${dateAndTime(dateOf(ExpirationTime))}</span>`;
   return html`<${Facts} facts=${[
     ["Accessor ID", html`<code>${AccessorID}</code>`],
     ["Secret ID", SecretID === HIDDEN ? "Only shown with acl:write" : html`<${Secret} secret=${SecretID} />`],

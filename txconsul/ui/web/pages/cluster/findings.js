@@ -1,26 +1,12 @@
 // The doctor's findings: what is wrong, since when, and what to do.
 import { html } from "../../vendor/preact-htm.js";
-import { notify } from "../../dialog.js";
+import { Command } from "../../copy.js";
 import { address } from "../../router.js";
 import { Elapsed, dateOf } from "../../time.js";
 import { Sign, serversAddress } from "./cluster_parts.js";
 
 // These follow from settings and dates, not from a failure. Nobody asks when they began.
 const WITHOUT_START = ["expiring-certificate", "ignored-mesh-setting", "two-voters", "wan-without-tls"];
-
-// Browsers have a clipboard for HTTPS and localhost only. Elsewhere they copy what is selected.
-async function copy(code) {
-  getSelection().selectAllChildren(code);
-  try {
-    await navigator.clipboard.writeText(code.textContent);
-  } catch {
-    if (!document.execCommand("copy")) return notify("The command is selected. Copy it with the keyboard.", "warning");
-  }
-  notify("The command is copied.");
-}
-
-const Command = ({ text }) => html`<div class="command"><code>${text}</code>
-  <button aria-label=${`Copy ${text}`} onClick=${(event) => copy(event.target.previousElementSibling)}>Copy</button></div>`;
 
 // The address of the page with the details, or null.
 function detailsOf(dc, { Area: area, Subject: subject, Job: job }) {

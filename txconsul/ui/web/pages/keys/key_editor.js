@@ -3,6 +3,7 @@ import { html, useMemo } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { bytesOf } from "../../api.js";
 import { asTyped, withLineEnds } from "../../compare.js";
+import { ConflictNote } from "../../conflict.js";
 import { notify } from "../../dialog.js";
 import { Diff, reviewThenSave } from "../../diff.js";
 import { Restored } from "../../draft.js";
@@ -25,16 +26,14 @@ function Binary({ value }) {
 function Conflict({ base, entry, draft }) {
   const texts = useMemo(() => comparable(base.Value, entry.Value), [base.Value, entry.Value]);
   const isText = useMemo(() => textOf(entry.Value) !== null, [entry.Value]);
-  return html`<div class="note warning" role="alert">
-      <span>The key has a newer value. Your text is still here, and has not been saved.</span>
-      <button onClick=${draft.done}>Discard mine, show the newer</button>
-      ${isText && html`<button onClick=${() => draft.set({ base: entry })}>I have seen it, keep mine</button>`}</div>
-    <${Diff} ...${texts} label="What was changed meanwhile" />`;
+  const keep = () => draft.set({ base: entry });
+  return html`<${ConflictNote} title="The key has a newer value" onKeep=${isText && keep} onDiscard=${draft.done}>
+    <${Diff} ...${texts} label="Their change" /><//>`;
 }
 
 const Gone = ({ draft }) => html`<div class="note warning" role="alert">
   <span>The key was deleted or has expired. Your text is still here; to save it creates the key again.</span>
-  <button onClick=${draft.done}>Discard mine</button></div>`;
+  <button onClick=${draft.done}>Discard my changes</button></div>`;
 
 // A sentence if a text is not valid in the language that it seems to have.
 async function syntaxWarning(name, text) {

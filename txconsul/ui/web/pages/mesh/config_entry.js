@@ -1,11 +1,11 @@
 // Create, edit and delete one config entry.
 import { html, useEffect, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
+import { ConflictNote } from "../../conflict.js";
 import { askToConfirm, notify } from "../../dialog.js";
 import { Diff, reviewThenSave } from "../../diff.js";
 import { Restored, useFields } from "../../draft.js";
 import { useLive } from "../../live.js";
-import { ConflictNote } from "./conflict.js";
 import { Editor, isJSON, useValidation } from "./entry_editor.js";
 import { KINDS, RESOURCES, nameOfEntry, permissionsToWrite } from "./entry_kinds.js";
 import { Conflict, changeEntry, entryPath, readEntry, textOf, validate, validateDeletion } from "./entry_requests.js";
@@ -102,7 +102,7 @@ function Conflicting({ draft, theirs, onKeep, onDiscard }) {
   const [before, after, label] = isNew
     ? [theirs.text, text, "Stored → yours"]
     : [seen.text, theirs.text, "Their change"];
-  return html`<${ConflictNote} title=${title} keep="Keep my text" onKeep=${onKeep} onDiscard=${onDiscard}>
+  return html`<${ConflictNote} title=${title} onKeep=${onKeep} onDiscard=${onDiscard}>
     ${theirs.text && html`<${Diff} before=${before} after=${after} label=${label} />`}<//>`;
 }
 
@@ -162,7 +162,7 @@ function Form({ dc, kind, name, stored }) {
       idle=${readOnly || (unchanged && "JSON or HCL, as for txconsul config write.")}><${Missing} permission=${may} />
     <div class="actions">${stored && deleteButton}<i class="space"></i>
       <a class="button" href=${address(dc, "config")} onClick=${draft.done}>Cancel</a>
-      <${Action} dc=${dc} needs=${needs} kind="main" run=${save} unavailable=${obstacle}>Review and save<//></div><//></div>`;
+      <${Action} dc=${dc} needs=${needs} kind="main" run=${save} unavailable=${obstacle}>Save…<//></div><//></div>`;
 }
 
 // Like useLive, with exact numbers.

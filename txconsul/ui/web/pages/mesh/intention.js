@@ -2,11 +2,11 @@
 import { html, useMemo, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { url } from "../../api.js";
+import { ConflictNote } from "../../conflict.js";
 import { attempt, notify } from "../../dialog.js";
 import { Restored, useFields } from "../../draft.js";
 import { useLive } from "../../live.js";
 import { Conditions } from "./conditions.js";
-import { ConflictNote } from "./conflict.js";
 import { Conflict } from "./entry_requests.js";
 import { changeIntention, ruleOf, sameRule } from "./intention_requests.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
@@ -120,7 +120,7 @@ function Form({ dc, stored, ends }) {
       ` by the next intention that fits, or by the default policy.`,
     "Delete",
   ];
-  const conflict = html`<${ConflictNote} title=${title} keep=${seen ? "Keep my changes" : "Replace it when I save"}
+  const conflict = html`<${ConflictNote} title=${title} keep=${!seen && "Replace it when I save"}
     onKeep=${() => draft.set({ ...(!theirs && ruleOf(fields)), seen: theirs })} onDiscard=${discard}>
     ${theirs && html`<${Theirs} rule=${theirs} />`}<//>`;
   const remove = html`<${Action} dc=${dc} needs=${needs} kind="quiet danger" question=${question}
