@@ -117,7 +117,7 @@ class ActionTests(BrowserTestCase):
         self.sees("failed", "The node's agent does not respond")
         self.click("three")
         self.sees("The agent on three does not respond")
-        self.click("Force leave")
+        self.click("Force leave…")
         self.click("Force it to leave")
         self.sees("three has left")
         self.comes(lambda: self.api("GET", "/v1/catalog/node/three"), None)

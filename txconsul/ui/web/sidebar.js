@@ -71,6 +71,7 @@ function Section({ title, dc, at, marks }) {
 // The path of the entry that the page belongs to.
 function entryOf([first, second]) {
   if (first === "acls") return `acls/${second || "tokens"}`;
+  if (first === "routing-config") return "services";
   return second === "server-status" && first === "overview" ? "overview/server-status" : first || "overview";
 }
 

@@ -147,7 +147,7 @@ function deregisterNode(dc, node, agent) {
 }
 
 function forceLeave(dc, node, isServer) {
-  const label = "Force leave";
+  const label = "Force leave…";
   if (dc !== options.agent.dc)
     return {
       label,

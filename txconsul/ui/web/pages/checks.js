@@ -36,7 +36,9 @@ function ownerOf(check) {
 
 function Check({ check, since }) {
   const status = statusOfCheck(check);
-  const facts = [ownerOf(check), typeOf(check), check.Interval && `every ${exactDuration(check.Interval)}`].filter(Boolean);
+  const facts = [ownerOf(check), typeOf(check), check.Interval && `every ${exactDuration(check.Interval)}`].filter(
+    Boolean,
+  );
   return html`<li class="row check"><div><${Status} status=${status} /></div>
     <div><strong>${nameOf(check)}</strong> <span class="soft about">${facts.join(" · ")}</span>
       ${check.Notes && html`<div class="soft">${check.Notes}</div>`}

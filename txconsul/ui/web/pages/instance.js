@@ -32,8 +32,11 @@ const Addresses = ({ instance }) =>
 function Metadata({ instance: { Service: service } }) {
   if (!service.Tags?.length && !Object.keys(service.Meta || {}).length)
     return html`<${Empty} title="No tags or metadata">The registration of the instance sets them.<//>`;
-  return html`${service.Tags?.length > 0 && html`<section><h2>Tags</h2>
-    <div class="card"><${Tags} tags=${service.Tags} /></div></section>`}
+  return html`${
+    service.Tags?.length > 0 &&
+    html`<section><h2>Tags</h2>
+    <div class="card"><${Tags} tags=${service.Tags} /></div></section>`
+  }
     <${Pairs} title="Metadata" pairs=${service.Meta} />`;
 }
 

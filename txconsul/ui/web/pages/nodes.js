@@ -80,7 +80,7 @@ function headingNote(nodes, result) {
     result,
   );
   const count = nodes.filter((node) => isFailing(node.ofServices)).length;
-  return count ? `${note} · ${count.toLocaleString("en")} with failing services` : note;
+  return count ? `${note}, ${count.toLocaleString("en")} with failing services` : note;
 }
 
 export function Nodes({ dc }) {

@@ -51,7 +51,8 @@ function Entries({ editor: { fields, set }, field, label, noun, blank, inputs })
     <button type="button" class="quiet" aria-label=${`Remove ${noun} ${i + 1}`}
       onClick=${() => set({ [field]: entries.toSpliced(i, 1) })}>×</button></div>`;
   return html`<div class="field entries"><div class="entries-head">${label}
-    <button type="button" aria-label=${`Add a ${noun}`} onClick=${() => set({ [field]: [...entries, blank] })}>Add</button>
+    <button type="button" class="small" aria-label=${`Add a ${noun}`}
+      onClick=${() => set({ [field]: [...entries, blank] })}>Add</button>
     </div>${entries.map(row)}</div>`;
 }
 

@@ -77,7 +77,9 @@ export function Peers({ dc }) {
   const none = html`<${Nothing} title="No peers">Peered clusters can use each other's services. Make a token
     in one of them, and enter it in the other.<//>`;
   const unavailable = adviceFor(peers.error)?.text;
-  return html`<${Heading} title="Peers"><${EnterToken} dc=${dc} unavailable=${unavailable}>Enter a token<//>
+  const count = peers.data?.length;
+  return html`<${Heading} title="Peers" note=${count > 0 && plural(count, "peer")}>
+      <${EnterToken} dc=${dc} unavailable=${unavailable}>Enter a token<//>
       <${MakeToken} dc=${dc} kind="main" unavailable=${unavailable}>Make a token<//><//>
     <${LoadedOrAdvice} of=${peers} what="Peers">${(all) => (all?.length ? html`<${PeerList} dc=${dc} peerings=${all} />` : none)}<//>`;
 }

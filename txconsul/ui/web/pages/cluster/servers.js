@@ -16,7 +16,7 @@ const SNAPSHOT_SECONDS = 300; // for which the leader may work before it sends s
 const DOWNLOAD_MS = 60000; // for which the browser may read a snapshot from memory
 const COLUMNS = [
   ["Server"],
-  ["State"],
+  ["Status"],
   ["Role", "wide"],
   ["Version", "wide"],
   ["Last contact", "wide number"],

@@ -156,7 +156,7 @@ export function CopyAndRename({ dc, from, isFolder, needs, unavailable, notRenam
     setQuestion(null);
     if (to) await copy({ dc, from, to, isFolder }, renames);
   };
-  return html`<${Action} dc=${dc} kind="quiet" unavailable=${unavailable || missing} run=${run(false)}>Copy…<//>
-    <${Action} dc=${dc} kind="quiet" needs=${needs} unavailable=${unavailable || notRenamed} run=${run(true)}>Rename…<//>
+  return html`<${Action} dc=${dc} unavailable=${unavailable || missing} run=${run(false)}>Copy…<//>
+    <${Action} dc=${dc} needs=${needs} unavailable=${unavailable || notRenamed} run=${run(true)}>Rename…<//>
     ${question && html`<${NewName} dc=${dc} from=${from} isFolder=${isFolder} filtered=${filtered} ...${question} />`}`;
 }

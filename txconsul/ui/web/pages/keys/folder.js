@@ -69,7 +69,7 @@ export function Folder({ dc, folder }) {
     trail=${folder && trailOf(dc, folder)}>
       ${
         folder &&
-        html`<${Action} dc=${dc} needs=${needs} kind="quiet danger" run=${() => deleteFolder(dc, folder)}>Delete<//>
+        html`<${Action} dc=${dc} needs=${needs} kind="danger" run=${() => deleteFolder(dc, folder)}>Delete<//>
         <${CopyAndRename} dc=${dc} from=${folder} isFolder needs=${needs} filtered=${result.filtered} />`
       }
       <${Action} dc=${dc} kind="main" unavailable=${missing} run=${() => go(keyAddress(dc, folder, "create"))}>New key<//><//>

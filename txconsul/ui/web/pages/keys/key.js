@@ -56,7 +56,7 @@ async function remove(dc, entry, draft) {
 
 function Actions({ dc, entry, draft }) {
   const needs = [["key", "write", entry.Key]];
-  return html`<${Action} dc=${dc} needs=${needs} kind="quiet danger" run=${() => remove(dc, entry, draft)}>Delete<//>
+  return html`<${Action} dc=${dc} needs=${needs} kind="danger" run=${() => remove(dc, entry, draft)}>Delete<//>
     <${CopyAndRename} dc=${dc} from=${entry.Key} needs=${needs}
       unavailable=${draft.fields.text !== undefined && "Save or discard your changes first."}
       notRenamed=${entry.Session && "A locked key cannot be renamed: the holder of the lock knows only this name."} />`;
