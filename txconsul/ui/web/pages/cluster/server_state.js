@@ -21,7 +21,7 @@ export function Condition({ server, leader }) {
 }
 
 function toleranceOf({ Leader: leader, FailureTolerance: spare }) {
-  if (typeof spare !== "number") return "None reports";
+  if (typeof spare !== "number") return "Tolerance not known";
   if (!leader) return "No leader";
   return spare ? `${plural(spare, "server")} can fail` : "No server can fail";
 }

@@ -90,7 +90,8 @@ export function useTargetHealth(targets) {
 // optional: nothing says that the service should be in the mesh.
 export function TargetHealth({ health, optional }) {
   const { healthy, all, unknown, routed, withoutProxy, gateway, gatewayFails } = health;
-  if (unknown) return html`<div class="soft">Health is not known. ${unknown}</div>`;
+  const outage = useOutage(); // its banner gives the reason once, for all targets
+  if (unknown) return html`<div class="soft">Health is not known. ${!outage && unknown}</div>`;
   if (all === undefined) return html`<div class="soft">…</div>`;
   if (gatewayFails) return html`<div class="target-health critical">Its gateway ${gateway} fails</div>`;
   if (!all && routed) return html`<div class="soft">No instances of its own</div>`;
