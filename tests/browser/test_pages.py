@@ -160,7 +160,7 @@ class PagesWithAccessControlTests(PageTests):
             ("kv/a/b/edit", "Copy…", "key:write."),
             ("intentions", "New intention", "intention:write."),
             ("config", "New entry", "service:write or intention:write or mesh:write."),
-            ("config/create", "Review and save", "mesh:write."),
+            ("config/create", "Save…", "mesh:write."),
         ):
             self.open(f"dc1/{path}")
             self.is_disabled(button, reason)
