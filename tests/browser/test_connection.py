@@ -48,7 +48,7 @@ window.fetch = async (address, options) => (await window.intercept?.(address, op
 #: A request gets no response, right after a good probe. Returns the error.
 SLOW_REQUEST = """
 window.intercept = (address, options) => address.endsWith("/slow") && hang(options);
-import(document.querySelector("link[href$='/style.css']").href.replace("style.css", "api.js")).then((api) => {
+import(document.querySelector("link[href$='/style.css']").href.replace("style.css", "data/api.js")).then((api) => {
   api.last.goodProbe = Date.now();
   api.read("/v1/kv/slow", {seconds: 0.125}).catch((error) => arguments[0](error.message));
 });
@@ -108,7 +108,9 @@ class ConnectionTests(BrowserTestCase):
         self.assertLess(abs(since / 1000 - time.time()), 600)
         self.assertRegex(self.text(), r"are from (just now|\d+ s ago|\d min ago)")
         self.assertEqual(self.browser.execute_async_script(CALL, "time.js", "duration", [3650 * 86400]), "10 years")
-        message = self.browser.execute_async_script(CALL, "api.js", "write", ["PUT", "/v1/kv/a", "1", {"seconds": 0.2}])
+        message = self.browser.execute_async_script(
+            CALL, "data/api.js", "write", ["PUT", "/v1/kv/a", "1", {"seconds": 0.2}]
+        )
         self.assertIn("No response within 0.2 s. The change may or may not have happened.", message)
         self.click_at("aside a[href$='/acls/policies']")
         self.sees("Waiting for the agent")

@@ -9,7 +9,7 @@ from tests.browser.browser import BrowserTestCase
 
 #: For each pair of texts: whether its runs give both texts again, and how many lines they keep.
 COMPARE = """
-return import("./compare.js").then(({linesOf, runsOf}) => JSON.parse(arguments[0]).map(([before, after]) => {
+return import("./text/compare.js").then(({linesOf, runsOf}) => JSON.parse(arguments[0]).map(([before, after]) => {
   const runs = runsOf(linesOf(before), linesOf(after));
   const same = runs.filter((run) => run.same);
   const whole = runs.flatMap((run) => run.before).join("") === before
@@ -19,7 +19,7 @@ return import("./compare.js").then(({linesOf, runsOf}) => JSON.parse(arguments[0
 """
 #: For each pair of a stored and a typed text: what is saved, and whether both texts come through unchanged.
 LINE_ENDS = """
-return import("./compare.js").then(({asTyped, withLineEnds}) => JSON.stringify(JSON.parse(arguments[0]).map(
+return import("./text/compare.js").then(({asTyped, withLineEnds}) => JSON.stringify(JSON.parse(arguments[0]).map(
   ([stored, text]) => {
     const saved = withLineEnds(stored, asTyped(text));
     return [saved, asTyped(saved) === asTyped(text) && withLineEnds(stored, asTyped(stored)) === stored];
@@ -30,7 +30,7 @@ REVIEW = """
 const [before, after] = arguments;
 let attempts = 0;
 const save = async () => { if (!attempts++) throw new Error("No room."); };
-import("./diff.js").then(async ({reviewThenSave}) => {
+import("./text/diff.js").then(async ({reviewThenSave}) => {
   window.answer = [await reviewThenSave({title: "Save it?", before, after, save}), attempts];
 });
 """

@@ -1,7 +1,7 @@
 // A button that changes something: only with the permission, and after a question.
 import { html, useState } from "./vendor/preact-htm.js";
 import { askToConfirm, attempt, notify } from "./dialog.js";
-import { usePermissions } from "./permission_checks.js";
+import { usePermissions } from "./data/permission_checks.js";
 
 // needs: [[resource, access, segment], ...]. unavailable: another reason why it cannot be used.
 // question: [title, text, verb]. run: makes the change, and may return false if the user has cancelled it.

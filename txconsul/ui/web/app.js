@@ -1,16 +1,16 @@
 // The frame around each page.
 import { html, render, useEffect } from "./vendor/preact-htm.js";
-import { Banner } from "./banner.js";
-import { startProbes, watchDatacenter } from "./connection.js";
+import { Banner } from "./frame/banner.js";
+import { startProbes, watchDatacenter } from "./data/connection.js";
 import { Dialogs } from "./dialog.js";
-import { startKeyboard } from "./keyboard.js";
+import { startKeyboard } from "./frame/keyboard.js";
 import { Guarded, Lazy } from "./lazy.js";
-import { Login, useTokenVersion } from "./login.js";
+import { Login, useTokenVersion } from "./frame/login.js";
 import { pageFor } from "./pages.js";
-import { PaletteIfOpen } from "./palette_button.js";
+import { PaletteIfOpen } from "./frame/palette_button.js";
 import { startRouter, useRoute } from "./router.js";
 import { colours, setColours } from "./settings.js";
-import { Sidebar } from "./sidebar.js";
+import { Sidebar } from "./frame/sidebar.js";
 
 // The link alone would leave the page, since it is relative to the base address.
 function skipMenu(event) {

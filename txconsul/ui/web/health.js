@@ -1,7 +1,7 @@
 // The health of services, instances and nodes.
 import { html } from "./vendor/preact-htm.js";
-import { url } from "./api.js";
-import { useLive } from "./live.js";
+import { url } from "./data/api.js";
+import { useLive } from "./data/live.js";
 import { Status } from "./parts.js";
 import { loadStyles } from "./styles.js";
 import { Elapsed, dateOf } from "./time.js";

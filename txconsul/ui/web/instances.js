@@ -1,8 +1,8 @@
 // Instances with their sidecars. The rules are those by which the servers count for /v1/txconsul/health/failing.
 import { useMemo } from "./vendor/preact-htm.js";
-import { url } from "./api.js";
+import { url } from "./data/api.js";
 import { statusOfCheck, worst } from "./health.js";
-import { useLive } from "./live.js";
+import { useLive } from "./data/live.js";
 
 export const isProxy = (service) => service.Kind === "connect-proxy";
 export const isGossipCheck = (check) => check.CheckID === "serfHealth";

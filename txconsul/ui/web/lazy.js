@@ -1,7 +1,7 @@
 // Components whose modules are loaded when they are first shown, and what stands in their place if they fail.
 import { html, useEffect, useErrorBoundary, useState } from "./vendor/preact-htm.js";
-import { ABOUT_UI, read } from "./api.js";
-import { outage, useOutage } from "./connection.js";
+import { ABOUT_UI, read } from "./data/api.js";
+import { outage, useOutage } from "./data/connection.js";
 import { filesVersion } from "./options.js";
 import { Empty } from "./parts.js";
 import { keep, load } from "./storage.js";

@@ -9,13 +9,13 @@ const PAGES = [
   ["members/:pool?", "cluster/members", "Members"],
   ["requests", "cluster/requests", "Requests"],
 
-  ["services", "services", "Services"],
-  ["services/:name/instances/:node/:id/:tab?", "instance", "Instance"],
+  ["services", "catalog/services", "Services"],
+  ["services/:name/instances/:node/:id/:tab?", "catalog/instance", "Instance"],
   ["services/:name/intentions/:id", "mesh/intention", "Intention"],
-  ["services/:name/:node/:id", "instance", "Instance"],
-  ["services/:name/:tab?/*", "service", "Service"],
-  ["nodes", "nodes", "Nodes"],
-  ["nodes/:name/:tab?", "node", "Node"],
+  ["services/:name/:node/:id", "catalog/instance", "Instance"],
+  ["services/:name/:tab?/*", "catalog/service", "Service"],
+  ["nodes", "catalog/nodes", "Nodes"],
+  ["nodes/:name/:tab?", "catalog/node", "Node"],
 
   ["kv/*", "keys/keys", "Keys"],
 

@@ -1,7 +1,7 @@
 // Small parts that pages are made of.
 import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
-import { openLogin } from "./login.js";
-import { storedToken } from "./token.js";
+import { openLogin } from "./frame/login.js";
+import { storedToken } from "./data/token.js";
 
 export const plural = (count, singular, many = `${singular}s`) =>
   `${count.toLocaleString("en")} ${count === 1 ? singular : many}`;

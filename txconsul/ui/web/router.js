@@ -1,6 +1,6 @@
 // Addresses within the UI. They are those of Consul's UI, so that bookmarks work with both.
 import { useEffect, useState } from "./vendor/preact-htm.js";
-import { keyPath } from "./api.js";
+import { keyPath } from "./data/api.js";
 import { homeDatacenter as home } from "./options.js";
 
 const SAVE_MS = 100;

@@ -1,6 +1,6 @@
 // Times and durations in words.
 import { html, useEffect, useState } from "./vendor/preact-htm.js";
-import { now } from "./clock.js";
+import { now } from "./data/clock.js";
 
 const UNITS = [
   [365 * 86400, "years"],

@@ -1,6 +1,6 @@
 // Settings of this browser.
 import { html, useState } from "../vendor/preact-htm.js";
-import { tryNow } from "../live.js";
+import { tryNow } from "../data/live.js";
 import { Heading } from "../parts.js";
 import { colours, followsChanges, setColours, setFollowsChanges } from "../settings.js";
 

@@ -1,7 +1,7 @@
 // Auth methods, with the rules that give permissions to their users. Methods are made by the command line or the API.
 import { html } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
-import { useLive } from "../../live.js";
+import { url } from "../../data/api.js";
+import { useLive } from "../../data/live.js";
 import { Facts, Heading, Pairs } from "../../parts.js";
 import { address } from "../../router.js";
 import { exactDuration } from "../../time.js";

@@ -1,6 +1,6 @@
 // Binding rules: what the logins of an auth method get.
 import { html } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { Heading } from "../../parts.js";
 import { address, useRoute } from "../../router.js";
 import { Delete, Form, TextField, useEditor } from "./editor.js";

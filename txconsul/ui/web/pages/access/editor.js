@@ -4,13 +4,13 @@
 // writes it with only the edited fields replaced. If somebody else has changed one of these, the user decides.
 import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { APIError, read, url, write } from "../../api.js";
+import { APIError, read, url, write } from "../../data/api.js";
 import { ConflictNote } from "../../conflict.js";
 import { attempt, notify } from "../../dialog.js";
-import { Diff, reviewThenSave } from "../../diff.js";
+import { Diff, reviewThenSave } from "../../text/diff.js";
 import { Restored, useFields } from "../../draft.js";
-import { clearCache } from "../../live.js";
-import { Missing, usePermissions } from "../../permission_checks.js";
+import { clearCache } from "../../data/live.js";
+import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go } from "../../router.js";
 import { throwWithAdvice } from "./advice.js";
 import { agree, textOf } from "./fields.js";

@@ -1,6 +1,6 @@
 // What a policy, role or token allows, in words. The agent parses and merges the rules.
 import { html, useEffect, useState } from "../../vendor/preact-htm.js";
-import { url, write } from "../../api.js";
+import { url, write } from "../../data/api.js";
 import { messageOf } from "../../dialog.js";
 import { matches } from "../../list.js";
 import { plural } from "../../parts.js";

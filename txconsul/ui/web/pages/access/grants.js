@@ -1,7 +1,7 @@
 // What gives permissions to a token or role: policies, roles, identities and templated policies.
 import { html } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
-import { useLive } from "../../live.js";
+import { url } from "../../data/api.js";
+import { useLive } from "../../data/live.js";
 import { address } from "../../router.js";
 import { NamesInput } from "./editor.js";
 import { grantsOf } from "./fields.js";

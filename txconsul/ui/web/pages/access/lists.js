@@ -1,9 +1,9 @@
 // What the lists and pages of access control share.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { Filters, List, byText, select } from "../../list.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { Empty, Heading, Loaded, Nothing, plural } from "../../parts.js";
 import { address, go, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";

@@ -1,7 +1,7 @@
 // The two steps of a peering: one cluster makes a token, and the other one establishes the peering with it.
 import { html, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { read, write } from "../../api.js";
+import { read, write } from "../../data/api.js";
 import { Copy } from "../../copy.js";
 import { Modal, notify } from "../../dialog.js";
 import { Failure, LISTENING } from "./advice.js";

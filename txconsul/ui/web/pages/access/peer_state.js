@@ -1,6 +1,6 @@
 // The state of a peering, and why a broken one does not work.
 import { html } from "../../vendor/preact-htm.js";
-import { useDiagnosis } from "../../diagnosis.js";
+import { useDiagnosis } from "../../data/diagnosis.js";
 import { Ago, Elapsed } from "../../time.js";
 import { LISTENING } from "./advice.js";
 

@@ -1,10 +1,10 @@
 // Peered clusters: their state, and the services that are exported to them and imported from them.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { url, write } from "../../api.js";
+import { url, write } from "../../data/api.js";
 import { statusOf } from "../../health.js";
 import { Filters, List, byText, select } from "../../list.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { homeDatacenter } from "../../options.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Status, Tabs, plural } from "../../parts.js";
 import { address, go, serviceAddress, useRoute } from "../../router.js";

@@ -1,6 +1,6 @@
 // Policies of access control.
 import { html } from "../../vendor/preact-htm.js";
-import { asTyped, withLineEnds } from "../../compare.js";
+import { asTyped, withLineEnds } from "../../text/compare.js";
 import { Facts, Heading } from "../../parts.js";
 import { address } from "../../router.js";
 import { Delete, Form, NamesInput, TextField, useEditor } from "./editor.js";

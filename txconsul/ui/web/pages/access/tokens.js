@@ -1,13 +1,13 @@
 // Tokens of access control.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { url, write } from "../../api.js";
-import { logInWith } from "../../login.js";
+import { url, write } from "../../data/api.js";
+import { logInWith } from "../../frame/login.js";
 import { Facts, Heading } from "../../parts.js";
 import { homeDatacenter } from "../../options.js";
 import { address } from "../../router.js";
 import { Ago, Until, dateAndTime, dateOf } from "../../time.js";
-import { storedToken } from "../../token.js";
+import { storedToken } from "../../data/token.js";
 import { Delete, Form, TextField, leave, useEditor } from "./editor.js";
 import { ExplainedGrants } from "./explanation.js";
 import { grantsOf } from "./fields.js";

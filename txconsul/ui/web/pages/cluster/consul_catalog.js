@@ -1,9 +1,9 @@
 // What /v1/txconsul/health/failing tells, from Consul's own routes: for servers of Consul or of an older release.
 // It lacks the times, the shares of failing instances, and the number of all checks.
 import { useMemo } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { GOSSIP_CHECK, healthByChecks, isFailing, rank, statusOf, statusOfCheck, worst } from "../../health.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 
 const SLOWLY = { polls: true, every: 10 }; // these responses have the whole catalog
 const NOT_PASSING = 'Status != "passing"';

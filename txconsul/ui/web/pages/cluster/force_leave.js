@@ -1,7 +1,7 @@
 // The button that removes a failed agent for good.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { url, write } from "../../api.js";
+import { url, write } from "../../data/api.js";
 import { onlyAtHome } from "./cluster_parts.js";
 
 // name: in the WAN pool with its datacenter. unavailable: a reason why it cannot be used.

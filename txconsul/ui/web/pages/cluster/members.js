@@ -1,8 +1,8 @@
 // The members of the gossip pools, with their versions.
 import { html, useState } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { Filters, matches } from "../../list.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { homeDatacenter as home } from "../../options.js";
 import { Empty, Heading, Loaded, Nothing, Tabs, plural } from "../../parts.js";
 import { address, useRoute } from "../../router.js";

@@ -1,6 +1,6 @@
 // The services and nodes that fail or are in maintenance, for the overview.
 import { html } from "../../vendor/preact-htm.js";
-import { markOfAll, markOfCatalog } from "../../diagnosis.js";
+import { markOfAll, markOfCatalog } from "../../data/diagnosis.js";
 import { ServiceHealth, Since, cause } from "../../health.js";
 import { Status, plural } from "../../parts.js";
 import { address } from "../../router.js";

@@ -1,9 +1,9 @@
 // The side of the overview: servers, background jobs and certificates.
 import { html } from "../../vendor/preact-htm.js";
-import { now } from "../../clock.js";
-import { hasJobsOfLeader } from "../../diagnosis.js";
+import { now } from "../../data/clock.js";
+import { hasJobsOfLeader } from "../../data/diagnosis.js";
 import { plural } from "../../parts.js";
-import { usePermissions } from "../../permission_checks.js";
+import { usePermissions } from "../../data/permission_checks.js";
 import { address } from "../../router.js";
 import { Ago, Elapsed, Until } from "../../time.js";
 import { Current, Sign, Tile, serversAddress, useIsOutdated } from "./cluster_parts.js";

@@ -1,6 +1,6 @@
 // The HTTP requests to this agent, by endpoint and by client, as in "txconsul top".
 import { html, useState } from "../../vendor/preact-htm.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { Empty, Heading, Loaded, plural } from "../../parts.js";
 import { OfThisAgent, Table, Tile, Tiles } from "./cluster_parts.js";
 

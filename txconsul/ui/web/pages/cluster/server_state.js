@@ -1,6 +1,6 @@
 // The servers of a diagnosis, in words.
 import { html } from "../../vendor/preact-htm.js";
-import { findingsOf, markOfFindings } from "../../diagnosis.js";
+import { findingsOf, markOfFindings } from "../../data/diagnosis.js";
 import { plural } from "../../parts.js";
 import { Ago, dateOf } from "../../time.js";
 import { Tile, useIsOutdated } from "./cluster_parts.js";

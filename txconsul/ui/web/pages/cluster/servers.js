@@ -1,8 +1,8 @@
 // The servers: leader, voters, health, fault tolerance, versions. It needs no leader.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { send, url, write } from "../../api.js";
-import { findingsOf, useDiagnosis } from "../../diagnosis.js";
+import { send, url, write } from "../../data/api.js";
+import { findingsOf, useDiagnosis } from "../../data/diagnosis.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago, dateOf, duration } from "../../time.js";

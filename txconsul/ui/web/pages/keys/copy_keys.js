@@ -2,10 +2,10 @@
 // changed. So an interruption leaves keys in both places, never in none, and the same again goes on from there.
 import { html, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { bytesOf } from "../../api.js";
+import { bytesOf } from "../../data/api.js";
 import { Modal, messageOf, notify } from "../../dialog.js";
 import { plural } from "../../parts.js";
-import { Missing, useAnyWrite, usePermissions } from "../../permission_checks.js";
+import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { go, keyAddress } from "../../router.js";
 import {
   OPERATIONS_MAX,

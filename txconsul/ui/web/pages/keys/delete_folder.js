@@ -1,5 +1,5 @@
 // Deletes a folder: key by key where they can be compared, otherwise as a whole.
-import { url, write } from "../../api.js";
+import { url, write } from "../../data/api.js";
 import { askToConfirm, messageOf, notify } from "../../dialog.js";
 import { plural } from "../../parts.js";
 import { go, keyAddress } from "../../router.js";

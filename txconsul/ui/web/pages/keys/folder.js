@@ -1,11 +1,11 @@
 // A folder of keys. A search looks at all keys below it, at any depth.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { Filters } from "../../list.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { Heading, Loaded, Nothing } from "../../parts.js";
-import { useAnyWrite } from "../../permission_checks.js";
+import { useAnyWrite } from "../../data/permission_checks.js";
 import { go, keyAddress, setQuery, useRoute } from "../../router.js";
 import { CopyAndRename } from "./copy_keys.js";
 import { deleteFolder } from "./delete_folder.js";

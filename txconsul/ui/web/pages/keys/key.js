@@ -1,17 +1,17 @@
 // The page of one key: its lock, its value or its history, and what can be done with it.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { url, write } from "../../api.js";
+import { url, write } from "../../data/api.js";
 import { askToConfirm, notify } from "../../dialog.js";
 import { useFields } from "../../draft.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { Heading, Loaded, Nothing, Tabs, size } from "../../parts.js";
 import { address, go, keyAddress, useRoute } from "../../router.js";
 import { CopyAndRename } from "./copy_keys.js";
 import { Editor } from "./key_editor.js";
 import { History } from "./key_history.js";
 import { EXPIRY_POLL_SECONDS, Expiry, historyAddress, parentOf, sizeOf, trailOf } from "./key_parts.js";
-import { endSession } from "../sessions.js";
+import { endSession } from "../catalog/sessions.js";
 
 function Lock({ dc, session }) {
   const holder = useLive(url`/v1/session/info/${session}?dc=${dc}`).data?.[0];

@@ -1,15 +1,15 @@
 // The value of a key, and how it is saved. A newer value is never overwritten unseen, and no typing is lost.
 import { html, useMemo } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { bytesOf } from "../../api.js";
-import { asTyped, withLineEnds } from "../../compare.js";
+import { bytesOf } from "../../data/api.js";
+import { asTyped, withLineEnds } from "../../text/compare.js";
 import { ConflictNote } from "../../conflict.js";
 import { notify } from "../../dialog.js";
-import { Diff, reviewThenSave } from "../../diff.js";
+import { Diff, reviewThenSave } from "../../text/diff.js";
 import { Restored } from "../../draft.js";
-import { languageOf, problemOf } from "../../languages.js";
+import { languageOf, problemOf } from "../../text/languages.js";
 import { size } from "../../parts.js";
-import { Missing, usePermissions } from "../../permission_checks.js";
+import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go, keyAddress } from "../../router.js";
 import { Value, comparable, hexOf, parentOf, sizeOf } from "./key_parts.js";
 import { putKey, textOf } from "./key_requests.js";

@@ -1,12 +1,12 @@
 // The history of a key, and the deleted keys of a folder, as far as a server has them.
 import { html, useMemo, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { bytesOf, url, withQuery } from "../../api.js";
+import { bytesOf, url, withQuery } from "../../data/api.js";
 import { notify } from "../../dialog.js";
-import { Diff, reviewThenSave } from "../../diff.js";
+import { Diff, reviewThenSave } from "../../text/diff.js";
 import { Icon } from "../../icons.js";
 import { Filters, List } from "../../list.js";
-import { readEvenIfStale } from "../../live.js";
+import { readEvenIfStale } from "../../data/live.js";
 import { Heading, Loaded, plural, size } from "../../parts.js";
 import { go, keyAddress, useRoute } from "../../router.js";
 import { Ago, dateAndTime } from "../../time.js";

@@ -1,7 +1,7 @@
 // What several pages of keys are made of.
 import { html, useEffect, useState } from "../../vendor/preact-htm.js";
-import { bytesOf } from "../../api.js";
-import { LANGUAGES, languageOf, problemOf } from "../../languages.js";
+import { bytesOf } from "../../data/api.js";
+import { LANGUAGES, languageOf, problemOf } from "../../text/languages.js";
 import { keyAddress } from "../../router.js";
 import { Relative, duration } from "../../time.js";
 import { textOf } from "./key_requests.js";

@@ -1,5 +1,5 @@
 // Requests that list and change keys. Each change is a check-and-set.
-import { bytesOf, parseBody, read, send, url, write } from "../../api.js";
+import { bytesOf, parseBody, read, send, url, write } from "../../data/api.js";
 import { plural } from "../../parts.js";
 
 export const OPERATIONS_MAX = 64; // in one transaction, as in older versions of Consul

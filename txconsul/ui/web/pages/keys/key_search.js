@@ -1,8 +1,8 @@
 // The search in the names or the values of all keys below a folder. The servers search, up to a limit.
 import { html } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { matches } from "../../list.js";
-import { readEvenIfStale } from "../../live.js";
+import { readEvenIfStale } from "../../data/live.js";
 import { Empty, Loaded, plural } from "../../parts.js";
 import { setQuery } from "../../router.js";
 import { KeyList } from "./key_list.js";

@@ -1,7 +1,7 @@
 // Keys: which part of the tree an address shows.
 import { html, useEffect } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
-import { useLive } from "../../live.js";
+import { url } from "../../data/api.js";
+import { useLive } from "../../data/live.js";
 import { Loaded } from "../../parts.js";
 import { go, keyAddress, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";

@@ -1,10 +1,10 @@
 // The form of a new key. An existing key is never overwritten.
 import { html, useState } from "../../vendor/preact-htm.js";
 import { attempt, notify } from "../../dialog.js";
-import { Diff } from "../../diff.js";
+import { Diff } from "../../text/diff.js";
 import { Restored, useFields } from "../../draft.js";
 import { Heading } from "../../parts.js";
-import { Missing, usePermissions } from "../../permission_checks.js";
+import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go, keyAddress } from "../../router.js";
 import { Value, trailOf } from "./key_parts.js";
 import { putKey, stored, textOf } from "./key_requests.js";

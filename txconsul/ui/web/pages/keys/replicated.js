@@ -1,7 +1,7 @@
 // The warning for keys that the leader copies from another datacenter: it undoes what is changed here.
 import { html } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
-import { readEvenIfStale } from "../../live.js";
+import { url } from "../../data/api.js";
+import { readEvenIfStale } from "../../data/live.js";
 import { keyAddress } from "../../router.js";
 import { useParts } from "./use_parts.js";
 

@@ -1,6 +1,6 @@
 // Results that are read once, one part after the other: searches and histories.
 import { useEffect, useMemo, useRef, useState } from "../../vendor/preact-htm.js";
-import { useOutage } from "../../connection.js";
+import { useOutage } from "../../data/connection.js";
 import { messageOf, notify } from "../../dialog.js";
 
 // Returns {data: [part, ...], error, busy, more}. more() reads the next part; if that fails, the others stay.

@@ -1,12 +1,12 @@
 // The config entries of all kinds.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { Filters, List, byText, select } from "../../list.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { KINDS, RESOURCES, nameOfEntry } from "./entry_kinds.js";
 import { Heading, Loaded, Nothing, plural } from "../../parts.js";
-import { useAnyWrite } from "../../permission_checks.js";
+import { useAnyWrite } from "../../data/permission_checks.js";
 import { address, go, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
 

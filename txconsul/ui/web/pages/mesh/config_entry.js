@@ -3,15 +3,15 @@ import { html, useEffect, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { ConflictNote } from "../../conflict.js";
 import { askToConfirm, notify } from "../../dialog.js";
-import { Diff, reviewThenSave } from "../../diff.js";
+import { Diff, reviewThenSave } from "../../text/diff.js";
 import { Restored, useFields } from "../../draft.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { Editor, isJSON, useValidation } from "./entry_editor.js";
 import { KINDS, RESOURCES, nameOfEntry, permissionsToWrite } from "./entry_kinds.js";
 import { Conflict, changeEntry, entryPath, readEntry, textOf, validate, validateDeletion } from "./entry_requests.js";
 import { parseExactly } from "./exact_json.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
-import { Missing, useAnyWrite, usePermissions } from "../../permission_checks.js";
+import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, setQuery, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
 

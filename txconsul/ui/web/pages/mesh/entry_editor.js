@@ -1,6 +1,6 @@
 // The text of a config entry, with line numbers, and what is wrong with it.
 import { html, useEffect, useMemo, useState } from "../../vendor/preact-htm.js";
-import { useOutage } from "../../connection.js";
+import { useOutage } from "../../data/connection.js";
 import { messageOf } from "../../dialog.js";
 import { validate } from "./entry_requests.js";
 import { parseExactly } from "./exact_json.js";

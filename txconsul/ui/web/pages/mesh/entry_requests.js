@@ -1,5 +1,5 @@
 // Reads, checks and writes config entries. Every write uses check-and-set.
-import { send, url, write } from "../../api.js";
+import { send, url, write } from "../../data/api.js";
 import { homeDatacenter, options } from "../../options.js";
 import { formatExactly, parseExactly } from "./exact_json.js";
 

@@ -1,16 +1,16 @@
 // Create, edit and delete one intention.
 import { html, useMemo, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { ConflictNote } from "../../conflict.js";
 import { attempt, notify } from "../../dialog.js";
 import { Restored, useFields } from "../../draft.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { Conditions } from "./conditions.js";
 import { Conflict } from "./entry_requests.js";
 import { changeIntention, ruleOf, sameRule } from "./intention_requests.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
-import { Missing, useAnyWrite, usePermissions } from "../../permission_checks.js";
+import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, useRoute } from "../../router.js";
 import { Access, PermissionList, accessOf, endsOf, nameOf, sourceOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";

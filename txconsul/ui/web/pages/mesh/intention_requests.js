@@ -1,5 +1,5 @@
 // Changes one intention. It is a source in the service-intentions entry of its destination, whose other parts stay.
-import { url, write } from "../../api.js";
+import { url, write } from "../../data/api.js";
 import { askToConfirm } from "../../dialog.js";
 import { Conflict, changeEntry, readEntry, textOf, validateDeletion } from "./entry_requests.js";
 

@@ -1,7 +1,7 @@
 // Graphs of a service, from the metrics that its Envoy proxies send to Prometheus.
 import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
-import { read, url } from "../../api.js";
-import { now } from "../../clock.js";
+import { read, url } from "../../data/api.js";
+import { now } from "../../data/clock.js";
 import { Loaded, Nothing } from "../../parts.js";
 
 const SPAN_SECONDS = 15 * 60;

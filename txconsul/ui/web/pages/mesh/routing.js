@@ -1,7 +1,7 @@
 // How requests to a service are routed: its compiled discovery chain, as a graph.
 import { html } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
-import { useLive } from "../../live.js";
+import { url } from "../../data/api.js";
+import { useLive } from "../../data/live.js";
 import { columnsOf, graphOf } from "./chain.js";
 import { Conditions, Value } from "./conditions.js";
 import { Graph, Legend } from "./graph.js";

@@ -1,9 +1,9 @@
 // The health of the instances that the mesh sends requests to.
 import { html, useEffect, useState } from "../../vendor/preact-htm.js";
-import { parseBody, send, url } from "../../api.js";
-import { OUT_OF_REACH, useOutage } from "../../connection.js";
-import { readEvenIfStale } from "../../live.js";
-import { allowingStale, isFiltered, outageFor } from "../../live_query.js";
+import { parseBody, send, url } from "../../data/api.js";
+import { OUT_OF_REACH, useOutage } from "../../data/connection.js";
+import { readEvenIfStale } from "../../data/live.js";
+import { allowingStale, isFiltered, outageFor } from "../../data/live_query.js";
 import { followsChanges } from "../../settings.js";
 
 const REFRESH_MS = 10000;

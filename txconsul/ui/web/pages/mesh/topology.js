@@ -1,8 +1,8 @@
 // Which services call this one, and which it calls.
 import { html, useState } from "../../vendor/preact-htm.js";
-import { url } from "../../api.js";
+import { url } from "../../data/api.js";
 import { Filters, byText, matches } from "../../list.js";
-import { useLive } from "../../live.js";
+import { useLive } from "../../data/live.js";
 import { Graph, Legend } from "./graph.js";
 import { TargetHealth, useTargetHealth } from "./target_health.js";
 import { Empty, Loaded } from "../../parts.js";

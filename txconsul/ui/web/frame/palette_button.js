@@ -1,8 +1,8 @@
 // What opens the command palette: a button, and Ctrl-K or Cmd-K. The palette is loaded when it is first opened.
-import { html, useEffect } from "./vendor/preact-htm.js";
-import { Modal } from "./dialog.js";
-import { Lazy } from "./lazy.js";
-import { Signal, useSignal } from "./signal.js";
+import { html, useEffect } from "../vendor/preact-htm.js";
+import { Modal } from "../dialog.js";
+import { Lazy } from "../lazy.js";
+import { Signal, useSignal } from "../signal.js";
 
 const SHORTCUT = /Mac|iPhone|iPad/.test(navigator.platform) ? "⌘K" : "Ctrl K";
 
@@ -39,6 +39,6 @@ export function PaletteIfOpen({ dc }) {
   }, []);
   if (!useSignal(isOpen)) return null;
   const onClose = () => isOpen.set(false);
-  return html`<${Lazy} module="./palette.js" component="Palette" properties=${{ dc, typed, onClose }}
+  return html`<${Lazy} module="./frame/palette.js" component="Palette" properties=${{ dc, typed, onClose }}
     frame=${(note) => html`<${Modal} label="Search" onClose=${onClose}>${note}<//>`} />`;
 }

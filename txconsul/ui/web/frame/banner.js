@@ -1,11 +1,11 @@
 // What is wrong with the connection, since when, and how old the data on the page are.
-import { html } from "./vendor/preact-htm.js";
-import { atAgent, now } from "./clock.js";
-import { isOutdated, useOutage } from "./connection.js";
-import { staleResults, tryNow } from "./live.js";
-import { followsChanges } from "./settings.js";
-import { useSignal } from "./signal.js";
-import { Ago, Elapsed, dateAndTime, timeOfDay } from "./time.js";
+import { html } from "../vendor/preact-htm.js";
+import { atAgent, now } from "../data/clock.js";
+import { isOutdated, useOutage } from "../data/connection.js";
+import { staleResults, tryNow } from "../data/live.js";
+import { followsChanges } from "../settings.js";
+import { useSignal } from "../signal.js";
+import { Ago, Elapsed, dateAndTime, timeOfDay } from "../time.js";
 
 const sentence = (text) => text && `${text.replace(/\.$/, "")}.`;
 

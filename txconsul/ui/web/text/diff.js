@@ -1,9 +1,9 @@
 // The difference between two texts, and the question that shows it before something is saved.
-import { html, render, useMemo, useState } from "./vendor/preact-htm.js";
+import { html, render, useMemo, useState } from "../vendor/preact-htm.js";
 import { changedWords, endOf, linesOf, runsOf, withoutEnd } from "./compare.js";
-import { Modal, messageOf } from "./dialog.js";
-import { plural } from "./parts.js";
-import { loadStyles } from "./styles.js";
+import { Modal, messageOf } from "../dialog.js";
+import { plural } from "../parts.js";
+import { loadStyles } from "../styles.js";
 
 const CONTEXT = 3; // unchanged lines beside a change
 const ROWS_STEP = 300; // that are shown at first, and added on request

@@ -20,7 +20,7 @@ export function languageOf(name, text) {
 export async function problemOf(language, text) {
   try {
     if (language === "json") JSON.parse(text);
-    if (language === "yaml") (await import("./vendor/js-yaml.js")).loadAll(text);
+    if (language === "yaml") (await import("../vendor/js-yaml.js")).loadAll(text);
     return language === "hcl" ? problemOfHCL(text) : "";
   } catch (error) {
     const place = error.mark ? `line ${error.mark.line + 1}: ` : "";

@@ -1,16 +1,16 @@
 // One service: its instances, with the output of failing checks beside them, and its place in the mesh.
-import { html } from "../vendor/preact-htm.js";
-import { attention } from "../health.js";
-import { isProxy, useInstances } from "../instances.js";
-import { dashboardOf, options } from "../options.js";
-import { Heading, Loaded, Nothing, Tabs, Tags, plural } from "../parts.js";
-import { address, serviceAddress } from "../router.js";
+import { html } from "../../vendor/preact-htm.js";
+import { attention } from "../../health.js";
+import { isProxy, useInstances } from "../../instances.js";
+import { dashboardOf, options } from "../../options.js";
+import { Heading, Loaded, Nothing, Tabs, Tags, plural } from "../../parts.js";
+import { address, serviceAddress } from "../../router.js";
 import { InstanceList, useCheckTimes } from "./catalog_rows.js";
-import { Graphs } from "./mesh/metrics.js";
-import { IntentionList } from "./mesh/intentions.js";
+import { Graphs } from "../mesh/metrics.js";
+import { IntentionList } from "../mesh/intentions.js";
 import { Linked } from "./linked.js";
-import { Routing } from "./mesh/routing.js";
-import { Topology } from "./mesh/topology.js";
+import { Routing } from "../mesh/routing.js";
+import { Topology } from "../mesh/topology.js";
 
 function Instances({ dc, peer, name, instances }) {
   const timeOf = useCheckTimes(peer ? null : dc, { service: name });

@@ -1,12 +1,19 @@
 // The datacenters, the pages and the account, beside each page. A mark shows where something is unwell.
-import { html, useEffect, useState } from "./vendor/preact-htm.js";
-import { findingsOf, markOfAll, markOfCatalog, markOfFindings, useDiagnosis, useWorstOfCatalog } from "./diagnosis.js";
-import { Icon } from "./icons.js";
-import { useLive } from "./live.js";
+import { html, useEffect, useState } from "../vendor/preact-htm.js";
+import {
+  findingsOf,
+  markOfAll,
+  markOfCatalog,
+  markOfFindings,
+  useDiagnosis,
+  useWorstOfCatalog,
+} from "../data/diagnosis.js";
+import { Icon } from "../icons.js";
+import { useLive } from "../data/live.js";
 import { Account } from "./login.js";
 import { PaletteButton } from "./palette_button.js";
-import { plural } from "./parts.js";
-import { address, go, keyAddress, useRoute } from "./router.js";
+import { plural } from "../parts.js";
+import { address, go, keyAddress, useRoute } from "../router.js";
 
 // [section, path, text]; a path is that of Consul's UI, where it has the page. The icon has the name of the path.
 export const MENU = [

@@ -1,10 +1,10 @@
 // Data that follow their changes. Components that show the same path share one query.
-import { useEffect, useState } from "./vendor/preact-htm.js";
+import { useEffect, useState } from "../vendor/preact-htm.js";
 import { read, writes } from "./api.js";
 import { outage, probeNeedsConnection, probeNow } from "./connection.js";
 import { LiveQuery, allowingStale, outageFor } from "./live_query.js";
 import { isFrontWindow } from "./request_slots.js";
-import { Signal } from "./signal.js";
+import { Signal } from "../signal.js";
 import { storedToken } from "./token.js";
 
 const CACHED_MAX = 12;

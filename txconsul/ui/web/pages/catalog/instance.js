@@ -1,9 +1,9 @@
 // One instance of a service, with its node and its sidecar.
-import { html } from "../vendor/preact-htm.js";
-import { Since, Status } from "../health.js";
-import { addressOf, hostAndPort, isProxy, ports, useInstances } from "../instances.js";
-import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs, Tags } from "../parts.js";
-import { address, serviceAddress } from "../router.js";
+import { html } from "../../vendor/preact-htm.js";
+import { Since, Status } from "../../health.js";
+import { addressOf, hostAndPort, isProxy, ports, useInstances } from "../../instances.js";
+import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs, Tags } from "../../parts.js";
+import { address, serviceAddress } from "../../router.js";
 import { Actions, Commands, actionsOfInstance } from "./catalog_actions.js";
 import { causesOf, useCheckTimes } from "./catalog_rows.js";
 import { Checks, Notices } from "./checks.js";

@@ -1,11 +1,11 @@
 // The checks of an instance or a node, with their output.
-import { html } from "../vendor/preact-htm.js";
-import { Since, Status, rank, statusOfCheck } from "../health.js";
-import { agentState, isGossipCheck, maintenanceOf } from "../instances.js";
-import { byText } from "../list.js";
-import { Empty } from "../parts.js";
-import { useRoute } from "../router.js";
-import { exactDuration } from "../time.js";
+import { html } from "../../vendor/preact-htm.js";
+import { Since, Status, rank, statusOfCheck } from "../../health.js";
+import { agentState, isGossipCheck, maintenanceOf } from "../../instances.js";
+import { byText } from "../../list.js";
+import { Empty } from "../../parts.js";
+import { useRoute } from "../../router.js";
+import { exactDuration } from "../../time.js";
 import { FilteredList, sortChoice, statusChoice, valueChoices } from "./catalog_rows.js";
 
 const nameOf = (check) => check.Name || check.CheckID;

@@ -1,10 +1,10 @@
 // One path of the API that is followed: by blocking queries, by polling, or in an outage by stale reads.
 import { APIError, LIMIT_SECONDS, last, parseBody, send, withQuery } from "./api.js";
 import { OUT_OF_REACH, outage, probeNeedsConnection, probeNow, timeOfData } from "./connection.js";
-import { homeDatacenter } from "./options.js";
+import { homeDatacenter } from "../options.js";
 import { countAsBlocking, mayBlock } from "./request_slots.js";
-import { followsChanges } from "./settings.js";
-import { Signal } from "./signal.js";
+import { followsChanges } from "../settings.js";
+import { Signal } from "../signal.js";
 import { storedToken } from "./token.js";
 
 const WAIT_SECONDS = 45; // of a blocking query; many proxies end a request after 60

@@ -1,12 +1,12 @@
 // All services, those that need attention first, with the reason beside them.
-import { html, useMemo } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { GOSSIP_CHECK, ServiceHealth, attention, healthByChecks, statusOf, useFailing } from "../health.js";
-import { isProxy } from "../instances.js";
-import { byText } from "../list.js";
-import { useLive } from "../live.js";
-import { Heading, Loaded, Nothing, Tags, plural } from "../parts.js";
-import { serviceAddress, useRoute } from "../router.js";
+import { html, useMemo } from "../../vendor/preact-htm.js";
+import { url } from "../../data/api.js";
+import { GOSSIP_CHECK, ServiceHealth, attention, healthByChecks, statusOf, useFailing } from "../../health.js";
+import { isProxy } from "../../instances.js";
+import { byText } from "../../list.js";
+import { useLive } from "../../data/live.js";
+import { Heading, Loaded, Nothing, Tags, plural } from "../../parts.js";
+import { serviceAddress, useRoute } from "../../router.js";
 import {
   FilteredList,
   ROWS_MAX,

@@ -1,10 +1,10 @@
 // Estimated round-trip times from one node to the others, by their network coordinates.
-import { html } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { List } from "../list.js";
-import { useLive } from "../live.js";
-import { Loaded, Nothing } from "../parts.js";
-import { address } from "../router.js";
+import { html } from "../../vendor/preact-htm.js";
+import { url } from "../../data/api.js";
+import { List } from "../../list.js";
+import { useLive } from "../../data/live.js";
+import { Loaded, Nothing } from "../../parts.js";
+import { address } from "../../router.js";
 
 // Seconds, as Vivaldi coordinates define them.
 function distance(a, b) {

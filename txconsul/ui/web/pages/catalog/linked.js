@@ -1,8 +1,8 @@
 // The services that a gateway leads to.
-import { html } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { useLive } from "../live.js";
-import { Loaded, Nothing } from "../parts.js";
+import { html } from "../../vendor/preact-htm.js";
+import { url } from "../../data/api.js";
+import { useLive } from "../../data/live.js";
+import { Loaded, Nothing } from "../../parts.js";
 import { FilteredList } from "./catalog_rows.js";
 import { ServiceRow, serviceList, useHealth } from "./services.js";
 

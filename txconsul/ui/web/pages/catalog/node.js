@@ -1,12 +1,12 @@
 // One node: checks, services, lock sessions, round-trip times, metadata.
-import { html, useMemo } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { ServiceHealth, Since, Status } from "../health.js";
-import { agentState, instancesOfNode, ownChecks, proportions, statusOfNode } from "../instances.js";
-import { useLive } from "../live.js";
-import { options } from "../options.js";
-import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs } from "../parts.js";
-import { address } from "../router.js";
+import { html, useMemo } from "../../vendor/preact-htm.js";
+import { url } from "../../data/api.js";
+import { ServiceHealth, Since, Status } from "../../health.js";
+import { agentState, instancesOfNode, ownChecks, proportions, statusOfNode } from "../../instances.js";
+import { useLive } from "../../data/live.js";
+import { options } from "../../options.js";
+import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs } from "../../parts.js";
+import { address } from "../../router.js";
 import { Actions, Commands, actionsOfNode } from "./catalog_actions.js";
 import { InstanceList, causesOf, useCheckTimes } from "./catalog_rows.js";
 import { Checks, Notices } from "./checks.js";

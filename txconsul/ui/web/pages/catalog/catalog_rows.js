@@ -1,10 +1,10 @@
 // What the lists of services, instances and nodes have in common.
-import { html, useMemo } from "../vendor/preact-htm.js";
-import { Since, Status, rank, statusOfCheck, useFailing } from "../health.js";
-import { addressOf, agentState, isGossipCheck, isProxy, maintenanceOf, ports } from "../instances.js";
-import { Filters, List, byText, select } from "../list.js";
-import { Nothing, Tags, plural } from "../parts.js";
-import { serviceAddress, useRoute } from "../router.js";
+import { html, useMemo } from "../../vendor/preact-htm.js";
+import { Since, Status, rank, statusOfCheck, useFailing } from "../../health.js";
+import { addressOf, agentState, isGossipCheck, isProxy, maintenanceOf, ports } from "../../instances.js";
+import { Filters, List, byText, select } from "../../list.js";
+import { Nothing, Tags, plural } from "../../parts.js";
+import { serviceAddress, useRoute } from "../../router.js";
 
 export const ROWS_MAX = 1000; // of /v1/txconsul/health/failing
 const SHOWN = 2; // failing checks in a row

@@ -1,8 +1,8 @@
 // What the user's token may do.
-import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { url, write } from "./api.js";
 import { OUT_OF_REACH, useOutage } from "./connection.js";
-import { options } from "./options.js";
+import { options } from "../options.js";
 
 const WAIT_MS = 150; // while a name is typed
 const QUESTIONS_MAX = 64; // in one request to the API

@@ -1,8 +1,8 @@
 // Whether the agent, the servers and their leader respond. A blocking query cannot tell: silence is its normal state.
 // So a small read that needs the leader is repeated while the page is visible. If it fails, others find the cause.
 import { ABOUT_UI, last, send, url } from "./api.js";
-import { filesVersion, homeDatacenter } from "./options.js";
-import { Signal, useSignal } from "./signal.js";
+import { filesVersion, homeDatacenter } from "../options.js";
+import { Signal, useSignal } from "../signal.js";
 
 // An outage is noticed within one interval and two time limits.
 const INTERVAL_MS = 2000;

@@ -1,10 +1,10 @@
 // The command palette: finds a page, a service, a node, a key or a datacenter by a part of its name.
-import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "./vendor/preact-htm.js";
-import { Icon } from "./icons.js";
+import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../vendor/preact-htm.js";
+import { Icon } from "../icons.js";
 import { KINDS, bestOf, indexed, readFirstAllowed } from "./palette_search.js";
-import { plural } from "./parts.js";
-import { go } from "./router.js";
-import { loadStyles } from "./styles.js";
+import { plural } from "../parts.js";
+import { go } from "../router.js";
+import { loadStyles } from "../styles.js";
 
 await loadStyles("palette");
 

@@ -1,6 +1,6 @@
 // A browser opens six connections to a host, for all its windows together. One is left for the probe of connection.js.
 // Only the window that was used last makes blocking queries. Other visible ones poll, and hidden ones read nothing.
-import { Signal } from "./signal.js";
+import { Signal } from "../signal.js";
 
 const SLOTS = 5;
 const SLOTS_OF_OTHER_WINDOWS = 2;

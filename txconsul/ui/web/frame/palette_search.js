@@ -1,9 +1,9 @@
 // What the command palette finds, and in which order.
-import { url, writes } from "./api.js";
-import { readEvenIfStale } from "./live.js";
-import { address, keyAddress, serviceAddress } from "./router.js";
+import { url, writes } from "../data/api.js";
+import { readEvenIfStale } from "../data/live.js";
+import { address, keyAddress, serviceAddress } from "../router.js";
 import { MENU } from "./sidebar.js";
-import { storedToken } from "./token.js";
+import { storedToken } from "../data/token.js";
 
 export const SHOWN_MAX = 6; // of each kind
 const KEEP_MS = 30000; // how long a list is used before it is read again

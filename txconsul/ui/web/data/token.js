@@ -1,6 +1,6 @@
 // The token of the user who is logged in. It is kept where Consul's UI keeps it.
-import { apiPrefix } from "./options.js";
-import { forget, keep, load } from "./storage.js";
+import { apiPrefix } from "../options.js";
+import { forget, keep, load } from "../storage.js";
 
 // Its name in localStorage. Another prefix at the same host may be another cluster, which must not get the token.
 export const TOKEN = `consul:token${apiPrefix}`;

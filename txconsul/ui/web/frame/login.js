@@ -1,11 +1,11 @@
 // Logging in and out with a token.
-import { html, useEffect, useState } from "./vendor/preact-htm.js";
-import { write } from "./api.js";
-import { Modal, attempt } from "./dialog.js";
-import { forgetDrafts } from "./draft.js";
-import { clearCache, readEvenIfStale, useLive } from "./live.js";
-import { options } from "./options.js";
-import { TOKEN, forgetToken, storeToken, storedToken } from "./token.js";
+import { html, useEffect, useState } from "../vendor/preact-htm.js";
+import { write } from "../data/api.js";
+import { Modal, attempt } from "../dialog.js";
+import { forgetDrafts } from "../draft.js";
+import { clearCache, readEvenIfStale, useLive } from "../data/live.js";
+import { options } from "../options.js";
+import { TOKEN, forgetToken, storeToken, storedToken } from "../data/token.js";
 
 const SELF = "/v1/acl/token/self";
 const ANONYMOUS = "00000000-0000-0000-0000-000000000002";

@@ -1,12 +1,12 @@
 // All nodes, unhealthy ones first.
-import { html, useMemo } from "../vendor/preact-htm.js";
-import { url } from "../api.js";
-import { Status, attention, isFailing, rank, statusOfCheck, useFailing, worst } from "../health.js";
-import { agentState, isProxy, ownChecks, statusOfNode } from "../instances.js";
-import { byText } from "../list.js";
-import { useLive } from "../live.js";
-import { Heading, Loaded, Nothing, plural } from "../parts.js";
-import { address, useRoute } from "../router.js";
+import { html, useMemo } from "../../vendor/preact-htm.js";
+import { url } from "../../data/api.js";
+import { Status, attention, isFailing, rank, statusOfCheck, useFailing, worst } from "../../health.js";
+import { agentState, isProxy, ownChecks, statusOfNode } from "../../instances.js";
+import { byText } from "../../list.js";
+import { useLive } from "../../data/live.js";
+import { Heading, Loaded, Nothing, plural } from "../../parts.js";
+import { address, useRoute } from "../../router.js";
 import {
   FilteredList,
   ROWS_MAX,

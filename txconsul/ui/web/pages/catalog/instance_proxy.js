@@ -1,9 +1,9 @@
 // What the proxies of an instance do for it: upstreams and exposed paths.
-import { html } from "../vendor/preact-htm.js";
-import { hostAndPort } from "../instances.js";
-import { byText } from "../list.js";
-import { Empty } from "../parts.js";
-import { serviceAddress } from "../router.js";
+import { html } from "../../vendor/preact-htm.js";
+import { hostAndPort } from "../../instances.js";
+import { byText } from "../../list.js";
+import { Empty } from "../../parts.js";
+import { serviceAddress } from "../../router.js";
 import { FilteredList } from "./catalog_rows.js";
 
 const LOOPBACK = "127.0.0.1";

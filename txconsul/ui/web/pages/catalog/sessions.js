@@ -1,12 +1,12 @@
 // The sessions of a node. Each may hold locks of keys.
-import { html } from "../vendor/preact-htm.js";
-import { Action } from "../action.js";
-import { url, write } from "../api.js";
-import { attempt, askToConfirm, notify } from "../dialog.js";
-import { List } from "../list.js";
-import { useLive } from "../live.js";
-import { Loaded, Nothing } from "../parts.js";
-import { exactDuration } from "../time.js";
+import { html } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { url, write } from "../../data/api.js";
+import { attempt, askToConfirm, notify } from "../../dialog.js";
+import { List } from "../../list.js";
+import { useLive } from "../../data/live.js";
+import { Loaded, Nothing } from "../../parts.js";
+import { exactDuration } from "../../time.js";
 
 export async function endSession(dc, session) {
   const text = "The locks that it holds are released, or their keys are deleted if the session says so.";

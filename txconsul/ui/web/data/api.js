@@ -1,8 +1,8 @@
 // Requests to the HTTP API. Each has a time limit.
 import { adjustClock } from "./clock.js";
-import { apiPrefix } from "./options.js";
+import { apiPrefix } from "../options.js";
 import { inSlot } from "./request_slots.js";
-import { Signal } from "./signal.js";
+import { Signal } from "../signal.js";
 import { storedToken } from "./token.js";
 
 // Longer than the 7 seconds for which an agent waits for a leader, so that its own error arrives first.

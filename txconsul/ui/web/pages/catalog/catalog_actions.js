@@ -4,15 +4,15 @@
 // So the catalog is written only for a node without a running agent. For another agent's node, the page has a command.
 //
 // An action: {label, needs, orNeeds, question, asksReason, run, done}, or {label, unavailable, command}.
-import { html, useState } from "../vendor/preact-htm.js";
-import { Action } from "../action.js";
-import { read, url, write } from "../api.js";
-import { Command } from "../copy.js";
-import { Modal } from "../dialog.js";
-import { agentState, maintenanceOf, ownChecks } from "../instances.js";
-import { options } from "../options.js";
-import { usePermissions } from "../permission_checks.js";
-import { address, go } from "../router.js";
+import { html, useState } from "../../vendor/preact-htm.js";
+import { Action } from "../../action.js";
+import { read, url, write } from "../../data/api.js";
+import { Command } from "../../copy.js";
+import { Modal } from "../../dialog.js";
+import { agentState, maintenanceOf, ownChecks } from "../../instances.js";
+import { options } from "../../options.js";
+import { usePermissions } from "../../data/permission_checks.js";
+import { address, go } from "../../router.js";
 
 const servesPage = (dc, node) => options.agent.dc === dc && options.agent.node === node;
 
