@@ -236,6 +236,8 @@ class BrowserTestCase(WindowTestCase):
             acl = server["acl"]
             server["acl"] = {**acl, "tokens": {"agent": MANAGER, **acl["tokens"]}}
             client = {"acl": {**acl, "tokens": {"agent": MANAGER}}, **client}
+        if "addresses" not in server:
+            server["client_addr"] = self.bind_host  # for the port of peers, which other tests may have on 127.0.0.1
         self.server = self.started(**server)
         host, port = self.own_address()
         self.site = f"http://{host}:{port}"
