@@ -5,6 +5,7 @@ denies by default.
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from tests.net.tls.test_contexts import CA, SERVER, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.agent.doctor.member_history import FILE_NAME
 from txconsul.agent.server.stores import Stores
+from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.metrics.jobs import Job
 from txconsul.testing import MemoryAgent, MemoryCluster, memory_agent
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -269,6 +271,15 @@ class ServerTests(OutageTestCase):
         self.assertIn(("server-down", paused.name), [(one["Problem"], one.get("Subject")) for one in first["Findings"]])
         self.assertNotIn([], self.watch(12, token))
         self.assertEqual(self.watch(40, token)[-1], [])
+
+    def test_cancelledReport(self) -> None:
+        """A report is given up while it tries ports, as when its caller's connection ends. That logs no error."""
+        self.start()
+        self.followers[0].kill(silent=True)
+        self.leader.agent.server.context.agent.examiner.report(ALLOW_ALL).cancel()
+        self.cluster.advance(5)
+        gc.collect()
+        self.assertEqual(self.flushLoggedErrors(), [])
 
     def test_lostQuorum(self) -> None:
         """The finding stays for as long as the outage, and after the cached token has expired."""

@@ -52,7 +52,8 @@ class PortProbes:
                 (f"{host}:{server.lan_join_port}", "gossip", self._connect_gossip),
             ):
                 probes.append(self._probes.get(address, partial(self._probe, server, address, purpose, connect)))
-        return [port for _, port in await DeferredList(probes) if port is not None]
+        results = await DeferredList(probes, consumeErrors=True)  # they fail only if the request is cancelled
+        return [port for _, port in results if isinstance(port, ClosedPort)]
 
     def _connect_rpc(self, server: ServerParts) -> Deferred[None]:
         return self._dialer.dial(Peer(server.short_name, server.address, server.datacenter), FirstByte.RPC, _Probe())
