@@ -87,9 +87,9 @@ def build(path: Path, keys: int, log: int = 0, commands: Iterable[tuple[Command,
     directory.close()
 
 
-def start(path: Path, root: Path) -> tuple[float, float, list[str]]:
+def start(path: Path, root: Path, host: str = "127.0.0.1") -> tuple[float, float, list[str]]:
     """
-    Start a server on the data.
+    Start a server on the data, at an IP address.
 
     @return: seconds until it is the leader, its peak of memory in MB, and the lines that it logged.
     """
@@ -97,7 +97,8 @@ def start(path: Path, root: Path) -> tuple[float, float, list[str]]:
         "server": True,
         "bootstrap_expect": 1,
         "data_dir": str(path),
-        "bind_addr": "127.0.0.1",
+        "bind_addr": host,
+        "client_addr": host,
         "addresses": {"http": f"unix://{path}.sock"},
     }
     file = path.with_suffix(".json")

@@ -315,7 +315,7 @@ class ProcessTestCase(SynchronousTestCase):
 
     def configuration(self, **more: Any) -> str:
         """
-        Write the configuration of a lone server on a Unix socket, without DNS, which would need a port.
+        Write the configuration of a lone server on a Unix socket, without DNS and gRPC, which need ports.
 
         @param more: keys that are added or replaced.
         @return: the file's path.
@@ -328,7 +328,7 @@ class ProcessTestCase(SynchronousTestCase):
             "bind_addr": self.bind_host,
             "addresses": {"http": f"unix://{self.socket_path}"},
             **more,
-            "ports": {"dns": -1, **more.get("ports", {})},
+            "ports": {"dns": -1, "grpc": -1, **more.get("ports", {})},
         }
         path = self.directory / "agent.json"
         path.write_text(json.dumps(it))

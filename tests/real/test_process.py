@@ -39,7 +39,7 @@ class DevTests(ProcessTestCase):
     def test_takesWritesAndKeepsNothing(self) -> None:
         """With C{-dev}, the agent is the leader at once, and leaves no files."""
         file = self.directory / "dev.json"
-        places = {"addresses": {"http": f"unix://{self.socket_path}"}, "ports": {"dns": -1}}
+        places = {"addresses": {"http": f"unix://{self.socket_path}"}, "ports": {"dns": -1, "grpc": -1}}
         file.write_text(json.dumps({**places, "bind_addr": self.bind_host}))
         process = self.run_agent("-dev", "-config-file", str(file))
         self.wait_until_it_serves(process)

@@ -20,7 +20,7 @@ class StartupTests(ProcessTestCase):
     def test_fromSnapshot(self) -> None:
         """The server becomes the leader, logs the restored snapshot, and has every key, also those of the log."""
         build(self.data, KEYS, log=500)
-        _, _, lines = start(Path(self.data), ROOT)
+        _, _, lines = start(Path(self.data), ROOT, self.bind_host)
         output = "\n".join(lines)
         self.assertRegex(output, r"restoring snapshot \S+ bytes=\d+")
         self.assertRegex(output, r"restored snapshot \S+ in \d+\.\d s")

@@ -25,7 +25,7 @@ class TwistTests(ProcessTestCase):
     def listening(self) -> str:
         """The flag for the test's Unix socket, without other ports."""
         places = f'bind_addr = "{self.bind_host}" addresses {{ http = "unix://{self.socket_path}" }}'
-        return f"-hcl={places} ports {{ dns = -1 }}"
+        return f"-hcl={places} ports {{ dns = -1, grpc = -1 }}"
 
     def test_firstCommand(self) -> None:
         """A server elects itself, keeps its data in ./txconsul-data, and has it after a SIGKILL."""
