@@ -21,6 +21,10 @@ class ReloadTests(ProcessTestCase):
         answer = self.ask("PUT", "/v1/agent/reload")
         self.assertEqual(answer.status, 200, answer.body)
 
+    def sampled(self) -> set[str]:
+        """The names of the agent's samples."""
+        return {one["Name"] for one in self.ask("GET", "/v1/agent/metrics").json()["Samples"]}
+
     def test_dns(self) -> None:
         """TTLs of names change, and no kept answer survives; the domain stays."""
         host, port = self.own_address()
@@ -55,9 +59,8 @@ class ReloadTests(ProcessTestCase):
         shown = self.ask("GET", "/v1/agent/self").json()
         self.assertEqual(shown["Meta"]["rack"], "2")
         self.assertEqual(shown["DebugConfig"]["Logging"]["LogLevel"], "debug")
-        measured = {one["Name"] for one in self.ask("GET", "/v1/agent/metrics").json()["Samples"]}
-        self.assertIn("consul.catalog.register", measured)
-        self.assertNotIn("consul.api.http", measured)
+        # The response has one interval of ten seconds, which may have ended before the registration.
+        self.comes(lambda: self.sampled() & {"consul.catalog.register", "consul.api.http"}, {"consul.catalog.register"})
         index = 0
         while True:
             answer = self.ask("GET", f"/v1/catalog/node/one?index={index}&wait=20s")
