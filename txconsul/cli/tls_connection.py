@@ -10,9 +10,12 @@ from __future__ import annotations
 import os
 import socket
 import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from txconsul.cli.api_client import TransportFailed
 from txconsul.cli.connection import dial, host_and_port
+from txconsul.language.pem import certificate_blocks, is_plain_pem, plain_pem
 from txconsul.net.http.agent_settings import BadSettings, Settings
 from txconsul.net.os_errors import file_error, system_error
 
@@ -79,20 +82,41 @@ def _load_certificate(context: ssl.SSLContext, settings: Settings) -> None:
         return
     if not certificate or not key:
         raise BadSettings("both client cert and client key must be provided")
-    for name in (certificate, key):
-        _read_file(name, "")
     try:
-        # refuse an encrypted key instead of asking for its pass phrase
-        context.load_cert_chain(certificate, key, password=lambda: b"")
+        with _plain_file(certificate) as plain_certificate, _plain_file(key) as plain_key:
+            # refuse an encrypted key instead of asking for its pass phrase
+            context.load_cert_chain(plain_certificate, plain_key, password=lambda: b"")
     except (ssl.SSLError, ValueError) as error:
         reason = error.reason if isinstance(error, ssl.SSLError) and error.reason else str(error)
         raise BadSettings(f"tls: {certificate} and {key} are no certificate and its key: {reason}") from None
 
 
-def _trust_file(context: ssl.SSLContext, name: str, what: str) -> None:
-    text = _read_file(name, what).decode("ascii", "replace")
+@contextmanager
+def _plain_file(name: str) -> Iterator[str]:
+    """
+    Yield the name of a PEM file that OpenSSL reads whole; L{ssl} takes a certificate and its key only from files.
+
+    If the lines of its blocks need repair, that is a temporary copy which only this user can read.
+    """
+    data = _read_file(name, "")
+    if is_plain_pem(data):
+        yield name
+        return
+    from tempfile import TemporaryDirectory
+
     try:
-        context.load_verify_locations(cadata=text)
+        folder = TemporaryDirectory()
+    except OSError as error:
+        raise BadSettings(f"{name} is not plain PEM, and cannot be converted: {system_error(error)}") from None
+    with folder, open(os.path.join(folder.name, "plain.pem"), "wb", buffering=0) as copy:
+        copy.write(plain_pem(data))
+        yield copy.name
+
+
+def _trust_file(context: ssl.SSLContext, name: str, what: str) -> None:
+    pem = b"".join(certificate_blocks(_read_file(name, what)))
+    try:
+        context.load_verify_locations(cadata=pem.decode("ascii"))
     except (ssl.SSLError, ValueError):
         raise BadSettings(f"{what}Couldn't parse PEM in: {name}") from None
 

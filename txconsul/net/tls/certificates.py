@@ -5,7 +5,6 @@ Certificates, keys and trusted authorities for TLS, from PEM.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
@@ -15,10 +14,9 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from OpenSSL import SSL, crypto
 
 from txconsul.errors import TxconsulError
+from txconsul.language.pem import certificate_blocks, plain_pem
 
 T = TypeVar("T")
-
-_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 
 
 class TLSUnusable(TxconsulError):
@@ -63,7 +61,7 @@ def certificates(pem: bytes) -> tuple[crypto.X509, ...]:
 
     @raise TLSUnusable: there is none, or one is damaged.
     """
-    pem_blocks = _CERTIFICATE.findall(pem)
+    pem_blocks = certificate_blocks(pem)
     if not pem_blocks:
         raise TLSUnusable("no PEM certificate in it")
     try:
@@ -75,7 +73,7 @@ def certificates(pem: bytes) -> tuple[crypto.X509, ...]:
 def _private_key(pem: bytes) -> PrivateKeyTypes:
     try:
         # The key is our own, and validating one of RSA would block the reactor for a tenth of a second.
-        return load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
+        return load_pem_private_key(plain_pem(pem), None, unsafe_skip_rsa_key_validation=True)
     except (UnsupportedAlgorithm, ValueError, TypeError) as error:
         raise TLSUnusable(f"no usable PEM private key in it: {_openssl_message(error)}") from error
 

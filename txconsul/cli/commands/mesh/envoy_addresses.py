@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import re
 import socket
 from collections.abc import Mapping
 
 from txconsul.cli.command_call import Call, Failed, failing
 from txconsul.language.go.flags import INT, STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
+from txconsul.language.pem import certificate_blocks
 from txconsul.net.os_errors import system_error
 from txconsul.xds.bootstrap.admin_pages import PAGES
 from txconsul.xds.bootstrap.metrics import SINKS
@@ -17,8 +17,6 @@ from txconsul.xds.bootstrap.options import Prometheus, SocketAddress
 
 #: The agent's ports for Envoy, without and with TLS, if the token may not read them.
 _DEFAULT_PORTS = {"Plaintext": 8502, "TLS": 8503}
-#: Only these blocks are copied from files, which may also have keys.
-_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----")
 
 GRPC_FLAGS = (
     Flag(
@@ -111,13 +109,13 @@ def _read_authority(flag: str, file: str, folder: str) -> str:
     certificates = []
     for path in paths:
         try:
-            with open(path, encoding="utf-8", errors="replace") as opened:
-                certificates += _CERTIFICATE.findall(opened.read())
+            with open(path, "rb") as opened:
+                certificates += certificate_blocks(opened.read())  # the file may also have keys
         except OSError as error:
             raise Failed(f"{what}: {system_error(error)}") from None
     if not certificates:
         raise Failed(f"{what}: there is no certificate in this {'file' if file else 'folder'}")
-    return "".join(f"{certificate}\n" for certificate in certificates)
+    return b"".join(certificates).decode()
 
 
 # ---- metrics ----

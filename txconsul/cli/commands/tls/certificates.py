@@ -27,6 +27,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from OpenSSL import crypto
 
 from txconsul.cli.command_call import Failed, failing
+from txconsul.language.pem import plain_pem
 from txconsul.net.os_errors import file_error
 
 CLIENT_AUTH, SERVER_AUTH = ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH
@@ -185,7 +186,7 @@ def read_authority(ca: str, key: str) -> Authority:
 def _read_file(name: str, error_prefix: str) -> bytes:
     try:
         with open(os.fsencode(name), "rb") as file:
-            return file.read()
+            return plain_pem(file.read())
     except OSError as error:
         raise Failed(f"{error_prefix}: {file_error(error, name)}") from None
 

@@ -1,0 +1,49 @@
+"""
+Read PEM files as people save them: with comments in any encoding, a byte order mark, UTF-16, CR LF or indented lines,
+and several such files joined into one.
+
+Source: RFC 7468.
+"""
+
+from __future__ import annotations
+
+import re
+
+from txconsul.language.text_file_decoding import decode_text
+
+_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----\n[^-]*-----END CERTIFICATE-----\n")
+_BEGIN = re.compile(r"[^#]*?(-----BEGIN [A-Z0-9 ]{1,64}-----)")
+_END = re.compile(r"-----END [A-Z0-9 ]{1,64}-----")
+_BLOCK_START = re.compile(rb"(?=-----BEGIN )")
+
+
+def plain_pem(data: bytes) -> bytes:
+    """
+    Return only the blocks of a file, in the form that all libraries read. Their content is not validated.
+
+    A block whose first line follows C{#} is a comment.
+    """
+    text = decode_text(data, "", warn=lambda _: None)
+    # One of several joined files may have lacked its last line end.
+    text = _END.sub("\\g<0>\n", text)
+    lines: list[str] = []
+    is_inside = False
+    for line in map(str.strip, text.split("\n")):
+        if begin := _BEGIN.fullmatch(line):
+            lines.append(begin[1])
+            is_inside = True
+        elif is_inside and (line or ":" in lines[-1]):  # an empty line ends the headers of an encrypted key
+            lines.append(line)
+            is_inside = not _END.search(line)
+    return "".join(f"{line}\n" for line in lines).encode()
+
+
+def is_plain_pem(data: bytes) -> bool:
+    """Whether the blocks of a file are as L{plain_pem} returns them, except for CR LF."""
+    lines = b"\n%s\n" % data.replace(b"\r\n", b"\n")
+    return all(b"\n" + block in lines for block in _BLOCK_START.split(plain_pem(data)))
+
+
+def certificate_blocks(data: bytes) -> list[bytes]:
+    """Return each certificate of a file as plain PEM, without keys and other blocks."""
+    return _CERTIFICATE.findall(plain_pem(data))
