@@ -15,6 +15,7 @@ from typing import Any
 from unittest import mock
 
 from twisted.internet.defer import Deferred
+from twisted.internet.error import ReactorNotRunning
 from twisted.internet.task import Clock
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
@@ -308,7 +309,6 @@ class Reactor:
     """
 
     running = True
-    _stopped = False
     stops = 0
 
     def callFromThread(self, function: Any, *arguments: Any) -> None:
@@ -316,9 +316,10 @@ class Reactor:
         function(*arguments)
 
     def stop(self) -> None:
-        """Count."""
+        """Count. Like Twisted's reactors, refuse a second time."""
+        if self.stops:
+            raise ReactorNotRunning()
         self.stops += 1
-        self._stopped = True
 
 
 class SignalTests(SynchronousTestCase):

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from twisted.internet.defer import Deferred
+from twisted.internet.error import ReactorNotRunning
 from twisted.internet.interfaces import IReactorCore, IReactorTime
 
 from txconsul.children import set_child_file_limit
@@ -79,8 +80,9 @@ def monotonic(reactor: IReactorTime) -> None:
 
 def stop_once(reactor: IReactorCore) -> None:
     """Stop a reactor, unless it is stopping already."""
-    if reactor.running and not reactor._stopped:  # type: ignore[attr-defined]  # Twisted has no public way to ask
-        reactor.stop()
+    if reactor.running:
+        with suppress(ReactorNotRunning):
+            reactor.stop()
 
 
 def stop_failed(reactor: IReactorCore) -> None:

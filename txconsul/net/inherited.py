@@ -3,7 +3,7 @@ Listening sockets that this process inherits, for C{systemd:} endpoint strings.
 
 The parent keeps its socket for the next process. So a port listens on a duplicate, and only closes that: it neither
 shuts the socket down, nor changes or removes its file. Twisted's own endpoint does the latter with a Unix socket, and
-can listen only once. This module relies on a private name of Twisted; tests fail if it changes.
+can listen only once.
 
 Source: sd_listen_fds(3).
 """
@@ -30,22 +30,18 @@ _UNNAMED = "unknown"
 @cache
 def inherited_names() -> Sequence[str]:
     """The names of the inherited descriptors, in their order."""
-    # This import removes the variables from the environment.
-    from twisted.internet.endpoints import _SystemdParser
-
-    names = _SystemdParser._sddaemon._names or _unnamed_descriptors()
+    # Twisted removes the variables from the environment when its endpoints are imported. The system still has them.
+    variables = os.environb if b"LISTEN_FDS" in os.environb else initial_environment()
+    count = variables.get(b"LISTEN_FDS", b"")
+    if variables.get(b"LISTEN_PID") != b"%d" % os.getpid() or not count.isdigit():
+        return []
+    names = os.fsdecode(variables.get(b"LISTEN_FDNAMES", b"")).split(":")
+    if names == [""] or len(names) != int(count):
+        names = [_UNNAMED] * int(count)
     for index in range(len(names)):
         with suppress(OSError):  # reported if it is used
             os.set_inheritable(FIRST_DESCRIPTOR + index, False)
     return names
-
-
-def _unnamed_descriptors() -> list[str]:
-    """Twisted ignores descriptors without C{LISTEN_FDNAMES}, which is optional. The system has the variables."""
-    variables = initial_environment()
-    count = variables.get(b"LISTEN_FDS", b"")
-    is_for_this_process = variables.get(b"LISTEN_PID") == b"%d" % os.getpid()
-    return [_UNNAMED] * int(count) if is_for_this_process and count.isdigit() else []
 
 
 def inherited_listener(arguments: Mapping[str, str]) -> socket.socket:

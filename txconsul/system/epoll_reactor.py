@@ -4,7 +4,7 @@ The reactor of C{txconsul agent}: Twisted's for epoll, with less work in each tu
 A turn handles the ready sockets, runs the calls that are due, and sends what all of them have written. Timers are in a
 heap of lists, which are compared in C. Calls without a delay need no heap. Sockets are handled without a log context.
 
-This module relies on private names of Twisted; tests fail if they change.
+It relies on the L{PRIVATE_NAMES} of Twisted's reactor, which L{txconsul.system.reactors} checks first.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger
 from zope.interface import implementer
 
+PRIVATE_NAMES = "_poller _selectables _doReadOrWrite _justStopped threadCallQueue"
 #: The longest wait; epoll takes milliseconds in 32 bits.
 WAIT_SECONDS_MAX = 3600.0
 #: Cancelled timers stay in the heap until they are more than this many, and more than half of it.

@@ -10,6 +10,7 @@ from typing import Protocol
 from twisted.internet.main import installReactor
 
 from txconsul.system import IS_LINUX
+from txconsul.system.private_names import has_private_names
 
 
 class Epoll(Protocol):
@@ -33,15 +34,29 @@ def open_epoll() -> Epoll:
 def install_agent_reactor() -> None:
     """Install the fastest reactor for an agent, unless there is one already."""
     if IS_LINUX and "twisted.internet.reactor" not in sys.modules:
-        from txconsul.system.epoll_reactor import AgentReactor
+        from twisted.internet.epollreactor import EPollReactor
 
-        installReactor(AgentReactor())
+        from txconsul.system.epoll_reactor import PRIVATE_NAMES, AgentReactor
+
+        reactor = AgentReactor()
+        is_usable = has_private_names(reactor, PRIVATE_NAMES, "Twisted", "Requests need more CPU time")
+        installReactor(reactor if is_usable else EPollReactor())
     avoid_select_reactor()
 
 
 def avoid_select_reactor() -> None:
     """Twisted's default on macOS handles only 1024 descriptors. Install a better reactor, if there is none yet."""
     if not IS_LINUX and os.name == "posix" and "twisted.internet.reactor" not in sys.modules:
-        from txconsul.system.selector_reactor import SelectorReactor
+        from twisted.internet import posixbase
 
-        installReactor(SelectorReactor())
+        def has(owner: object, names: str) -> bool:
+            return has_private_names(owner, names, "Twisted", "At most 1024 files can be open")
+
+        if (
+            has(posixbase, "_PollLikeMixin")
+            and has(posixbase._PollLikeMixin, "_doReadOrWrite")
+            and has(posixbase.PosixReactorBase, "_removeAll")
+        ):
+            from txconsul.system.selector_reactor import SelectorReactor
+
+            installReactor(SelectorReactor())

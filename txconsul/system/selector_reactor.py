@@ -2,7 +2,7 @@
 The reactor for systems without epoll. It waits with Python's C{selectors}, which use kqueue on macOS. Unlike Twisted's
 reactor for kqueue, it can be tested on Linux.
 
-This module relies on private names of Twisted; tests fail if they change.
+It relies on private names of Twisted, which L{txconsul.system.reactors} checks first.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from OpenSSL import SSL
+from OpenSSL._util import lib
 from twisted.internet.protocol import Protocol
 from twisted.internet.ssl import TLSVersion
 from twisted.internet.task import Clock
@@ -20,12 +21,15 @@ from txconsul.net.memory import Wire
 from txconsul.net.tls import sessions
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import RenewableOptions, TLSLimits, server_options, wrap
-from txconsul.net.tls.records import is_resumed
 from txconsul.net.tls.transport import TLSFactory
 from txconsul.testing.contracts.networks import Echo
 
 #: The certificates of the tests are valid for a day.
 DAY = 24 * 3600
+
+
+def is_resumed(connection):
+    return bool(lib.SSL_session_reused(connection._ssl))
 
 
 class SessionTests(SynchronousTestCase):

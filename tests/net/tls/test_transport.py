@@ -16,8 +16,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.net.test_stream import Poller, Producer, Recorder
 from tests.net.tls.test_handshakes import SERVER, identity
 from txconsul.net.stream import Stream
+from txconsul.net.tls import transport
 from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.handshakes import TURN_SECONDS, HandshakeQueue
+from txconsul.net.tls.records import PublicRecords
 from txconsul.net.tls.transport import TLSTransport
 
 
@@ -195,3 +197,11 @@ class TransportTests(SynchronousTestCase):
         self.poller.read(self.stream)
         self.clock.advance(0)
         self.assertIsNone(self.tls.getHandle().get_cipher_name())
+
+
+class PublicTransportTests(TransportTests):
+    """The same without private names of pyOpenSSL."""
+
+    def setUp(self) -> None:
+        self.patch(transport, "records_of", PublicRecords)
+        super().setUp()

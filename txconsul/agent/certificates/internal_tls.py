@@ -15,9 +15,6 @@ from functools import partial
 
 from cryptography.x509 import Certificate
 from OpenSSL import SSL, crypto
-from service_identity import CertificateError, VerificationError
-from service_identity.hazmat import DNS_ID, verify_service_identity
-from service_identity.pyopenssl import extract_patterns
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator
 from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
@@ -29,6 +26,7 @@ from txconsul.door.agent_context import Introduction
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import protocol_arguments, server_options
+from txconsul.net.tls.names import has_name
 from txconsul.transports.context import Peers
 
 
@@ -89,12 +87,12 @@ class InternalTLS:
             return
         if configuration.connect.enable_mesh_gateway_wan_federation:
             for needed in (name, f"{configuration.node_name}.{name}"):
-                if not _has_name(self._own.chain[0], needed):
+                if not has_name(self._own.chain[0], needed):
                     self._log.warn(
                         "The certificate of this server is not valid for {name}: other datacenters cannot reach it",
                         name=needed,
                     )
-        if self.verify_server_hostname and not _has_name(self._own.chain[0], name):
+        if self.verify_server_hostname and not has_name(self._own.chain[0], name):
             self._log.warn(
                 "The certificate of this server is not valid for {name}: agents with verify_server_hostname refuse it",
                 name=name,
@@ -261,7 +259,7 @@ class InternalTLS:
         certificate = connection.get_peer_certificate()
         if certificate is None:
             return "it has no certificate"
-        if not _has_name(certificate, name):
+        if not has_name(certificate, name):
             return f"its certificate is not valid for {name}"
         try:  # the service mesh CA issues certificates for clients only
             crypto.X509StoreContext(
@@ -270,11 +268,3 @@ class InternalTLS:
         except crypto.X509StoreContextError as error:
             return f"its certificate is not from a CA for servers: {error}"
         return ""
-
-
-def _has_name(certificate: crypto.X509, name: str) -> bool:
-    try:
-        verify_service_identity(extract_patterns(certificate), [DNS_ID(name)], [])
-    except (VerificationError, CertificateError, ValueError):
-        return False
-    return True

@@ -14,9 +14,6 @@ from datetime import UTC, datetime
 from weakref import WeakKeyDictionary
 
 from OpenSSL import SSL
-from service_identity import VerificationError
-from service_identity.pyopenssl import verify_hostname, verify_ip_address
-from twisted.internet.abstract import isIPAddress, isIPv6Address
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IProtocol
 from twisted.internet.ssl import CertificateOptions, platformTrust
 from twisted.python.failure import Failure
@@ -31,7 +28,7 @@ from txconsul.net.tls.contexts import (
     trust_root,
 )
 from txconsul.net.tls.errors import set_untrusted, untrusted_reason, verify_callback
-from txconsul.net.tls.records import is_resumed
+from txconsul.net.tls.names import has_name, is_address
 from txconsul.net.tls.sessions import ClientSessions, SessionLifetime
 from txconsul.system.authorities import extra_authorities_file
 
@@ -108,10 +105,10 @@ class _Handshake:
 
     def verify(self, connection: SSL.Connection) -> str:
         """Return why the server is not accepted; empty if it is. A resumed session has its certificate, too."""
-        if self._name is not None and (problem := _name_problem(connection, self._name)):
-            return problem
-        if self._sessions is not None and not is_resumed(connection):
-            self._lifetime = SessionLifetime(connection.get_verified_chain() or ())
+        if self._name is not None and not has_name(connection.get_peer_certificate(), self._name):
+            return f"certificate is not valid for {self._name}"
+        if self._sessions is not None and (chain := connection.get_verified_chain()):  # a resumed session has none
+            self._lifetime = SessionLifetime(chain)
         self._is_verified = True
         return ""
 
@@ -151,23 +148,11 @@ class _Creator:
             server = None if transport is None else transport.getPeer()
             _handshakes[connection] = handshake = _Handshake(self._name, self._sessions, server)
             handshake.offer_session(connection)
-        if self._name and not _is_address(self._name):
+        if self._name and not is_address(self._name):
             # An invalid name fails later, when the certificate is verified.
             with suppress(UnicodeError):
                 connection.set_tlsext_host_name(self._name.encode("idna"))
         return connection
-
-
-def _is_address(name: str) -> bool:
-    return isIPAddress(name) or isIPv6Address(name)
-
-
-def _name_problem(connection: SSL.Connection, name: str) -> str:
-    try:
-        (verify_ip_address if _is_address(name) else verify_hostname)(connection, name)
-    except (VerificationError, ValueError, UnicodeError):
-        return f"certificate is not valid for {name}"
-    return ""
 
 
 def _info_callback(connection: SSL.Connection, where: int, ret: int) -> None:

@@ -1,77 +1,39 @@
 """
 Encrypts and decrypts the records of an OpenSSL connection whose buffers are in memory.
 
-This calls OpenSSL without pyOpenSSL's methods, which take as long as the encryption of a small message. It costs no
-more than OpenSSL on the socket itself, which would need two system calls to read a record, and one to send each.
-The module relies on private names of pyOpenSSL; tests fail if they change.
+L{records_of} chooses L{txconsul.net.tls.direct_records} if pyOpenSSL has the private names for that.
 """
 
 from __future__ import annotations
 
-import threading
-from typing import Any
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from typing import Any, Protocol
 
 from OpenSSL import SSL
-from OpenSSL._util import ffi, lib
+
+from txconsul.system.private_names import has_private_names
 
 #: The most plaintext in one record (RFC 8446, section 5.1).
 RECORD_BYTES_MAX = 1 << 14
-#: OpenSSL's buffers never shrink. They are replaced after more bytes than this, so that idle connections stay small.
-BUFFER_BYTES_KEPT = 1 << 11
-#: Room for a whole record, with its header and padding.
-_SCRATCH_BYTES = 2 * RECORD_BYTES_MAX
-
-_ssl_read, _ssl_write, _bio_read, _bio_write = lib.SSL_read, lib.SSL_write, lib.BIO_read, lib.BIO_write
-_bio_size = lib.BIO_get_mem_data
+#: What L{txconsul.net.tls.direct_records} needs of OpenSSL, and of a connection.
+_FUNCTIONS = "SSL_read SSL_write SSL_set_bio BIO_read BIO_write BIO_new BIO_s_mem BIO_get_mem_data"
+_ATTRIBUTES = "_ssl _into_ssl _from_ssl _raise_ssl_error"
 
 
-class _Scratch(threading.local):
-    """Memory that OpenSSL writes its results to."""
-
-    def __init__(self) -> None:
-        memory = ffi.new("char[]", _SCRATCH_BYTES)
-        self.parts = memory, ffi.buffer(memory)
-
-
-_scratch = _Scratch()
-#: Receives a pointer that is never read.
-_UNUSED = ffi.new("char **")
-
-
-class Records:
+class Records(Protocol):
     """The bytes into and out of an L{SSL.Connection} without a socket."""
-
-    __slots__ = ("_connection", "_incoming", "_outgoing", "_ssl")
-
-    def __init__(self, connection: SSL.Connection) -> None:
-        self._connection: Any = connection
-        self._ssl = connection._ssl
-        self._incoming = connection._into_ssl
-        self._outgoing = connection._from_ssl
 
     def decrypt(self, data: bytes) -> tuple[bytes, SSL.Error | None]:
         """
         Decrypt all complete records, after the handshake.
 
         @param data: received bytes.
-        @return: the plaintext, and None if the bytes end with it. Otherwise L{SSL.WantReadError} for an incomplete
-            record, L{SSL.ZeroReturnError} for the peer's orderly close, or another error.
+        @return: the plaintext, and None if the bytes are known to end with it. Otherwise L{SSL.WantReadError} if more
+            are needed, L{SSL.ZeroReturnError} for the peer's orderly close, or another error.
         """
-        ssl, incoming, size = self._ssl, self._incoming, len(data)
-        if size and _bio_write(incoming, data, size) != size:
-            raise MemoryError()
-        memory, view = _scratch.parts
-        pieces: list[bytes] = []
-        error = None
-        while (count := _ssl_read(ssl, memory, _SCRATCH_BYTES)) > 0:
-            pieces.append(view[:count])
-            if not _bio_size(incoming, _UNUSED):
-                break
-        else:
-            error = self._error(count)
-        if size > BUFFER_BYTES_KEPT:
-            self.shrink()
-        return b"".join(pieces), error
 
     def encrypt(self, data: bytes) -> tuple[bytes, bytes, SSL.Error | None]:
         """
@@ -80,60 +42,78 @@ class Records:
         @return: the bytes to send, the data that is left, and the reason for that: L{SSL.WantReadError} if the peer has
             started another handshake.
         """
-        size = len(data)
-        count = _ssl_write(self._ssl, data, size)
-        if count == size <= BUFFER_BYTES_KEPT:
-            return self.take_output(), b"", None
-        pieces, done = [], 0
-        with ffi.from_buffer(data) as start:
-            while count > 0:  # pyOpenSSL's contexts write one record at a time
-                pieces.append(self.take_output())
-                done += count
-                if done == size:
-                    self.shrink()
-                    return b"".join(pieces), b"", None
-                count = _ssl_write(self._ssl, start + done, size - done)
-        error = self._error(count)
-        return b"".join(pieces) + self.take_output(), data[done:], error
 
     @property
     def has_input(self) -> bool:
-        """Whether there are received bytes that OpenSSL has not looked at."""
-        return bool(_bio_size(self._incoming, _UNUSED))
+        """Whether there may be received bytes that OpenSSL has not looked at."""
 
     @property
     def has_output(self) -> bool:
-        """Whether there are bytes to send."""
-        return bool(_bio_size(self._outgoing, _UNUSED))
+        """Whether there may be bytes to send."""
 
     def take_output(self) -> bytes:
         """Return the bytes to send."""
-        memory, view = _scratch.parts
-        output = b""
-        while (count := _bio_read(self._outgoing, memory, _SCRATCH_BYTES)) == _SCRATCH_BYTES:
-            output += view[:]
-        return output + view[:count] if count > 0 else output
 
     def shrink(self) -> None:
-        """Replace the buffers by new ones, if both are empty."""
-        if self.has_input or self.has_output:
-            return
-        incoming, outgoing = lib.BIO_new(lib.BIO_s_mem()), lib.BIO_new(lib.BIO_s_mem())
-        if ffi.NULL in (incoming, outgoing):
-            raise MemoryError()
-        lib.SSL_set_bio(self._ssl, incoming, outgoing)  # this frees the old ones
-        self._incoming = self._connection._into_ssl = incoming
-        self._outgoing = self._connection._from_ssl = outgoing
+        """Free the memory of the buffers, if possible."""
 
-    def _error(self, result: int) -> SSL.Error:
-        """Return the error of a call that has failed."""
+
+class PublicRecords:
+    """L{Records} by pyOpenSSL's public methods, which can neither look into the buffers nor replace them."""
+
+    has_input = has_output = True
+
+    def __init__(self, connection: SSL.Connection) -> None:
+        self._connection = connection
+
+    def decrypt(self, data: bytes) -> tuple[bytes, SSL.Error | None]:
+        if data:
+            self._connection.bio_write(data)
+        pieces = []
         try:
-            self._connection._raise_ssl_error(self._ssl, result)
+            while True:
+                pieces.append(self._connection.recv(RECORD_BYTES_MAX))
         except SSL.Error as error:
-            return error.with_traceback(None)
-        return SSL.Error()
+            return b"".join(pieces), error.with_traceback(None)
+
+    def encrypt(self, data: bytes) -> tuple[bytes, bytes, SSL.Error | None]:
+        pieces, done = [], 0
+        try:
+            while done < len(data):
+                done += self._connection.send(data[done : done + RECORD_BYTES_MAX])
+                pieces.append(self.take_output())
+        except SSL.Error as error:
+            return b"".join(pieces) + self.take_output(), data[done:], error.with_traceback(None)
+        return b"".join(pieces), b"", None
+
+    def take_output(self) -> bytes:
+        pieces = []
+        with suppress(SSL.WantReadError):
+            while True:
+                pieces.append(self._connection.bio_read(2 * RECORD_BYTES_MAX))
+        return b"".join(pieces)
+
+    def shrink(self) -> None:
+        pass
 
 
-def is_resumed(connection: SSL.Connection) -> bool:
-    """Whether the handshake has resumed a session, and so has verified no certificate."""
-    return bool(lib.SSL_session_reused(connection._ssl))
+def records_of(connection: SSL.Connection) -> Records:
+    """Return the records of a new connection."""
+    return _implementation()(connection)
+
+
+@cache
+def _implementation() -> Callable[[SSL.Connection], Records]:
+    def has(owner: object, names: str) -> bool:
+        return has_private_names(owner, names, "pyOpenSSL", "TLS needs more CPU time and memory")
+
+    binding: Any = sys.modules.get("OpenSSL._util")
+    if (
+        has(binding, "ffi lib")
+        and has(binding.lib, _FUNCTIONS)
+        and has(SSL.Connection(SSL.Context(SSL.TLS_METHOD), None), _ATTRIBUTES)
+    ):
+        from txconsul.net.tls.direct_records import DirectRecords
+
+        return DirectRecords
+    return PublicRecords

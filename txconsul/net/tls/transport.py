@@ -37,7 +37,7 @@ from zope.interface import implementer
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.stream import Stream
 from txconsul.net.tls.handshakes import HandshakeQueue
-from txconsul.net.tls.records import RECORD_BYTES_MAX, Records
+from txconsul.net.tls.records import RECORD_BYTES_MAX, records_of
 
 #: Makes OpenSSL's connections.
 Creator = CertificateOptions | IOpenSSLClientConnectionCreator | IOpenSSLServerConnectionCreator
@@ -103,7 +103,7 @@ class TLSTransport:
         self.transport = transport  # type: ignore[assignment]
         self._stream = transport if isinstance(transport, Stream) else None
         self._connection = connection = self._create_connection()
-        self._records = Records(connection)
+        self._records = records_of(connection)
         self._protocol.makeConnection(self)
         if self._is_client:
             connection.set_connect_state()

@@ -12,8 +12,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from OpenSSL import SSL
-from service_identity import CertificateError, VerificationError
-from service_identity.pyopenssl import verify_hostname
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.error import ConnectionClosed
 from twisted.internet.interfaces import IHandshakeListener, IOpenSSLClientConnectionCreator, IProtocol, IProtocolFactory
@@ -29,6 +27,7 @@ from txconsul.net.dialing import Target, factory_for
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
+from txconsul.net.tls.names import has_name
 from txconsul.net.tls.transport import TLSTransport
 from txconsul.transports.context import MutualTLS, ServerName, TransportContext
 
@@ -88,9 +87,7 @@ class _ClientTLS:
 
     def problem(self, connection: SSL.Connection) -> str:
         """Why a connection is refused after its handshake; empty if it is accepted."""
-        try:
-            verify_hostname(connection, self.name)
-        except (VerificationError, CertificateError, ValueError):
+        if not has_name(connection.get_peer_certificate(), self.name):
             return f"tls: failed to verify certificate: x509: certificate is not valid for {self.name}"
         if connection.get_alpn_proto_negotiated() != self._alpn:
             return f"the server does not accept {self._alpn.decode()}"

@@ -1,0 +1,54 @@
+"""For which names a certificate is valid."""
+
+import re
+from ipaddress import ip_address
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from OpenSSL import crypto
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import ROOT
+from tests.net.tls.test_contexts import CA
+from txconsul.net.tls.names import has_name
+
+USUAL = [x509.DNSName("server.dc1.consul"), x509.DNSName("*.server.dc1.consul"), x509.IPAddress(ip_address("10.0.0.1"))]
+#: service-identity rejects a certificate that has one of these.
+UNUSUAL = [
+    *map(x509.DNSName, ("*.consul-server", "*.consul", "*", "a.*.consul", "*.*.consul", "*.a..b", "10.0.0.2", "7", "")),
+    x509.DNSName("server.dc2.consul\0"),
+    *map(x509.UniformResourceIdentifier, ("urn:a:b", "https://host:8501/", "spiffe://*", "plain")),
+    x509.OtherName(x509.ObjectIdentifier("1.3.6.1.5.5.7.8.7"), b"\x16\x01x"),
+]
+
+
+def certificate(*names):
+    """A certificate with these alternative names, and the common name C{common}."""
+    subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "common")])
+    dates = CA[0].not_valid_before_utc, CA[0].not_valid_after_utc
+    builder = x509.CertificateBuilder().subject_name(subject).issuer_name(subject).public_key(CA[1].public_key())
+    builder = builder.serial_number(1).not_valid_before(dates[0]).not_valid_after(dates[1])
+    if names:
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    return crypto.X509.from_cryptography(builder.sign(CA[1], hashes.SHA256()))
+
+
+class NameTests(SynchronousTestCase):
+    def test_unusualNames(self):
+        """An unusual name spoils no other name, and matches nothing."""
+        valid = ["server.dc1.consul", "SERVER.dc1.consul", "s1.server.dc1.consul", "10.0.0.1"]
+        others = ["server.dc2.consul", "a.b.server.dc1.consul", "a.consul-server", "a.consul", "10.0.0.2", "host", ""]
+        for unusual in UNUSUAL:
+            presented = certificate(unusual, *USUAL)
+            self.assertEqual([name for name in valid + others if has_name(presented, name)], valid, unusual)
+
+    def test_noUsableName(self):
+        """Without a usable name a certificate is valid for nothing, not even its common name."""
+        for presented in None, certificate(), certificate(*UNUSUAL):
+            self.assertFalse(has_name(presented, "common"))
+
+    def test_onePlace(self):
+        """No other module verifies names with service-identity, or with Twisted's use of it."""
+        pattern = re.compile(r"import service_identity|from service_identity|optionsForClientTLS")
+        users = [path.name for path in (ROOT / "txconsul").rglob("*.py") if pattern.search(path.read_text("utf-8"))]
+        self.assertEqual(users, ["names.py"])
