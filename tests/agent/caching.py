@@ -36,9 +36,13 @@ class Counting:
             raise self.error
         return self._door.call(method, request, context)
 
-    def watch(self, asked: Any, callback: Any) -> Any:
+    def watch(self, asked: Any, callback: Any, token: str = "") -> Any:
         """Watch behind."""
-        return self._door.watch(asked, callback)
+        return self._door.watch(asked, callback, token)
+
+    def watch_token(self, token: str, callback: Any) -> Any:
+        """Watch a token behind."""
+        return self._door.watch_token(token, callback)
 
 
 class CachedServer(Served):

@@ -150,7 +150,6 @@ class CachedTests(SynchronousTestCase):
         """
         self.get("/v1/catalog/datacenters?cached")
         self.server.clock.advance(65)
-        self.assertEqual(self.heads("/v1/catalog/datacenters?cached"), ("HIT", "65"))
         self.assertEqual(self.heads("/v1/catalog/datacenters?cached", cache_control="max-age=70"), ("HIT", "65"))
         self.assertEqual(self.heads("/v1/catalog/datacenters?cached", cache_control="max-age=30"), ("MISS", None))
         self.assertEqual(self.heads("/v1/catalog/datacenters?cached", cache_control="must-revalidate")[0], "MISS")

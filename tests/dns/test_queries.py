@@ -225,4 +225,4 @@ class QueryTests(SynchronousTestCase):
         self.successResultOf(applied)
         self.assertEqual(self.asking.ask("n-x.query.consul").rcode, SERVFAIL)
         self.assertEqual(self.asking.ask("n-y.query.consul").rcode, NXDOMAIN)
-        self.assertEqual(self.asking.server.cache.watched(), 1)
+        self.assertEqual(self.asking.server.cache.watched(), 0)

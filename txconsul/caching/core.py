@@ -169,6 +169,13 @@ class Cache:
         if entry is not None:
             entry.watchers.pop(watcher, None)
 
+    def refetch(self, entry: Entry, now: float) -> None:
+        """Replace the running fetch by one that does not wait, because the response may have changed at its index."""
+        if self._entries.get(entry.key) is entry:
+            self._cancel_fetch(entry)
+            entry.is_current = False
+            self._schedule_fetch(entry, now, now)
+
     def clear(self, error: Exception, now: float) -> None:
         """Remove all entries. Waiting requests get the present response, or else the error."""
         for entry in list(self._entries.values()):
@@ -196,7 +203,8 @@ class Cache:
         self.counts["fetch_success", kind.name] += 1
         before, entry.index = entry.index, index or 1
         is_amended = is_changed and entry.index == before
-        waited = entry.index != before or is_amended or now - entry.started_at >= QUICK_SECONDS
+        waited = entry.index != before or is_amended or not entry.is_current or now - entry.started_at >= QUICK_SECONDS
+        entry.is_current = True
         entry.failures = 0 if index and waited else entry.failures + 1
         entry.value = value
         self._set_size(entry, size)
@@ -334,11 +342,12 @@ class Cache:
         del self._entries[entry.key]
         del self._by_retention[entry.kind.retention_seconds][entry]
         self._set_size(entry, 0)
-        if entry.fetch:
-            self._output.append(CancelFetch(entry.fetch))
-            entry.fetch = 0
+        self._cancel_fetch(entry)
         entry.fetch_at = None
         self._notify_watchers(entry)
+        if entry.on_removed is not None:
+            self._output.append(Changed((entry.on_removed,)))
+            entry.on_removed = None
         if error is not None:
             self._deliver_error(entry, error)
 
@@ -363,7 +372,12 @@ class Cache:
         entry.fetch = self._numbers
         if entry.lost_at is not None and entry.index and entry.kind.blocks:
             self._add_timer(now + CONNECTED_SECONDS, _CONNECTED, entry, entry.fetch)
-        self._output.append(Fetch(entry, entry.fetch, entry.index if entry.kind.blocks else 0))
+        self._output.append(Fetch(entry, entry.fetch, entry.index if entry.kind.blocks and entry.is_current else 0))
+
+    def _cancel_fetch(self, entry: Entry) -> None:
+        if entry.fetch:
+            self._output.append(CancelFetch(entry.fetch))
+            entry.fetch = 0
 
     def _add_timer(self, when: float, action: int, entry: Entry, number: int) -> None:
         self._numbers += 1

@@ -100,6 +100,7 @@ class Entry:
 
     @ivar request: for the source.
     @ivar index: that of the value; 0 while there is none.
+    @ivar is_current: False if the response may have changed without a new index, so the next fetch must not wait.
     @ivar size: the approximate size of the value in bytes.
     @ivar fetch: the number of the running fetch, or 0.
     @ivar fetch_at: when the next fetch is due; None if there is none, or one is running.
@@ -107,6 +108,7 @@ class Entry:
     @ivar lost_at: when the background fetch started to fail.
     @ivar failures: consecutive ones.
     @ivar watchers: notified once when the response changes.
+    @ivar on_removed: notified when the entry is removed.
     """
 
     __slots__ = (
@@ -118,9 +120,11 @@ class Entry:
         "fetch_at",
         "fetched_at",
         "index",
+        "is_current",
         "key",
         "kind",
         "lost_at",
+        "on_removed",
         "request",
         "size",
         "started_at",
@@ -135,6 +139,7 @@ class Entry:
         self.kind = kind
         self.request = request
         self.index = 0
+        self.is_current = True
         self.value: object = None
         self.size = 0
         self.fetch = 0
@@ -146,6 +151,7 @@ class Entry:
         self.used_at = now
         self.waiters: dict[Waiter, None] = {}
         self.watchers: dict[Callable[[], object], None] = {}
+        self.on_removed: Callable[[], object] | None = None
         self._tokens = float(limits.burst)
         self._tokens_at = now
 

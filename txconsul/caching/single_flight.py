@@ -150,11 +150,12 @@ class SingleFlight:
 
     # ---- responses ----
 
-    def on_response(self, call: SendQuery, index: int, response: object) -> None:
+    def on_response(self, call: SendQuery, index: int, response: object, is_early: bool = False) -> None:
         """
         Deliver a server's response to the queries for which it is new enough.
 
         @param index: that of the response.
+        @param is_early: it came before the call's deadline.
         """
         query = call.query
         if not self._end_call(call):
@@ -178,6 +179,11 @@ class SingleFlight:
             query.index = index
             for waiter in query.unchanged:
                 waiter.min_index = 0
+        if is_early and index <= call.min_index:
+            # The server has a reason not to wait, such as changed permissions. It holds for the later queries too.
+            for group in query.groups():
+                for waiter in group:
+                    waiter.min_index = 0
         blocking = query.blocking_call
         if blocking is not None and any(
             waiter.min_index < blocking.min_index for waiter in call.waiters if waiter in query.unchanged

@@ -193,6 +193,7 @@ class Responder:
         if question.type == SOA:
             await self._add_name_servers(records, message.authority)
             records.answer.append(self._soa_record(question.name))
+            lookups.is_cacheable = False  # the serial number is the time
         elif question.type == NS:
             await self._add_name_servers(records, records.answer)
         elif question.type == AXFR:

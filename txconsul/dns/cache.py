@@ -159,7 +159,7 @@ class AnswerCache:
         self._entries: OrderedDict[bytes, Entry] = OrderedDict()
         self._bytes_max = bytes_max
         self._generation = 0
-        self._unwatch_permissions: Callable[[], None] | None = None
+        self._permission_watches: list[Callable[[], None] | None] = []
         self.size = 0
 
     def watched(self) -> int:
@@ -218,13 +218,9 @@ class AnswerCache:
         return True
 
     def _watch_permissions(self) -> None:
-        if self._unwatch_permissions is None:
-            self._unwatch_permissions = self._door.watch((), self._on_permissions_changed)
-
-    def _on_permissions_changed(self) -> None:
-        """The watches of the entries are called too, but so many take several turns."""
-        self._unwatch_permissions = None
-        self.clear()
+        """Clear the cache when ACLs change. The watches of the entries are called too, but that takes several turns."""
+        if not self._permission_watches:
+            self._permission_watches = [self._door.watch((), self.clear), self._door.watch_token("", self.clear)]
 
     def add_response(self, entry: Entry, query: Query, response: bytes, is_random: bool) -> None:
         """
@@ -270,11 +266,12 @@ class AnswerCache:
     def clear(self) -> None:
         """Use none of the present entries any more. They are replaced or evicted later, so this takes no time."""
         self._generation += 1
+        watches, self._permission_watches = self._permission_watches, []  # the token may have been replaced
+        for unwatch in filter(None, watches):
+            unwatch()
 
     def close(self) -> None:
         """Remove all entries, and end all watches."""
         for key in list(self._entries):
             self._remove(key)
-        if self._unwatch_permissions is not None:
-            self._unwatch_permissions()
-            self._unwatch_permissions = None
+        self.clear()

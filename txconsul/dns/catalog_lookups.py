@@ -63,6 +63,9 @@ class IDoor(Protocol):
         cannot be watched.
         """
 
+    def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:
+        """Call back after each change of a token's permissions, also if only other servers have it."""
+
 
 class MissingMethods:
     """
@@ -233,8 +236,8 @@ class Lookups:
             source=NOWHERE if settings.use_cache else QuerySource(ip=self.client_address),
         )
         response: PreparedQueryExecuteResponse = await self._read(query_execution.execute, request)
-        if response.failovers:
-            self.is_cacheable = False  # changes in other datacenters cannot be watched
+        if response.failovers or not response.nodes:
+            self.is_cacheable = False  # neither the list of datacenters nor their instances can be watched
         return response
 
     async def node(self, name: str, datacenter: str, peer: str) -> Node | None:

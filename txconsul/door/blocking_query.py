@@ -20,7 +20,7 @@ from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.method_registry import Read, ReadResponse
 from txconsul.errors import RequestRefused, TxconsulError
 from txconsul.language.duration import SECOND
-from txconsul.records.query import ReadRequest
+from txconsul.records.query import ITSELF, ReadRequest
 from txconsul.state.db.watches import Wait
 
 if TYPE_CHECKING:
@@ -67,8 +67,8 @@ class BlockingQuery:
     One read that waits. C{done} fires with a L{ReadResponse}; cancelling it frees everything.
 
     After each change it reads again: a response whose index is greater than C{min_query_index} is returned; otherwise
-    it continues to wait. When the time is up, the server stops, or the whole state was replaced, the current response
-    is returned.
+    it continues to wait. When the time is up, the server stops, the whole state was replaced, or the token's
+    permissions have changed, the current response is returned.
 
     At a follower, each of these reads first waits for a read index. Without one, C{done} fires with L{Unfinished}.
     """
@@ -118,6 +118,8 @@ class BlockingQuery:
         wait = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
         self._timer: IDelayedCall | None = server.clock.callLater(wait, self._on_timeout)
         server.blocking += 1
+        if context is not ITSELF and endpoint.checks_token:
+            server.token_watches.watch(context.token, self._on_timeout)
         if read_indexes is not None:
             read_indexes.watch(self._give_up)
         if reading is None:
@@ -250,6 +252,7 @@ class BlockingQuery:
         timer, self._timer = self._timer, None
         if timer is not None:
             self._server.blocking -= 1
+            self._server.token_watches.unwatch(self._context.token, self._on_timeout)
             if self._read_indexes is not None:
                 self._read_indexes.unwatch(self._give_up)
             if timer.active():

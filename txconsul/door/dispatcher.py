@@ -9,6 +9,7 @@ is returned directly; only a request that must wait gets a Deferred.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from txconsul.door.method_registry import Endpoint, Read, ReadResponse, Rule, Se
 from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import Destination, place
 from txconsul.door.retries import Retry
+from txconsul.door.token_watches import ACL_KEYS
 from txconsul.driver import TimeSlicer
 from txconsul.errors import (
     NoLeader,
@@ -38,7 +40,7 @@ from txconsul.language.duration import SECOND
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.query import Context, ReadRequest, Relayed
-from txconsul.state.db.watches import Key, Watches, table
+from txconsul.state.db.watches import Key, Watches
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ReadIndexes
@@ -48,9 +50,6 @@ _READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, Destination.HERE
 
 #: The state or token that a request needs is not there yet, so it waits. Users do not see these errors.
 _NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)
-
-#: Permissions depend on these, and so do responses.
-_ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
 
 
 @implementer(ICaller)
@@ -104,12 +103,16 @@ class Door:
         self.asked[method] += 1
         return self._route(endpoint, request, context, None)
 
-    def watch(self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
+    def watch(
+        self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
+    ) -> Callable[[], None] | None:
         """
         Call back, once, when the response to any of some reads may have changed.
 
         @param calls: methods and requests, as they were called.
         @param callback: called in the turn of the change. It must not raise.
+        @param token: that of the calls. It does not matter here, since any change of the ACLs in the state counts. For
+            tokens that only other servers have, use L{watch_token} too.
         @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
         keys: list[Key] = []
@@ -125,10 +128,19 @@ class Door:
                 return None
             keys.extend(call_keys)
         if self.context.token_resolver is not None:
-            keys.extend(_ACL_KEYS)
+            keys.extend(ACL_KEYS)
         watches = self._watches
         wait = watches.wait(keys, callback)
         return lambda: watches.cancel(wait)
+
+    def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:
+        """
+        Call back after each change of a token's permissions; see L{txconsul.door.token_watches.TokenWatches.watch}.
+
+        @return: call this to cancel.
+        """
+        self.context.token_watches.watch(token, callback)
+        return partial(self.context.token_watches.unwatch, token, callback)
 
     def leader_changed(self) -> None:
         """
@@ -145,6 +157,7 @@ class Door:
         self.context.closing = True
         self.leader_changed()
         self._watches.wake_all()
+        self.context.token_watches.close()
         server = self.context.as_server
         if server is not None and server.kv_events is not None:
             server.kv_events.wake_all()

@@ -20,6 +20,7 @@ from txconsul.door.cached_reads import View
 from txconsul.door.method_registry import Endpoint, ReadResponse, T
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.retries import RequestForwarder
+from txconsul.door.token_watches import TokenWatches
 from txconsul.driver import TimeSlicer
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.coordinates import Position
@@ -62,6 +63,7 @@ class DoorContext:
         disabled.
     @ivar get_agent: returns L{agent}. Those parts use the door, so they are made after this context.
     @ivar slices: runs long reads in time slices.
+    @ivar token_watches: calls back when the permissions of a token change.
     @ivar closing: the agent stops: no blocking query may wait.
     @ivar searching_until: until then, a client agent that has just started may not have found its servers yet, and
         requests wait for them.
@@ -88,6 +90,7 @@ class DoorContext:
 
     def __post_init__(self) -> None:
         self.slices = TimeSlicer(self.clock, SLICE_SECONDS)
+        self.token_watches = TokenWatches(self)
         self.closing = False
         self.searching_until = 0.0
         self.blocking = 0

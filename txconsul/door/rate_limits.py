@@ -178,7 +178,7 @@ class RateLimiter:
     A door with limits in front of it.
 
     @ivar call: see L{ICaller}.
-    @ivar watch: the door's own.
+    @ivar watch: the door's own, like C{watch_token}.
     """
 
     call: Callable[[str, object, Context], Any]
@@ -186,7 +186,7 @@ class RateLimiter:
     def __init__(self, door: Door, limits: Iterable[RateLimit]) -> None:
         self._door = door
         self._limits = tuple(limits)
-        self.watch = door.watch
+        self.watch, self.watch_token = door.watch, door.watch_token
         self.update()
 
     def update(self) -> None:

@@ -396,6 +396,9 @@ class _Broken:
     def call(self, method: str, request: Any, context: Any) -> Any:
         return fail(ZeroDivisionError())
 
+    def watch_token(self, token: str, callback: Any) -> Any:
+        return lambda: None
+
 
 class WatchTests(SynchronousTestCase):
     """Being called back when an answer may have changed."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sized
 from functools import partial
+from math import inf
 from random import Random
 from typing import Any
 from weakref import ref
@@ -40,6 +41,9 @@ FETCH_SECONDS = 600
 ENTRY_BYTES = 3000
 #: Bytes for each row on a server, beside the records of the state.
 ROW_BYTES = 300
+#: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
+#: age; and how long the request then waits before it gets the old response.
+DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5
 #: The source in the context of its fetches.
 CACHE_SOURCE = "cache"
 
@@ -122,48 +126,57 @@ class AgentCache:
         if kind is None or not request.options.use_cache or self._closed:
             return self._door.call(method, request, context)
         options = request.options
-        token = context.token if kind.by_token else ""
         cached = self._core.ask(
-            self._key(method, request, token),
+            self._key(method, request, context.token),
             kind,
             (method, request, Context(token=context.token, source=CACHE_SOURCE)),
-            _cache_options(options),
+            _cache_options(kind, options),
             self._clock.seconds(),
         )
         if type(cached) is CachedResponse:
             return _cached_response(cached)
         assert isinstance(cached, Waiter)
+        entry = cached.entry
+        if kind.by_token and entry.on_removed is None:
+            entry.on_removed = self._door.watch_token(context.token, partial(self._refetch, entry))
         waiting = self._wait(cached, options)
         self._driver.drain()
         return waiting
 
-    def watch(self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
+    def watch(
+        self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
+    ) -> Callable[[], None] | None:
         """
         Call back, once, when the response to any of some reads may have changed. For a cached response, that is when
         another one replaces it, when it is dropped, or when it must be requested again to stay in the cache.
 
-        @param calls: methods and requests, as they were called, without a token.
+        @param calls: methods and requests, as they were called.
         @param callback: called in the turn of the change. It must not raise.
+        @param token: that of the calls.
         @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
         keys: list[Hashable] = []
         uncached: list[tuple[str, object]] = []
         for method, request in calls:
             if method in self._kinds and request.options.use_cache:
-                keys.append(self._key(method, request, ""))
+                keys.append(self._key(method, request, token))
             else:
                 uncached.append((method, request))
         if not keys:
-            return self._door.watch(uncached, callback)
+            return self._door.watch(uncached, callback, token)
         watcher = _Watcher(self._core, keys, callback)
         watchable = all(self._core.watch(key, watcher) for key in keys)
         if watchable and uncached:
-            watcher.stop_uncached = self._door.watch(uncached, watcher)
+            watcher.stop_uncached = self._door.watch(uncached, watcher, token)
             watchable = watcher.stop_uncached is not None
         if watchable:
             return watcher.stop
         watcher.stop()
         return None
+
+    def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:
+        """See L{Door}."""
+        return self._door.watch_token(token, callback)
 
     def close(self) -> None:
         """The agent stops: drop everything, and respond to all clients that wait."""
@@ -189,7 +202,7 @@ class AgentCache:
         tags = getattr(request, "service_tags", None)
         if tags:
             plain = msgspec.structs.replace(plain, service_tags=tuple(sorted(tags)))
-        return method, encode(plain), token
+        return method, encode(plain), token if self._kinds[method].by_token else ""
 
     def _wait(self, waiter: Waiter, options: QueryOptions) -> Deferred[ReadResponse[object]]:
         """
@@ -198,6 +211,8 @@ class AgentCache:
         """
         requested = options.max_query_time if options.min_query_index else 0
         seconds = bounded_seconds(requested, self._default_query_time, self._max_query_time)
+        if waiter.entry.index and _has_default_age(waiter.entry.kind, options):
+            seconds = REVALIDATION_SECONDS
         done: Deferred[ReadResponse[object]] = Deferred(lambda _: self._on_cancel(waiter))
         waiter.client = (done, self._clock.callLater(seconds, self._on_timeout, waiter))
         return done
@@ -212,6 +227,11 @@ class AgentCache:
             waiter.client[0].errback(NoCachedResponse())
         else:
             waiter.client[0].callback(_cached_response(cached))
+
+    def _refetch(self, entry: Entry) -> None:
+        """The permissions of an entry's token have changed."""
+        self._core.refetch(entry, self._clock.seconds())
+        self._driver.drain()
 
     # ---- the core's outputs ----
 
@@ -251,9 +271,9 @@ class AgentCache:
             size += ROW_BYTES * len(getattr(response.value, "nodes", None) or ())
         response = msgspec.structs.replace(response, view=view)
         entry, now = fetch.entry, self._clock.seconds()
-        # A subscription also responds when permissions change the instances, which leaves the index as it is.
+        # Changed permissions and a restore may leave the index as it is.
         before = entry.value
-        is_changed = isinstance(before, ReadResponse) and _is_streamed_change(before, response)
+        is_changed = isinstance(before, ReadResponse) and _is_amended(before, response)
         self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
         self._driver.drain()
 
@@ -322,7 +342,13 @@ class _Watcher:
             self.stop_uncached()
 
 
-def _cache_options(options: QueryOptions) -> CacheOptions:
+def _has_default_age(kind: CachedType, options: QueryOptions) -> bool:
+    return not (kind.refreshes or options.max_age > 0 or options.must_revalidate)
+
+
+def _cache_options(kind: CachedType, options: QueryOptions) -> CacheOptions:
+    if _has_default_age(kind, options):
+        return CacheOptions(options.min_query_index, DEFAULT_MAX_AGE_SECONDS, stale_if_error=inf)
     return CacheOptions(
         options.min_query_index,
         options.max_age / SECOND if options.max_age > 0 else None,
@@ -331,8 +357,11 @@ def _cache_options(options: QueryOptions) -> CacheOptions:
     )
 
 
-def _is_streamed_change(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
-    return response.streamed and (before.value is not response.value or before.hidden != response.hidden)
+def _is_amended(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
+    """Whether a response differs from the one before, although it has the same index."""
+    if before.index != response.index:
+        return False
+    return before.hidden != response.hidden or (before.value is not response.value and before.value != response.value)
 
 
 def _cached_response(cached: CachedResponse) -> ReadResponse[object]:

@@ -21,8 +21,13 @@ class Door(Protocol):
     def call(self, method: str, request: object, context: Context) -> Any:
         """Call a method."""
 
-    def watch(self, calls: Iterable[tuple[str, object]], callback: Callable[[], object]) -> Callable[[], None] | None:
-        """Call back when a response may have changed."""
+    def watch(
+        self, calls: Iterable[tuple[str, object]], callback: Callable[[], object], token: str = ""
+    ) -> Callable[[], None] | None:
+        """Call back once when the response to a call with this token may have changed."""
+
+    def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:
+        """Call back after each change of a token's permissions."""
 
 
 D = TypeVar("D", bound=Door)
@@ -39,10 +44,19 @@ class DefaultToken:
     def __init__(self, door: Door, token: Callable[[], str]) -> None:
         self._door = door
         self._token = token
-        self.watch = door.watch
 
     def call(self, method: str, request: object, context: Context) -> Any:
         return self._door.call(method, request, context if context.token else replace(context, token=self._token()))
+
+    def watch(
+        self, calls: Iterable[tuple[str, object]], callback: Callable[[], object], token: str = ""
+    ) -> Callable[[], None] | None:
+        """See L{Door}. The caller must watch again when the token is replaced."""
+        return self._door.watch(calls, callback, token or self._token())
+
+    def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:
+        """See L{watch}."""
+        return self._door.watch_token(token or self._token(), callback)
 
 
 def with_token(door: D, token: Callable[[], str], acl: ACL) -> D | DefaultToken:

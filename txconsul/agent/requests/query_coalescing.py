@@ -34,6 +34,8 @@ from txconsul.rpc.deadlines import Deadlines
 
 #: The shortest wait time in a request; zero would mean the default.
 _SECONDS_MIN = 0.001
+#: A response that comes this long before the end of its wait is not a timeout.
+_EARLY_SECONDS = 1.0
 
 
 class QueryCoalescer:
@@ -144,7 +146,8 @@ class QueryCoalescer:
 
     def _on_response(self, response: ReadResponse[object], query: SendQuery) -> None:
         self._calls.pop(query, None)
-        self._core.on_response(query, response.index, response)
+        is_early = query.min_index > 0 and self._clock.seconds() < query.until - _EARLY_SECONDS
+        self._core.on_response(query, response.index, response, is_early)
         self._driver.drain()
 
     def _on_failure(self, failure: Failure, query: SendQuery) -> None:

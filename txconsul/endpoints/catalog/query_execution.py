@@ -39,8 +39,7 @@ from txconsul.records.catalog.prepared_queries import (
 )
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import NOWHERE, Context, QuerySource
-from txconsul.state.db.watches import Key, mesh, table
-from txconsul.state.db.watches import service as service_watch
+from txconsul.state.db.watches import Key, table
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -130,7 +129,10 @@ def execute_remote(
 
 
 def _watch_keys(agent: DoorContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
-    """The watch keys of a prepared query's local result; None in a client agent, or if it depends on the address."""
+    """
+    The watch keys of a prepared query's local result. None in a client agent, and if the result depends on the client's
+    address, or on a token that only the primary datacenter has.
+    """
     server = agent.as_server
     if server is None:
         return None
@@ -140,11 +142,24 @@ def _watch_keys(agent: DoorContext, request: PreparedQueryExecuteRequest) -> tup
         return (queries,)
     service = query.service
     near = request.source.node or service.near
-    if near == IP:
+    if near == IP or (query.token and not server.acl.has_tokens):
         return None
-    instances = mesh if service.connect or request.connect else service_watch
-    keys = (queries, instances(service.service))
+    keys = (queries, *_health_read().watch_keys(server.store, _health_request(server, service, request.connect)))
     return (*keys, table("coordinates")) if near else keys
+
+
+def _health_read() -> Read:
+    return cast(Read, METHODS[health_service_nodes.name])
+
+
+def _health_request(server: ServerContext, service: ServiceQuery, connect: bool) -> ServiceSpecificRequest:
+    """The request for the instances from which a prepared query selects."""
+    return ServiceSpecificRequest(
+        datacenter=server.status.datacenter,
+        service_name=service.service,
+        peer_name=service.peer,
+        connect=service.connect or connect,
+    )
 
 
 def _resolve_query(server: ServerContext, request: PreparedQueryExecuteRequest) -> PreparedQuery:
@@ -188,12 +203,7 @@ def _run(
     service, reports_filtered = query.service, authorizer.reports_filtered
     if query.token:
         authorizer = server.authorizer(query.token)
-    request = ServiceSpecificRequest(
-        datacenter=server.status.datacenter,
-        service_name=service.service,
-        peer_name=service.peer,
-        connect=service.connect or connect,
-    )
+    request = _health_request(server, service, connect)
 
     def select_instances(health: ReadResult) -> Steps[Execution]:
         _, instances, _, hidden = health
@@ -212,8 +222,7 @@ def _run(
             server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered
         )
 
-    endpoint = cast(Read, METHODS[health_service_nodes.name])
-    health = server.views.read(endpoint, request, ALLOW_ALL if request.connect else authorizer)
+    health = server.views.read(_health_read(), request, ALLOW_ALL if request.connect else authorizer)
     if isinstance(health, Deferred):  # all queries that wait for this read continue in one turn
         return health.addCallback(lambda result: server.slices.queue(select_instances(result)))
     return server.slices.result(select_instances(health))
