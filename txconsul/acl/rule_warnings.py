@@ -1,8 +1,8 @@
 """
 Find parts of a policy that have no effect: misspelled rules and fields, and rules without a name.
 
-Servers ignore unknown rules without a warning, since other versions may support them. The command line warns, because a
-misspelled rule may have been meant to deny something.
+Servers accept unknown rules, since other versions may support them, unless they restrict something: see
+L{txconsul.acl.ignored_restrictions}. The command line and the UI warn about all of them.
 
 Source: Consul's documentation of ACL rules.
 """

@@ -9,6 +9,7 @@ from tests.api.acl.test_tokens import ACLTestCase, an_id
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS, NAMED
 from txconsul.acl.rule_explanation import PERMISSIONS_MAX, Source, explain
 from txconsul.api.acl.queries import AUTHORIZATIONS_MAX
+from txconsul.endpoints.acl import object_writes
 from txconsul.endpoints.acl.explanation import CHARACTERS_MAX, LINKS_MAX
 
 PATH = "/v1/txconsul/acl/explain"
@@ -191,6 +192,7 @@ class ExplanationTests(ACLTestCase):
 
     def test_agreesWithAuthorizer(self) -> None:
         """For random tokens, the explanation before saving says what the saved token may do."""
+        self.patch(object_writes, "_refuse_ignored_restrictions", lambda *_: None)  # as for stored policies
         random = Random(1)
         policies = [self.policy(f"p{n}", some_rules(random), Datacenters=some_datacenters(random)) for n in range(8)]
         roles = [

@@ -130,7 +130,7 @@ class ACLCommandTests(SynchronousTestCase):
         """Unknown rules are accepted, with a warning that names file and line."""
         name = self.mktemp()
         with open(name, "w") as file:
-            file.write('key "a" { policy = "read" }\nkey_prefx "secret/" { policy = "deny" }')
+            file.write('key "a" { policy = "read" }\nkey_prefx "shop/" { policy = "read" }')
         warning = 'unknown rule "key_prefx" has no effect; did you mean "key_prefix"?\n'
         for words in (("create", "-name=p"), ("update", "-name=p")):
             outcome = self.run_("acl", "policy", *words, f"-rules=@{name}")

@@ -18,6 +18,7 @@ from txconsul.door.server_context import ServerContext
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import ACLInitialization
+from txconsul.leader.acl.policy_warnings import PolicyWarnings
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.autopilot import Autopilot, Group
 from txconsul.leader.catalog.reconcile import Reconcile
@@ -157,6 +158,7 @@ class LeaderDuties(ReportingMultiService):
                 store, propose, initial=settings.initial_token, new_id=new_id, wall=wall, clock=clock
             )
         yield ACLExpiry(store, propose, with_global=not settings.primary, wall=wall, clock=clock)
+        yield PolicyWarnings(server, default=settings.access == "allow")
         if self._acl_replication is not None:
             yield self._acl_replication
 

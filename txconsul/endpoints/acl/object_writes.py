@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
+from txconsul.acl.ignored_restrictions import ignored_restrictions
 from txconsul.acl.name_validation import check_policy_name, is_role
+from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules
 from txconsul.door.acl_context import require_acls
 from txconsul.door.authorizer import Authorizer
@@ -48,6 +50,13 @@ def _find_existing(kind: str, requested: R, find: Callable[[str], tuple[int, R |
     return existing
 
 
+def _refuse_ignored_restrictions(rules: str, parsed: Policy, default: bool) -> None:
+    """@raise InvalidRequest: the policy would allow more than its text says."""
+    restriction = next(ignored_restrictions(rules, parsed, default=default), None)
+    if restriction is not None:
+        raise InvalidRequest(f"Invalid Policy: a restriction would be ignored: {restriction}")
+
+
 @write(
     "ACL.PolicySet",
     ACLPolicySetRequest,
@@ -77,7 +86,9 @@ def set_policy(
             raise InvalidRequest(f"Changing the Datacenters of {suffix}")
         if policy.rules != existing.rules:
             raise InvalidRequest(f"Changing the Rules for {suffix}")
-    read_rules(policy.rules)
+    parsed = read_rules(policy.rules)
+    if existing is None or policy.rules != existing.rules:
+        _refuse_ignored_restrictions(policy.rules, parsed, authorizer.default)
     if not policy.id:
         policy = replace(policy, id=leader.fresh_id(lambda id: acl.policy(id)[1] is not None))
     return ACLPolicyBatchSetRequest(policies=(replace(policy, hash=policy_hash(policy)),))
