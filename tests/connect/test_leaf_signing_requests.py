@@ -75,6 +75,35 @@ class WantedTests(SynchronousTestCase):
         self.assertEqual(wanted(request(server, f"server.dc1.peering.{TRUST}")).id, server)
         self.assertEqual(wanted(with_names(uri, x509.DNSName("server.example"))).id, WEB)
 
+    def test_wildcards(self) -> None:
+        """Nothing covers a server's name, in this or another datacenter and domain."""
+
+        def sign(name: str, datacenter: str = "dc1") -> LeafSubject:
+            csr = request(AgentID(TRUST, datacenter, "n"), name)
+            return read_leaf_subject(csr, datacenter, "Corp.example.", TRUST)
+
+        for domain in ("consul", "corp.example", "CORP.example.", f"peering.{TRUST}"):
+            for start in ("*.dc1", "*.dc9", "s*r.dc1", "server.*", "*.*", "*.server.dc1", "n.*.dc1", "server.ingress"):
+                self.assertIn("name of a server", str(self.assertRaises(InvalidRequest, sign, f"{start}.{domain}")))
+        for name in ("server.dc1.*", "server.dc1.consul..", " server.dc1.consul", "server.dc1.consul\0.a"):
+            self.assertRaises(InvalidRequest, sign, name)
+        self.assertRaises(InvalidRequest, sign, "*.ingress.consul", "ingress")
+        for name in ("*.ingress.consul", "*.ingress.dc1.consul", "*.corp.example", "*.a.example", "client.dc1.consul"):
+            self.assertEqual(sign(name).names.get_values_for_type(x509.DNSName), [name])
+
+    def test_commonName(self) -> None:
+        """A plugin might copy the subject into the certificate."""
+
+        def with_subject(name: str) -> str:
+            subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
+            names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(str(WEB))])
+            builder = x509.CertificateSigningRequestBuilder(subject).add_extension(names, critical=False)
+            return builder.sign(key(1), SHA256()).public_bytes(Encoding.PEM).decode()
+
+        for name in ("server.dc1.consul", "*.dc1.consul"):
+            self.assertIn("name of a server", str(self.assertRaises(InvalidRequest, wanted, with_subject(name))))
+        self.assertEqual(wanted(with_subject("server.svc.default.11111111.consul")).id, WEB)
+
     def test_possession(self) -> None:
         """The client must have the private key for the certificate."""
         csr = x509.load_pem_x509_csr(request(WEB).encode())

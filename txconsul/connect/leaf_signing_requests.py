@@ -2,8 +2,8 @@
 Validates certificate signing requests for leaf certificates. The authorization by ACL token is checked elsewhere.
 
 Source: Consul's documentation of its certificate authority. Stricter than Consul 1.21.4: the requesting side must have
-the key, agents must belong to this datacenter, and server names are refused, because with such a certificate a client
-could impersonate a server.
+the key, agents must belong to this datacenter, and names and wildcards that cover a server's name are refused, because
+with such a certificate a client could impersonate a server.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.x509.oid import NameOID
 
 from txconsul.connect.certificate_parsing import BadCertificate, PublicKey, extension, read_request
 from txconsul.connect.spiffe import (
@@ -28,6 +29,12 @@ from txconsul.connect.spiffe import (
 
 #: The identities that can have a certificate.
 Identity = ServiceID | AgentID | GatewayID | ServerID
+
+#: Some verifiers drop spaces and control characters. With the separators, a name could add another service's URI to
+#: the header C{x-forwarded-client-cert}.
+_INVALID_IN_NAME = re.compile('[^!-~]|[=;,"]')
+#: In DNS, these labels name a kind of lookup and no datacenter. Ingress gateways need C{*.ingress.consul}.
+_LOOKUP_KINDS = frozenset({"ingress", "service", "connect", "virtual", "node", "query"})
 
 
 class LeafSubject:
@@ -65,17 +72,38 @@ def read_leaf_subject(pem: str, datacenter: str, domain: str, trust: str) -> Lea
     check_key(request)
     id = _validate_identity(parse_spiffe_id(uris[0]), datacenter, trust)
     others = [name for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
-    taken = [re.escape(domain.strip("."))]
-    if not isinstance(id, ServerID):
-        taken.append(rf"peering\.{re.escape(trust)}")
-    server = re.compile(rf"(.*\.)?server\.[^.]+\.({'|'.join(taken)})\.?", re.IGNORECASE)
-    for name in others:
-        if isinstance(name, x509.DNSName) and server.fullmatch(name.value):
-            raise BadCertificate(f"CSR SAN does not allow the name of a server: {name.value}")
-        # In the header x-forwarded-client-cert, such a name could add another service's URI.
-        if isinstance(name, x509.DNSName) and any(separator in name.value for separator in '=;,"'):
-            raise BadCertificate(f"CSR SAN contains an invalid DNS name: {name.value!r:.100}")
+    hosts = [name.value for name in others if isinstance(name, x509.DNSName)]
+    for host in hosts:
+        if _INVALID_IN_NAME.search(host):
+            raise BadCertificate(f"CSR SAN contains an invalid DNS name: {host!r:.100}")
+    domains = {domain, "consul"} if isinstance(id, ServerID) else {domain, "consul", f"peering.{trust}"}
+    # The built-in CA and Vault drop the common name, but a plugin may copy it.
+    common_names = [str(name.value) for name in request.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+    for part, values in (("SAN", hosts), ("subject", common_names)):
+        for value in values:
+            if any(_covers_server(value, datacenter, suffix) for suffix in domains):
+                raise BadCertificate(f"CSR {part} does not allow the name of a server, or a wildcard for it: {value}")
     return LeafSubject(request, id, others)
+
+
+def _covers_server(name: str, datacenter: str, domain: str) -> bool:
+    """
+    Whether a name may match C{server.DC.DOMAIN}, or a name below it, for any datacenter. Verifiers differ about partial
+    wildcards and their positions, so each label with C{*} counts as matching.
+
+    @param datacenter: this one.
+    """
+    labels, suffix = _labels(name), _labels(domain)
+    if len(labels) < len(suffix) + 2:
+        return False
+    first, second, *rest = labels[-len(suffix) - 2 :]
+    if not all("*" in label or label == wanted for label, wanted in zip(rest, suffix, strict=True)):
+        return False
+    return first == "server" or ("*" in first and (second == datacenter or second not in _LOOKUP_KINDS))
+
+
+def _labels(name: str) -> list[str]:
+    return [label for label in name.strip().lower().split(".") if label]
 
 
 def check_key(request: x509.CertificateSigningRequest) -> None:

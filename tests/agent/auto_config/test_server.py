@@ -73,6 +73,7 @@ class ServerTests(DatacenterTestCase):
             ({"csr": csr(AgentID(UNKNOWN_DOMAIN, "dc2", "web"))}, "from a different datacenter"),
             ({"csr": csr(ServiceID(domain, "dc1", "web"))}, "SPIFFE ID is not an Agent ID"),
             ({"csr": csr(web, "server.dc1.consul")}, "does not allow the name of a server"),
+            ({"csr": csr(web, "*.dc1.consul")}, "does not allow the name of a server"),
         ]:
             self.assertIn(reason, self.refusal(**fields))
         for body in (b"\x80", b"\xa1\xff"):

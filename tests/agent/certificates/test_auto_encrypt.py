@@ -218,6 +218,11 @@ class AutoEncryptTests(Files):
         self.cluster.advance(100)
         self.assertFalse(self.client.agent.tls.issued_identity.chain)
 
+    def test_nameOfServer(self) -> None:
+        """C{dns_san} cannot cover the name of a server."""
+        self.client.configuration["auto_encrypt"]["dns_san"] = ["*.dc1.consul"]
+        self.assertFalse(self.start().agent.tls.issued_identity.chain)
+
     def test_nothingElse(self) -> None:
         """A client without a certificate can request one, and nothing else."""
         client = self.start().agent
