@@ -174,7 +174,7 @@ class Door:
         stale = rule is _READ and request.options.allow_stale
         if stale and request.options.max_stale_duration and type(context) is not Relayed and endpoint.group.max_stale:
             return self._read_with_max_stale(endpoint, request, context, retry)
-        if rule is _PRIMARY:
+        if rule is _PRIMARY and self.context.status.is_server:  # the server must see what a client's request names
             request = replace(request, datacenter=self.context.primary)
         where = place(rule, request.datacenter, stale, self.context.status)
         if where is _HERE:

@@ -433,6 +433,10 @@ def _add_warnings(configuration: Configuration, values: Values) -> None:
         not server and configuration.kv_replication, "kv_replication has no effect when not running in server mode"
     )
     values.warn_if(
+        configuration.config_entries and configuration.primary_datacenter != configuration.datacenter,
+        "config_entries.bootstrap has no effect outside the primary datacenter",
+    )
+    values.warn_if(
         not server and configuration.enable_streaming,
         "rpc.enable_streaming = true has no effect when not running in server mode",
     )

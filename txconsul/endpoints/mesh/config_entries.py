@@ -1,7 +1,7 @@
 """
 ConfigEntry: config entries, which apply to a whole cluster.
 
-They are written in the primary datacenter, whichever a request names.
+They are written in the primary datacenter, whichever a request names. Only C{exported-services} must name it.
 
 Source: Consul's documentation of the configuration HTTP API.
 """
@@ -28,7 +28,11 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.certificates import InlineCertificateConfigEntry
-from txconsul.records.config_entry.exported_services import Consumers, ResolvedExportedService
+from txconsul.records.config_entry.exported_services import (
+    Consumers,
+    ExportedServicesConfigEntry,
+    ResolvedExportedService,
+)
 from txconsul.records.config_entry.kinds import record_of
 from txconsul.records.config_entry.requests import (
     ConfigEntryDeleteResponse,
@@ -58,12 +62,28 @@ _FIRST_KINDS = (
 # ---- writing ----
 
 
+def _refuse_exports_of_secondary(request: ConfigEntryRequest, server: ServerContext) -> ConfigEntryRequest:
+    """
+    Refuse a change of C{exported-services} that is not addressed to the primary datacenter. That entry is not
+    replicated, so the change would silently apply to the primary's peers. This is a redirect.
+    """
+    local = server.status.datacenter
+    primary = server.primary or local
+    if isinstance(request.entry, ExportedServicesConfigEntry) and (request.datacenter or local) != primary:
+        raise InvalidRequest(
+            "exported-services writes must not target secondary datacenters."
+            f" To change the exports of the primary datacenter, name it with ?dc={primary} or -datacenter={primary}"
+        )
+    return request
+
+
 @write(
     "ConfigEntry.Apply",
     ConfigEntryRequest,
     Command.CONFIG_ENTRY,
     after=lambda request, result, leader: result is not False,
     rule=Rule.PRIMARY,
+    redirect=_refuse_exports_of_secondary,
     timer="config_entry.apply",
 )
 def apply(
@@ -117,7 +137,14 @@ def _delete_response(request: ConfigEntryRequest, result: object, leader: Leader
     return ConfigEntryDeleteResponse(deleted=result is not False)
 
 
-@write("ConfigEntry.Delete", ConfigEntryRequest, Command.CONFIG_ENTRY, after=_delete_response, rule=Rule.PRIMARY)
+@write(
+    "ConfigEntry.Delete",
+    ConfigEntryRequest,
+    Command.CONFIG_ENTRY,
+    after=_delete_response,
+    rule=Rule.PRIMARY,
+    redirect=_refuse_exports_of_secondary,
+)
 def delete(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> ConfigEntryRequest | NoCommit:
@@ -131,7 +158,7 @@ def delete(
     return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
 
 
-@server("ConfigEntry.Validate", ConfigEntryRequest, Rule.PRIMARY)
+@server("ConfigEntry.Validate", ConfigEntryRequest, Rule.PRIMARY, redirect=_refuse_exports_of_secondary)
 def validate(server: ServerContext, request: ConfigEntryRequest, authorizer: Authorizer) -> str | Deferred[str]:
     """
     Refuse what L{apply} or L{delete} would refuse now, without changing anything. Consul has no such method.

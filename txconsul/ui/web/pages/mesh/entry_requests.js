@@ -43,7 +43,12 @@ const assumedPrimary = (dc) => (options.primaryDatacenter === homeDatacenter ? d
 export async function validate(dc, body, { deletes = false, signal } = {}) {
   const path = url`/v1/txconsul/config/validate?dc=${dc}` + (deletes ? "&delete" : "");
   const result = parseExactly(await (await send(path, { method: "POST", body, signal, changes: false })).text());
-  return { entry: result.Entry, checked: result.Checked, primary: result.PrimaryDatacenter || assumedPrimary(dc) };
+  const primary = result.PrimaryDatacenter || assumedPrimary(dc);
+  // Exports are not replicated, so the page of a secondary datacenter must not change those of the primary one.
+  if (result.Entry.Kind === "exported-services" && primary !== dc) {
+    throw new Error(`Only the primary datacenter, ${primary}, has exported services. Choose it to change them.`);
+  }
+  return { entry: result.Entry, checked: result.Checked, primary };
 }
 
 export const validateDeletion = (dc, kind, name) =>
