@@ -16,7 +16,7 @@ from txconsul.agent.local.catalog_diff import SERVERS_SERVICE
 from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
 from txconsul.agent.local_state import LocalState
 from txconsul.door.authorizer import Authorizer
-from txconsul.endpoints.acl.write_permissions import require_service_write
+from txconsul.endpoints.acl.write_permissions import require_for_mesh_gateway, require_service_write
 from txconsul.endpoints.mesh.envoy_customizations import require_for_service
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import NodeService, ServiceDefinition
@@ -58,6 +58,7 @@ class Permissions:
         service = registration.service
         require_service_write(authorizer, service)
         self._require_services(service.id, authorizer)
+        require_for_mesh_gateway(authorizer, service, self._local.service(service.id))
         require_for_service(authorizer, service, [self._local.service(service.id), self._unmerged(service.id)])
         ids = ids_of(service.id, registration.checks)
         self._require_reserved(ids, service.id, authorizer)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from txconsul.door import pending_writes
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.pending_writes import CheckOwner, PendingWrites
+from txconsul.errors import PermissionDenied
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.records.catalog.services import NodeService
@@ -24,12 +25,33 @@ from txconsul.state.db.uuid_keys import query_key
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
+#: The kind of mesh gateways, and their usual name.
+_MESH_GATEWAY = "mesh-gateway"
+
 
 def require_service_write(authorizer: Authorizer, service: NodeService) -> None:
     """@raise PermissionDenied: the token may not write this service, or the one that it is a proxy for."""
     authorizer.require("write", "service", service.service)
     if service.kind == "connect-proxy":
         authorizer.require("write", "service", service.proxy.destination_service_name)
+
+
+def require_for_mesh_gateway(authorizer: Authorizer, service: NodeService, stored: NodeService | None) -> None:
+    """
+    Require C{mesh:write} for a new mesh gateway, unless it has the usual name. Proxies find mesh gateways by their kind
+    alone, and send them the traffic of all services. Other gateways get only what a config entry gives to their name.
+
+    @param stored: the service that it replaces.
+    @raise PermissionDenied: the token lacks the permission.
+    """
+    if service.kind.lower() != _MESH_GATEWAY or service.service == _MESH_GATEWAY:  # Consul's index ignores the case
+        return
+    if stored is None or (stored.kind, stored.service) != (service.kind, service.service):
+        try:
+            authorizer.require("write", "mesh")
+        except PermissionDenied as error:
+            reason = f'It is needed to register a mesh gateway under another name than "{_MESH_GATEWAY}"'
+            raise PermissionDenied(f"{error}. {reason}") from None
 
 
 class WritePermissions:
@@ -81,6 +103,8 @@ class WritePermissions:
         """Require the permissions to write a service, and to replace the one with its ID."""
         require_service_write(self._authorizer, service)
         self.require_stored_service(node, service.id)
+        if service.kind:
+            require_for_mesh_gateway(self._authorizer, service, self._store.catalog.service(node, service.id))
         self._written_services.add((node.lower(), service.id.lower()))
 
     def require_stored_service(self, node: str, id: str) -> None:
