@@ -107,7 +107,7 @@ METHODS = (
     _row(catalog.services, replies.SERVICES),
     _row(catalog.services, replies.SERVICE_NAMES, wire="Catalog.ServiceList"),
     _row(catalog.node_services, replies.NODE_SERVICES),
-    _row(catalog.node_services, replies.NODE_SERVICE_LIST, wire="Catalog.NodeServiceList"),
+    _row(catalog.node_service_list, replies.NODE_SERVICE_LIST),
     _row(gateways.virtual_ip_for_service, replies.READ_STRING),
     _row(config_entries.apply, replies.DONE, config_entry_bodies.CHANGE),
     _row(config_entries.delete, RecordReply(ConfigEntryDeleteResponse), config_entry_bodies.CHANGE),

@@ -368,11 +368,11 @@ class SyncTests(SynchronousTestCase):
         self.register("web", port=80, connect=ServiceConnect(native=True))
         self.agent.clock.advance(0)
         asked = self.agent.served.door.asked
-        before = asked["Catalog.NodeServices"]
+        before = asked["Catalog.NodeServiceList"]
         self.agent.clock.pump([ADDRESSES_SECONDS / 4] * 40)
         found = self.agent.registrations.services()["web"].tagged_addresses or {}
         self.assertEqual(found["consul-virtual"], ServiceAddress(address="240.0.0.1", port=80))
-        self.assertEqual(asked["Catalog.NodeServices"], before + 1)
+        self.assertEqual(asked["Catalog.NodeServiceList"], before + 1)
         # Nomad repeats such a registration every 30 seconds. This writes nothing.
         written = len(self.agent.served.consensus.proposed)
         self.register("web", port=80, connect=ServiceConnect(native=True))

@@ -159,6 +159,7 @@ REQUESTS: dict[str, Any] = {
     "Agent.UpdateCheck": UpdateCheckRequest(check_id="hush-check", status="passing"),
     "Catalog.Deregister": DeregisterRequest(datacenter="dc1", node="hush-node"),
     "Catalog.NameWithSuffix": NameSuffixRequest(datacenter="dc1", kind="node", suffix="example"),
+    "Catalog.NodeServiceList": _NODE,
     "Catalog.NodeServices": _NODE,
     "Catalog.Register": RegisterRequest(datacenter="dc1", node="new", address="10.0.0.2"),
     "Catalog.ReverseLookup": ReverseLookupRequest(datacenter="dc1", address="10.0.0.1"),

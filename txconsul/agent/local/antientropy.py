@@ -350,7 +350,7 @@ class AntiEntropy(Service):
     async def _read_catalog(self) -> tuple[Node | None, dict[str, NodeService], list[HealthCheck]]:
         """Return the node, its services by id, and its checks."""
         request = NodeSpecificRequest(datacenter=self._node.datacenter, node=self._node.node)
-        node_services = (await self._send("Catalog.NodeServices", request, self._agent_token)).value
+        node_services = (await self._send("Catalog.NodeServiceList", request, self._agent_token)).value
         checks = (await self._send("Health.NodeChecks", request, self._agent_token)).value
         return (None, {}, checks) if node_services is None else (node_services[0], node_services[1], checks)
 

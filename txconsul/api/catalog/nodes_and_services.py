@@ -441,7 +441,8 @@ ROUTES = [
     Route(b"/v1/catalog/services", _reads(catalog.services, _of_dc, _render_services, cached=True)),
     Route(b"/v1/catalog/node/", _reads(catalog.node_services, of_node, _render_node, rename=rename_node)),
     Route(
-        b"/v1/catalog/node-services/", _reads(catalog.node_services, _of_node_with_central_config, _render_node_list)
+        b"/v1/catalog/node-services/",
+        _reads(catalog.node_service_list, _of_node_with_central_config, _render_node_list),
     ),
     Route(
         b"/v1/catalog/service/",

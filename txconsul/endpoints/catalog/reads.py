@@ -236,6 +236,12 @@ def node_services(
     store: Store, request: NodeSpecificRequest, authorizer: Authorizer
 ) -> long_reads.Rows[tuple[Node, dict[str, NodeService]] | None]:
     """A node and its services by ID; None if there is no such node."""
+    return (yield from _node_with_services(store, request, authorizer))
+
+
+def _node_with_services(
+    store: Store, request: NodeSpecificRequest, authorizer: Authorizer
+) -> long_reads.Rows[tuple[Node, dict[str, NodeService]] | None]:
     row_filter = long_reads.filter_of(request, NodeService)
     index, node_and_services = store.catalog.services_on(request.node)
     result = (
@@ -253,14 +259,21 @@ def node_services(
     return index, (result[0], (yield from long_reads.apply_filter_to_values(row_filter, result[1])))
 
 
+@read("Catalog.NodeServiceList", NodeSpecificRequest, _node_watch_keys, watch_state=_entry_keys_of_node, of_peer=True)
+def node_service_list(
+    store: Store, request: NodeSpecificRequest, authorizer: Authorizer
+) -> long_reads.Rows[tuple[Node, dict[str, NodeService]] | None]:
+    """
+    The same as L{node_services}. At Consul's servers they differ: only this one applies ACL rules to the names of
+    services rather than their IDs, and merges config entries.
+    """
+    return (yield from _node_with_services(store, request, authorizer))
+
+
 def _readable_node(
     node_and_services: tuple[Node, dict[str, NodeService]], authorizer: Authorizer
 ) -> long_reads.Steps[tuple[Node, dict[str, NodeService]] | None]:
-    """
-    A node with the services that the token may read; None if it may not read the node.
-
-    As in Consul, the service's ID is checked here instead of its name, so that the result differs from the rules.
-    """
+    """A node with the services that the token may read; None if it may not read the node."""
     node, services = node_and_services
     if not authorizer.filter_readable([node], acl_filters.node):
         return None
