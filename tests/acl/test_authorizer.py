@@ -17,6 +17,7 @@ from txconsul.acl.rules import read_rules, read_stored
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT, READ_ONLY
 from txconsul.records.acl.objects import ACLPolicy
+from txconsul.sized_cache import Budget, SizedCache
 
 _STRENGTH = ("read", "list", "write", "deny")
 
@@ -150,7 +151,7 @@ class KeptTests(SynchronousTestCase):
         large, small, other = [
             ACLPolicy(id=name, rules=f'key "{name}" {{ policy = "read" }}') for name in ("large", "small", "other")
         ]
-        kept = AuthorizerCache()
+        kept = AuthorizerCache(SizedCache("tokens", Budget()))
         first = kept.of((large, small), default=False)
         self.assertIs(kept.of((large, small), default=False), first)
         self.assertTrue(kept.of((large, other), default=False).may("read", "key", "other"))
@@ -160,7 +161,7 @@ class KeptTests(SynchronousTestCase):
         """The size of the parsed policies is limited, and the oldest are removed."""
         parsed = []
         self.patch(authorizer_cache, "read_stored", lambda rules: parsed.append(rules) or read_stored(rules))
-        cache = AuthorizerCache(characters_max=20_000)
+        cache = AuthorizerCache(SizedCache("tokens", Budget(20_000)))
         policies = [ACLPolicy(id=str(number), rules=f'key "{number}" {{ policy = "read" }}') for number in range(9)]
         for policy in policies:
             cache.of((policy,), default=True)
@@ -170,7 +171,7 @@ class KeptTests(SynchronousTestCase):
 
     def test_cachedWhileUsed(self) -> None:
         """An authorizer that is in use stays cached, however many others follow. An unused one is freed."""
-        cache = AuthorizerCache()
+        cache = AuthorizerCache(SizedCache("tokens", Budget()))
         used = cache.of((ACLPolicy(rules="# used"),), default=True)
         unused = weakref.ref(cache.of((ACLPolicy(rules="# unused"),), default=True))
         for number in range(authorizer_cache.NEWEST_CACHED):

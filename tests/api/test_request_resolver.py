@@ -7,7 +7,6 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.test_request_dispatch import settings
-from txconsul.api import request_resolver
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.route_table import ROUTES_WITH_ACL
@@ -48,7 +47,7 @@ class CacheTests(SynchronousTestCase):
         random, metrics = Random(25), Metrics()
         api = API(None, settings(blocked=["/v1/kv/secret", "/v1/health/service/ab"]), ())
 
-        self.patch(request_resolver, "CACHED_CALLS_MAX", 1 << 20)
+        api.budget.change(1 << 40)
         cached, uncached = (RequestResolver(api, ROUTES_WITH_ACL, metrics) for _ in range(2))
         self.patch(uncached, "_match_name", lambda target: None)
         paths = [route.path for route in ROUTES_WITH_ACL if route.path.endswith(b"/")] + [b"/v1/kv/"] * 50

@@ -11,7 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.test_request_dispatch import Asking
 from txconsul.api.catalog import nodes_and_services as routes_catalog_health
-from txconsul.api.responses import CACHED_GZIP_BODIES_MAX
 from txconsul.http.response import Response
 
 WATCHERS = 1000
@@ -23,13 +22,13 @@ class ViewsTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.asking = Asking()
         self.shown = 0
-        show = routes_catalog_health._streamed_health_json
+        show = routes_catalog_health._HealthJSON.__call__
 
-        def count(instances: Any) -> Any:
+        def count(converter: Any, instances: Any) -> Any:
             self.shown += 1
-            return show(instances)
+            return show(converter, instances)
 
-        self.patch(routes_catalog_health, "_streamed_health_json", count)
+        self.patch(routes_catalog_health._HealthJSON, "__call__", count)
         self.register("n1")
 
     def register(self, node: str, service: str = "web") -> None:
@@ -79,10 +78,11 @@ class ViewsTests(SynchronousTestCase):
 
     def test_manyCompressed(self) -> None:
         """Answers are correct also with more bodies than the compression cache holds."""
-        for n in range(CACHED_GZIP_BODIES_MAX + 2):
+        self.asking.api.budget.change(200_000)
+        for n in range(18):
             self.register("n1", f"s{n}")
         for _ in range(2):
-            for n in range(CACHED_GZIP_BODIES_MAX + 2):
+            for n in range(18):
                 body = self.asking.ask("GET", f"/v1/health/service/s{n}", accept_encoding="gzip").body
                 assert isinstance(body, bytes)
                 self.assertEqual(json.loads(gzip.decompress(body))[0]["Service"]["Service"], f"s{n}")

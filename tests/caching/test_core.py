@@ -20,6 +20,7 @@ from txconsul.caching.entry import (
     Waiter,
     backoff,
 )
+from txconsul.sized_cache import ENTRY_BYTES, Budget
 
 POLLED = CachedType("polled")
 SIMPLE = CachedType("simple", refreshes=False, blocks=False)
@@ -36,7 +37,8 @@ class Source:
     """
 
     def __init__(self, **more: Any) -> None:
-        self.cache = Cache(more.pop("limits", FetchLimits()), Random(1), **more)
+        self.budget = Budget(more.pop("bytes_max", 1 << 30))
+        self.cache = Cache(more.pop("limits", FetchLimits()), Random(1), self.budget, **more)
         self.fetches: list[Fetch] = []
         self.given: list[tuple[Waiter, CachedResponse | Exception]] = []
         self.changed: list[Any] = []
@@ -425,28 +427,28 @@ class LimitTests(SynchronousTestCase):
         Above the maximum size, the oldest entries are removed, too; data that was derived from a value counts while it
         is current.
         """
-        source = Source(bytes_max=100)
+        source = Source(bytes_max=10_000)
         for key in "abc":
             source.ask(0.0, key, SIMPLE)
-            source.answer(0.0, 1, key, 40)
-        self.assertEqual((len(source.cache), source.cache.size), (2, 80))
+            source.answer(0.0, 1, key, 4000)
+        self.assertEqual((len(source.cache), source.budget.size), (2, 8000 + 2 * ENTRY_BYTES))
         source.ask(1.0, "b", SIMPLE)
         entry = source.cache.ask("c", SIMPLE, "c", CacheOptions(revalidate=True), 1.0)
         assert isinstance(entry, Waiter)
         source.carry_out()
-        source.cache.on_growth(entry.entry, "old", 50, 1.0)
+        source.cache.on_growth(entry.entry, "old", 3000)
         self.assertEqual(len(source.cache), 2)
-        source.cache.on_growth(entry.entry, entry.entry.value, 50, 1.0)
-        self.assertEqual((len(source.cache), source.cache.size), (1, 90))
+        source.cache.on_growth(entry.entry, entry.entry.value, 3000)
+        self.assertEqual((len(source.cache), source.budget.size), (1, 7000 + ENTRY_BYTES))
         source.answer(1.0, 1, "d", 20)
-        self.assertEqual(source.cache.size, 20)
+        self.assertEqual(source.budget.size, 20 + ENTRY_BYTES)
 
     def test_oneTooLarge(self) -> None:
         """A value above the maximum size is returned, but not stored."""
-        source = Source(bytes_max=100)
+        source = Source(bytes_max=10_000)
         source.ask(0.0)
-        source.answer(0.0, 7, "large", 1000)
-        self.assertEqual((source.took(), len(source.cache), source.cache.size), (["large"], 0, 0))
+        source.answer(0.0, 7, "large", 100_000)
+        self.assertEqual((source.took(), len(source.cache), source.budget.size), (["large"], 0, 0))
         self.assertEqual(source.fetches, [])
 
     def test_allWaitedFor(self) -> None:
@@ -526,7 +528,9 @@ class RandomTests(SynchronousTestCase):
         for seed in range(150):
             rng = Random(seed)
             source = Source(
-                limits=FetchLimits(rng.choice([math.inf, 3.0]), 2), entries_max=rng.choice([2, 100]), bytes_max=25
+                limits=FetchLimits(rng.choice([math.inf, 3.0]), 2),
+                entries_max=rng.choice([2, 100]),
+                bytes_max=rng.choice([0, 2 * ENTRY_BYTES + 25]),
             )
             now, index = 0.0, 5
             said: dict[Any, Any] = {}
@@ -575,4 +579,4 @@ class RandomTests(SynchronousTestCase):
             source.carry_out()
             self.assertEqual({one for one, _ in source.given}, waiting, seed)
             self.assertEqual((source.fetches, source.cache.next_deadline()), ([], None))
-            self.assertEqual((len(source.cache), source.cache.size), (0, 0))
+            self.assertEqual((len(source.cache), source.budget.size), (0, 0))

@@ -18,6 +18,7 @@ from txconsul.dns.cache import FORMS_MAX, VARIANTS, AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, NXDOMAIN, decode, decode_question
 from txconsul.dns.queries import form_of, split_query
 from txconsul.dns.settings import DNSSettings
+from txconsul.sized_cache import Budget
 
 COOKIE = 10
 
@@ -65,7 +66,7 @@ class SharingTests(SynchronousTestCase):
             for kind in ("A", "SRV"):
                 edns = asking.ask("many.service.consul", kind, 1232, options=[(COOKIE, bytes(8)), subnet]).edns()
                 self.assertEqual(edns and edns.options, (subnet,))
-            sizes.append(asking.server.cache.size)
+            sizes.append(asking.server.cache.entries.size)
         self.assertEqual(sizes[FORMS_MAX], sizes[-1])
 
     def test_split(self) -> None:
@@ -129,16 +130,16 @@ class BoundTests(SynchronousTestCase):
         """The oldest entries are evicted, with their watches; also those that were cleared."""
         asking = many(3)
         watches = asking.served.store.watches
-        cache = asking.server.cache = AnswerCache(asking.served.door, 20_000)
+        cache = asking.server.cache = AnswerCache(asking.served.door, Budget(20_000))
         for number in range(100):
             asking.ask(f"none{number}.service.consul")
             asking.ask("many.service.consul", "SRV")
-            self.assertLessEqual(cache.size, 20_000)
+            self.assertLessEqual(cache.entries.size, 20_000)
             if number % 30 == 0:
                 cache.clear()
         self.assertLess(len(watches), 20)
         asking.server.stop()
-        self.assertEqual((cache.size, len(watches)), (0, 0))
+        self.assertEqual((cache.entries.size, len(watches)), (0, 0))
 
 
 class FollowedViewTests(SynchronousTestCase):

@@ -21,6 +21,7 @@ from txconsul.records.catalog.prepared_queries import (
     QueryTemplateOptions,
     ServiceQuery,
 )
+from txconsul.sized_cache import Budget
 
 TEMPLATE = PreparedQueryRequest(
     datacenter="dc1",
@@ -168,7 +169,7 @@ class QueryTests(SynchronousTestCase):
                 ):
                     kept = self.asking.ask(name, record_type)
                     server = self.asking.server
-                    server.cache, old = AnswerCache(self.asking.served.door), server.cache
+                    server.cache, old = AnswerCache(self.asking.served.door, Budget()), server.cache
                     fresh = self.asking.ask(name, record_type)
                     server.cache.close()
                     server.cache = old

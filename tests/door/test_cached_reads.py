@@ -14,7 +14,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.endpoints.serving import Served, evaluated
 from txconsul.acl.authorizer import Authorizer as Decision
 from txconsul.acl.rules import read_rules
-from txconsul.door import cached_responses
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.door.cached_reads import View, Views
 from txconsul.door.method_registry import Read
@@ -28,6 +27,7 @@ from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.filter import BadExpression
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context, QueryOptions, QuerySource
+from txconsul.sized_cache import ENTRY_BYTES, Budget
 from txconsul.state.machine import StateMachine
 
 NEAR = QuerySource(datacenter="dc1", node="n2")
@@ -272,16 +272,7 @@ class BoundsTests(SynchronousTestCase):
 
     def empty_view_bytes(self, name: str) -> int:
         """The size of a view without rows and renderings."""
-        return self.read(Views(self.served.store, self.served.context.slices), name).size
-
-    def test_growsWithCatalog(self) -> None:
-        """There is room for a view of each service."""
-        views = Views(self.served.store, self.served.context.slices, bytes_max=0)
-        for number in range(3):
-            self.served.call("Catalog.Register", register("n1", f"s{number}"))
-        for number in range(10):
-            self.read(views, f"s{number}")
-        self.assertEqual(len(views), 3)
+        return self.read(Views(self.served.store, self.served.context.slices, Budget()), name).size + ENTRY_BYTES
 
     def test_longRequest(self) -> None:
         """The request counts, since clients choose its length."""
@@ -299,13 +290,13 @@ class BoundsTests(SynchronousTestCase):
         store.applied()
         self.assertFalse(other.generation.is_current)
         other.rendering("json", lambda value: b"x")
-        self.assertEqual((len(views), views.size), (0, 0))
+        self.assertEqual((len(views), views._views.size), (0, 0))
         (freeing,) = store.take_leftovers()
         self.assertGreater(len([*freeing]), 2)
 
     def test_number(self) -> None:
         """The oldest view is dropped, with everything that belongs to it."""
-        views = Views(self.served.store, self.served.context.slices, bytes_max=3 * self.empty_view_bytes("s0"))
+        views = Views(self.served.store, self.served.context.slices, Budget(3 * self.empty_view_bytes("s0")))
         kept = [self.read(views, f"s{n}") for n in range(5)]
         self.assertEqual((len(views), len(views._watches)), (3, 3))
         self.assertIs(self.read(views, "s4"), kept[4])
@@ -314,16 +305,16 @@ class BoundsTests(SynchronousTestCase):
     def test_bytes(self) -> None:
         """The size includes renderings. Those of dropped views do not count."""
         empty = self.empty_view_bytes("a")
-        views = Views(self.served.store, self.served.context.slices, bytes_max=2 * empty + 100)
+        views = Views(self.served.store, self.served.context.slices, Budget(2 * empty + 100))
         first, second = self.read(views, "a"), self.read(views, "b")
         self.assertEqual(first.rendering(1, lambda value: b"x" * 60), b"x" * 60)
-        self.assertEqual(views.size, 2 * empty + 60)
+        self.assertEqual(views._views.size, 2 * empty + 60)
         second.rendering(1, lambda value: b"x" * 60)
-        self.assertEqual((len(views), views.size), (1, empty + 60))
+        self.assertEqual((len(views), views._views.size), (1, empty + 60))
         first.rendering(2, lambda value: b"x" * 60)
-        self.assertEqual((len(views), views.size), (1, empty + 60))
+        self.assertEqual((len(views), views._views.size), (1, empty + 60))
         second.rendering(2, lambda value: b"x" * (empty + 60))
-        self.assertEqual((len(views), views.size, len(views._watches)), (0, 0, 0))
+        self.assertEqual((len(views), views._views.size, len(views._watches)), (0, 0, 0))
 
     def test_pieces(self) -> None:
         """A long rendering is made once, as far as it is read, and counts as far as it is made."""
@@ -336,7 +327,7 @@ class BoundsTests(SynchronousTestCase):
 
         first, second = (iter(view.rendering("long", render)) for _ in range(2))
         self.assertEqual([next(first), next(first), next(second)], [b"0", b"1", b"0"])
-        self.assertEqual((made, self.served.context.views.size), ([0, 1], self.empty_view_bytes("a") + 2))
+        self.assertEqual((made, self.served.context.views._views.size), ([0, 1], self.empty_view_bytes("a") + 2))
         self.assertEqual((b"".join(second), b"".join(first)), (b"1234", b"234"))
         self.assertEqual(made, [0, 1, 2, 3, 4])
 
@@ -344,15 +335,15 @@ class BoundsTests(SynchronousTestCase):
         """
         If the limit of cached pieces is reached, the rest is rendered for each reader, and nothing is left behind.
         """
-        before = cached_responses.Rendering.held
-        self.patch(cached_responses, "BYTES_MAX", before + 2)
+        budget = self.served.context.budget
+        budget.sending_bytes = before = budget.bytes_max - 2
         view = self.read(self.served.context.views, "a")
         first, second = (iter(view.rendering("long", lambda value: iter([b"a", b"b", b"c", b"d"]))) for _ in range(2))
         self.assertEqual((b"".join(first), b"".join(second)), (b"abcd", b"abcd"))
-        self.assertEqual(cached_responses.Rendering.held, before + 2)
+        self.assertEqual(budget.sending_bytes, before + 2)
         del first, second, view
         self.register_again()
-        self.assertEqual(cached_responses.Rendering.held, before)
+        self.assertEqual(budget.sending_bytes, before)
 
     def test_madeAgainInSteps(self) -> None:
         """A rendering for one reader is made piece by piece, also if it was sent before."""
@@ -365,7 +356,7 @@ class BoundsTests(SynchronousTestCase):
 
         reading = iter(self.read(self.served.context.views, "a").rendering("long", render))
         self.assertEqual([next(reading), next(reading)], [b"0", b"1"])
-        self.patch(cached_responses, "BYTES_MAX", 0)
+        self.served.context.budget.change(0)
         made.clear()
         for count in range(1, 5):
             self.assertEqual((next(reading), len(made)), ((b"", b"", b"2", b"3")[count - 1], count))

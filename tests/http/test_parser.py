@@ -16,6 +16,7 @@ from txconsul.errors import TooLarge
 from txconsul.http import body_reader, parser
 from txconsul.http.parser import RequestReader, Rules
 from txconsul.http.request import BodyRefused, Request, RequestUnreadable
+from txconsul.sized_cache import Budget
 
 LIMIT = 100
 
@@ -244,8 +245,7 @@ class ReadingTests(SynchronousTestCase):
 
     def test_cachedBlocks(self) -> None:
         """The same header lines mean the same again, and the memory for them is bounded."""
-        self.patch(parser, "CACHED_BLOCKS_BYTES_MAX", 20_000)
-        shared = rules()
+        shared = Rules(0, rules().take_body, Budget(int(30_000 / parser.CACHED_BLOCKS_SHARE)))
         events([get(b"X: " + b"a" * parser.CACHED_BLOCK_BYTES_MAX)], shared)
         self.assertEqual(len(shared.blocks), 0)
         for _ in range(2):
@@ -278,8 +278,7 @@ class ReadingTests(SynchronousTestCase):
 
     def test_cachedHeadsAreBounded(self) -> None:
         """The cache of heads has a fixed size, and takes no long ones."""
-        self.patch(parser, "CACHED_HEADS_MAX", 3)
-        shared = rules()
+        shared = Rules(0, rules().take_body, Budget(int(4000 / parser.CACHED_HEADS_SHARE)))
         events([get(b"X: " + b"a" * parser.CACHED_HEAD_BYTES_MAX)], shared)
         self.assertEqual(len(shared.heads), 0)
         for number in range(100):

@@ -337,11 +337,12 @@ class SelectionTests(SynchronousTestCase):
         self.assertEqual(ones.select_values({"a": rows[0], "b": rows[1]}), {"b": rows[1]})
 
     def test_kept(self) -> None:
-        """A filter is compiled once, and the number of cached ones is limited."""
+        """A filter is compiled once, and the memory of cached ones is limited."""
         self.assertIs(filter_for("Port == 1", Row), filter_for("Port == 1", Row))
-        for number in range(filter.CACHED_FILTERS_MAX + 10):
-            filter_for(f"Port == {number}", Row)
-        self.assertEqual(filter_for.cache_info().currsize, filter.CACHED_FILTERS_MAX)
+        for number in range(30):
+            filter_for(f"Port == {number}" + " " * 8000, Row)
+        self.assertLessEqual(filter._filters.size, filter.CACHED_FILTERS_BYTES)
+        self.assertIsNone(filter._filters.get(("Port == 1", Row)))
 
     def test_statesAreForgotten(self) -> None:
         """A cached filter does not keep all states of its patterns."""

@@ -24,7 +24,9 @@ from txconsul.records.operator.autopilot import AutopilotSetConfigRequest
 from txconsul.records.query import QueryOptions
 from txconsul.records.txn import TxnReadRequest, TxnResponse
 from txconsul.rpc_api.bodies import RequestForm
+from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import CALLED, METHODS, SERVED
+from txconsul.sized_cache import Budget
 
 #: Methods that only the agent or the leader itself calls, or that do not use calls.
 _OWN = {"SystemMetadata.Apply", "Tombstone.Reap", "Snapshot.Save", "Snapshot.Restore"}
@@ -200,13 +202,14 @@ class FormTests(SynchronousTestCase):
 
     def test_remembered(self) -> None:
         """The decoded form of a short read is cached; others, and malformed ones, are not."""
+        bodies = BodyCache(Budget())
         row = SERVED["KVS.Get"]
         entry = DirEntry(key=b"a", value=b"b", create_index=3, modify_index=3)
         asked, request = row.request.encode(KeyRequest(key=b"a"), "secret"), KeyRequest(key=b"a")
         encoded = row.reply.encode(ReadResponse(3, entry), request)
-        self.assertIs(row.request.decode(asked)[0], row.request.decode(asked)[0])
-        self.assertIs(row.reply.decode(encoded, request), row.reply.decode(encoded, request))
-        self.assertEqual(row.reply.decode(encoded, request), ReadResponse(3, entry))
+        self.assertIs(bodies.request(row.request, asked)[0], bodies.request(row.request, asked)[0])
+        self.assertIs(bodies.reply(row.reply, encoded, request), bodies.reply(row.reply, encoded, request))
+        self.assertEqual(bodies.reply(row.reply, encoded, request), ReadResponse(3, entry))
         change = SERVED["KVS.Apply"].request
         written = change.encode(KVSRequest(op="set", dir_ent=entry), "")
         self.assertIsNot(change.decode(written)[0], change.decode(written)[0])
@@ -277,7 +280,7 @@ class FormTests(SynchronousTestCase):
     def test_keptBytes(self) -> None:
         """The bytes of a cached value are encoded once, whatever the metadata is."""
         grown: list[int] = []
-        view = View([Node(node="a")], lambda view, more: grown.append(more))
+        view = View([Node(node="a")], lambda view, more: grown.append(more), Budget())
         reply = SERVED["Catalog.ListNodes"].reply
         first = reply.encode(ReadResponse(1, view.value, 0.0, True, view), None)
         second = reply.encode(ReadResponse(2, view.value, 0.0, True, view), None)

@@ -21,6 +21,7 @@ from txconsul.rpc_api.bodies import IndexedReply
 from txconsul.rpc_api.methods import CALLED
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache
 from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, encode_changes
+from txconsul.sized_cache import Budget
 from txconsul.testing import MemoryCluster
 
 HEALTH = "Health.ServiceNodes"
@@ -51,7 +52,7 @@ class ResultCacheTests(SynchronousTestCase):
     """A cache, and the encoding of a server."""
 
     def setUp(self) -> None:
-        self.cache = ResultCache()
+        self.cache = ResultCache(Budget())
         self.sent_bytes = 0
 
     def start(self, request: ServiceSpecificRequest = WEB, token: str = "a", method: str = HEALTH) -> PendingRead:
@@ -81,7 +82,7 @@ class ResultCacheTests(SynchronousTestCase):
         for count in (0, 1, 500):
             first = self.call([instance(number) for number in range(count)])
             rows = [instance(number) for number in range(count)]
-            view = View(rows, lambda view, size: None)
+            view = View(rows, lambda view, size: None, Budget())
             for _ in range(2):
                 again = self.call(rows, token="b", index=9, last_contact=0.5, known_leader=False, view=view)
                 self.assertEqual(self.sent_bytes, HEADER.size)
@@ -126,7 +127,7 @@ class ResultCacheTests(SynchronousTestCase):
     def test_limit(self) -> None:
         """The least recently used results are dropped. Renderings count, and a huge result is not cached."""
         self.call([instance(1)])
-        self.cache = ResultCache(3 * self.cache.size)
+        self.cache = ResultCache(Budget(3 * self.cache._results.size))
         for name in ("web", "db1", "db2", "web", "db3"):
             last = self.call([instance(1)], replace(WEB, service_name=name))
         self.assertNotEqual(self.start().validator, NO_CHUNKS)
@@ -148,7 +149,7 @@ class ResultCacheTests(SynchronousTestCase):
     def test_blockingQueries(self) -> None:
         """The results that waiting calls refer to are limited too."""
         self.call([instance(1)])
-        self.cache = ResultCache(2 * self.cache.size)
+        self.cache = ResultCache(Budget(4 * self.cache._results.size))
         self.call([instance(1)])
         waiting = [self.start(BLOCKING) for _ in range(3)]
         self.assertEqual([read.validator == NO_CHUNKS for read in waiting], [False, False, True])

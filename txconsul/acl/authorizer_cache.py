@@ -7,31 +7,37 @@ authorizer is cached while a token uses it, so those of deleted tokens take no m
 
 from __future__ import annotations
 
-from collections import deque
-from weakref import WeakValueDictionary
+from typing import Any
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from txconsul.acl.authorizer import Authorizer, authorizer
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_stored
 from txconsul.records.acl.objects import ACLPolicy
+from txconsul.sized_cache import Held, SizedCache
 
-#: Maximum size of the cached rules, in characters: a hundred thousand short rules, which take about 30 MB.
-CHARACTERS_MAX = 4 * 1024 * 1024
-#: Each policy counts for this many characters more, so at most 1,024 small ones are cached.
-_CHARACTERS_PER_POLICY = 4096
+#: The memory of a cached token without its authorizer.
+TOKEN_BYTES = 500
+#: The memory of a parsed policy and of an authorizer: of each one, and for each character of its rules.
+_POLICY_BYTES, _POLICY_FACTOR = 1000, 8
+_AUTHORIZER_BYTES, _AUTHORIZER_FACTOR = 1800, 4
 #: This many of the newest authorizers are cached without a token, for short-lived tokens with the same policies.
 NEWEST_CACHED = 16
 
 
 class AuthorizerCache:
-    """Authorizers by their policies, and parsed policies by their text. The oldest policies are dropped first."""
+    """
+    Authorizers by their policies, and parsed policies by their text.
 
-    def __init__(self, characters_max: int = CHARACTERS_MAX) -> None:
-        self._characters_max = characters_max
-        self._characters = 0
-        self._policies: dict[str, Policy] = {}
+    @param tokens: the cache that refers to the authorizers. Each counts for it once, however many tokens share it.
+    """
+
+    def __init__(self, tokens: SizedCache[str, Any]) -> None:
+        self._tokens = tokens
+        self._policies: SizedCache[str, Policy] = SizedCache("acl_rules", tokens.budget)
+        self._sizes: WeakKeyDictionary[Authorizer, Held] = WeakKeyDictionary()
         self._authorizers: WeakValueDictionary[tuple[bool, tuple[str, ...]], Authorizer] = WeakValueDictionary()
-        self._newest: deque[Authorizer] = deque(maxlen=NEWEST_CACHED)
+        self._newest: SizedCache[int, Authorizer] = SizedCache("acl_authorizers", tokens.budget)
 
     def of(self, policies: tuple[ACLPolicy, ...], *, default: bool) -> Authorizer:
         """Return the authorizer for these policies. The same rules return the same object, while it is in use."""
@@ -39,16 +45,20 @@ class AuthorizerCache:
         cached = self._authorizers.get(key)
         if cached is None:
             cached = self._authorizers[key] = authorizer(policies, default=default, read=self._parse)
-            self._newest.append(cached)
+            size = _AUTHORIZER_BYTES + _AUTHORIZER_FACTOR * sum(map(len, key[1]))
+            self._sizes[cached] = self._tokens.hold(size)
+            if len(self._newest) >= NEWEST_CACHED:
+                self._newest.evict_oldest()
+            self._newest.put(id(cached), cached, size)
+        else:
+            self._newest.hits += 1
         return cached
 
     def _parse(self, rules: str) -> Policy:
         policy = self._policies.get(rules)
         if policy is None:
-            policy = self._policies[rules] = read_stored(rules)
-            self._characters += len(rules) + _CHARACTERS_PER_POLICY
-            while self._characters > self._characters_max:
-                oldest = next(iter(self._policies))
-                del self._policies[oldest]
-                self._characters -= len(oldest) + _CHARACTERS_PER_POLICY
+            policy = read_stored(rules)
+            self._policies.put(rules, policy, _POLICY_BYTES + _POLICY_FACTOR * len(rules))
+        else:
+            self._policies.hits += 1
         return policy

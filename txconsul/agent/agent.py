@@ -63,6 +63,7 @@ class Agent(AgentParts):
             self._check_identities,
             self._configured_watches,
             reloading.at_once(lambda configuration: self.cache.limit(fetch_limits(configuration))),
+            reloading.at_once(self._cache_budget.change),
             reloading.at_once(self.routing.change),
             reloading.metric_rules(self._telemetry),
             reloading.check_output(self.local),
@@ -129,6 +130,7 @@ class Agent(AgentParts):
         self._registrations.load(configuration.services, configuration.checks)
         self._loaded.callback(None)
         await self.listeners.open()
+        self._cache_budget.measure()
         if self.running:
             joins = configured_joins(
                 self._configuration,

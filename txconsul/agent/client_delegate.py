@@ -32,6 +32,7 @@ from txconsul.records.query import Context
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
+from txconsul.sized_cache import Budget
 
 
 class ClientDelegate(ReportingMultiService):
@@ -54,6 +55,8 @@ class ClientDelegate(ReportingMultiService):
         forwarder: RequestForwarder,
         introspection: AgentIntrospection,
         metrics: Metrics,
+        budget: Budget,
+        is_proxy_token: Callable[[str], bool],
         get_agent: Callable[[], AgentContext],
     ) -> None:
         super().__init__()
@@ -75,6 +78,7 @@ class ClientDelegate(ReportingMultiService):
             own_name=configuration.node_name,
             initial_position=None if configuration.disable_coordinates else ORIGIN,
             metrics=metrics,
+            budget=budget,
             forwarder=forwarder,
             other_datacenters=routing.other_datacenters,
             token_resolver=RemoteTokenResolver(
@@ -85,6 +89,8 @@ class ClientDelegate(ReportingMultiService):
                 network.clock.seconds,
                 environment.wall_ns,
                 metrics=metrics,
+                budget=budget,
+                is_proxy_token=is_proxy_token,
             )
             if configuration.acl.enabled
             else None,

@@ -58,8 +58,9 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
-from txconsul.agent.requests.cache_settings import agent_cache, measure
+from txconsul.agent.requests.cache_settings import CacheBudget, agent_cache, measure
 from txconsul.agent.requests.default_token import with_token
+from txconsul.agent.requests.proxy_tokens import ProxyTokens
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
@@ -107,6 +108,7 @@ class AgentParts(ReportingMultiService, ABC):
     @ivar local: its services and checks.
     @ivar catalog: writes these to the catalog (anti-entropy).
     @ivar cache: the agent cache.
+    @ivar budget: the memory for all its caches.
     @ivar leaves: the leaf certificates of its services.
     @ivar tokens: the tokens of its own requests.
     @ivar listeners: its HTTP, DNS and gRPC ports.
@@ -156,6 +158,10 @@ class AgentParts(ReportingMultiService, ABC):
         self.job_registry = JobRegistry(lambda: self.jobs, self._clock.seconds, environment.now_utc)
         self._telemetry = self._make_telemetry()
         self._telemetry.setServiceParent(self)
+        self._cache_budget = CacheBudget(configuration, self._clock, self._telemetry.metrics, self._count_instances)
+        self._cache_budget.setServiceParent(self)
+        self.budget = self._cache_budget.budget
+        self._proxy_tokens = ProxyTokens(lambda id: id in self.local.services and not self.local.services[id].deleted)
         self._rng = environment.fork_random()
         self.tls = InternalTLS(configuration)
         wan_servers = WANServers()
@@ -183,7 +189,11 @@ class AgentParts(ReportingMultiService, ABC):
         self.routing = self._make_routing()
         self.routing.setServiceParent(self)
         self._coalescer = QueryCoalescer(
-            self.routing.forwarder, self._clock, configuration.default_query_time, configuration.max_query_time
+            self.routing.forwarder,
+            self._clock,
+            configuration.default_query_time,
+            configuration.max_query_time,
+            self.budget,
         )
         acl = configuration.acl
         self.tokens = AgentTokens(
@@ -203,13 +213,13 @@ class AgentParts(ReportingMultiService, ABC):
         self.leaving = GracefulLeave(
             configuration, self.pools, self._clock, ended, self.delegate.departing, lambda: self.catalog.leave()
         )
-        self.cache = agent_cache(configuration, self.door, self._clock, self._rng)
+        self.cache = agent_cache(configuration, self.door, self._clock, self._rng, self.budget, self._proxy_tokens.has)
         measure(self.cache, self._telemetry.metrics)
         signing = SigningContext(
             stores.signing, environment.random.randbytes, self._rng, environment.now_utc, self._clock
         )
         self.leaves = LeafCertificates(
-            configuration.datacenter, self.cache, signing, wait=configuration.default_query_time
+            configuration.datacenter, self.cache, signing, wait=configuration.default_query_time, budget=self.budget
         )
         self.leaves.setServiceParent(self)
         self._certificate = self._make_certificate(signing) if configuration.tls.automatic else None
@@ -376,6 +386,7 @@ class AgentParts(ReportingMultiService, ABC):
             self._telemetry.metrics,
             do_long=self.context.slices.result,
             parse_in_thread=self._agent_context.parse_in_thread,
+            budget=self.budget,
         )
 
     def _make_telemetry(self) -> Telemetry:
@@ -427,6 +438,7 @@ class AgentParts(ReportingMultiService, ABC):
             lambda: self.delegate.leader_address(),
             self._telemetry.metrics,
             self._stores.configuration,
+            self.budget,
         )
 
     def _make_introspection(self) -> Introspection:
@@ -456,6 +468,8 @@ class AgentParts(ReportingMultiService, ABC):
                 forwarder=self._make_streams() if self._configuration.use_streaming_backend else self._coalescer,
                 introspection=self._introspection,
                 metrics=metrics,
+                budget=self.budget,
+                is_proxy_token=self._proxy_tokens.has,
                 get_agent=lambda: self._agent_context,
             )
         from txconsul.agent.server.delegate import ServerDelegate  # client agents do not load the code of servers
@@ -475,6 +489,7 @@ class AgentParts(ReportingMultiService, ABC):
             tokens=self.tokens,
             introspection=self._introspection,
             metrics=metrics,
+            budget=self.budget,
             registration=registration_of(self._configuration, self._stores.node_id),
             failed=self._failed,
             get_agent=lambda: self._agent_context,
@@ -490,6 +505,7 @@ class AgentParts(ReportingMultiService, ABC):
             rng=self._rng,
             metrics=self._telemetry.metrics,
             importer=self._stores.configuration,
+            budget=self.budget,
         )
         streams.setServiceParent(self)
         self.pools.listen(streams.on_event)
@@ -500,6 +516,10 @@ class AgentParts(ReportingMultiService, ABC):
         """The server of a server agent."""
         assert not isinstance(self.delegate, ClientDelegate), "a client agent has no server"
         return self.delegate.server
+
+    def _count_instances(self) -> int:
+        """The service instances in a server's catalog; none while the server is made."""
+        return len(self.server.store.tables.services.rows) if self.running else 0
 
     async def _server_addresses(self) -> list[str]:
         """The addresses of servers: those in the gossip pool, or else those that are configured to join."""
@@ -556,6 +576,7 @@ class AgentParts(ReportingMultiService, ABC):
                 alt_domain=configuration.alt_domain.removesuffix(".").lower(),
                 is_server=configuration.server,
                 locality=configuration.locality,
+                on_authorized=self._proxy_tokens.add,
             ),
             grpc_services=self._make_grpc_services,
             server=self.server.context if configuration.server else None,

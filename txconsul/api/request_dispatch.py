@@ -21,6 +21,7 @@ from txconsul.api.request_log import without_tokens
 from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.request_target import BadCacheControl, BadQuery, Misdirected, parse_query
 from txconsul.api.route_definition import Call, Route
+from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
 from txconsul.door.long_reads import Steps
@@ -32,6 +33,7 @@ from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
+from txconsul.sized_cache import Budget
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 
@@ -65,6 +67,7 @@ class API:
         seconds: Callable[[], float] = perf_counter,
         do_long: Callable[[Steps[ConfigEntry]], ConfigEntry | Deferred[ConfigEntry]] = finish,
         parse_in_thread: Parser = maybeDeferred,
+        budget: Budget | None = None,
     ) -> None:
         """
         @param cache: called instead of C{door} where C{?cached} has an effect.
@@ -72,6 +75,7 @@ class API:
         @param seconds: monotonic time.
         @param do_long: runs steps, and returns their result or a Deferred; the default runs them all at once.
         @param parse_in_thread: the default uses no thread.
+        @param budget: for the caches of the API and of its listeners.
         """
         self.do_long = do_long
         self.parse_in_thread = parse_in_thread
@@ -79,6 +83,10 @@ class API:
         self.cache = door if cache is None else cache
         self.settings = settings
         self._seconds = seconds
+        self.budget = budget = budget or Budget()
+        self.bodies = responses.body_cache(budget)
+        self.instances = RenderedInstances(budget)
+        self._compress = responses.Compressor(budget).compress
         resolver = RequestResolver(self, routes, metrics or Metrics())
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
@@ -133,7 +141,7 @@ class API:
         except Exception as error:
             return self._fail(error, call, request, started)
         call.timer.add((self._seconds() - started) * 1000)
-        return responses.compress(response) if call.accepts_gzip else response
+        return self._compress(response) if call.accepts_gzip else response
 
     def token_of(self, request: Request) -> str:
         """The token whose permissions count for a request: its own, or the one of requests without a token."""
@@ -178,7 +186,7 @@ class API:
             return reason  # the client has disconnected, which its connection handles
         if isinstance(reason.value, TxconsulError):
             response = self._refuse(reason.value, call, request)
-            return responses.compress(response) if call.accepts_gzip else response
+            return self._compress(response) if call.accepts_gzip else response
         return self._internal_error(reason, request)
 
     def _fail(self, error: Exception, call: Call | None, request: Request, started: float) -> Response:

@@ -29,18 +29,20 @@ from txconsul.api.request_target import (
 )
 from txconsul.api.route_definition import Call, Route
 from txconsul.errors import BadRequest, Forbidden, MethodNotAllowed
-from txconsul.http.bounded_cache import BoundedCache
 from txconsul.http.response import Response
 from txconsul.metrics.instruments import OTHER, Counter, Sample
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.query import Context
+from txconsul.sized_cache import SizedCache
 
 if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
 
-#: Cached calls, and the longest of their targets.
-CACHED_CALLS_MAX = 1024
+#: The share of the budget for cached calls, and the longest of their targets.
+CACHED_CALLS_SHARE = 1 / 32
 CACHED_TARGET_BYTES_MAX = 512
+#: Memory of a call, and of each parameter, beside their text.
+_CALL_BYTES, _PARAMETER_BYTES = 900, 250
 
 #: Methods with metrics of their own. Clients can invent others.
 _COMMON_METHODS = frozenset({b"GET", b"HEAD", b"PUT", b"POST", b"DELETE", b"OPTIONS"})
@@ -76,7 +78,9 @@ class RequestResolver:
             for path, (method, name) in COUNTED.items()
         }
         self._match_name = _name_matcher([*self._exact, *self._prefixes])
-        self._cache: BoundedCache[tuple[bytes, ...], Call] = BoundedCache(CACHED_CALLS_MAX)
+        self._cache: SizedCache[tuple[bytes, ...], Call] = SizedCache(
+            "http_calls", api.budget, share=CACHED_CALLS_SHARE
+        )
 
     def resolve(self, verb: bytes, raw: bytes, context: Context) -> Call | Response:
         """
@@ -102,8 +106,10 @@ class RequestResolver:
             if isinstance(resolved, Response):
                 return resolved
             if is_short and verb in _COMMON_METHODS:
-                self._cache.offer(key, resolved)
+                self._cache.offer(key, resolved, _CALL_BYTES + 4 * len(raw) + raw.count(b"&") * _PARAMETER_BYTES)
             similar = resolved
+        else:
+            self._cache.hits += 1
         action, target, prepared = similar.action, similar.target, similar.prepared
         if name and name != similar.path_suffix:
             target = Target(prefix + name, target.query, target.options)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache, partial
+from functools import partial
 from html import escape
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -18,6 +18,7 @@ from txconsul.http.response import Response
 from txconsul.http.streaming import slices
 from txconsul.language.duration import SECOND
 from txconsul.records.query import DEFAULT
+from txconsul.sized_cache import Budget, SizedCache
 
 if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
@@ -37,13 +38,16 @@ UI_DISABLED = (
 )
 #: Shorter bodies are not compressed: with their headers they fit into one packet anyway.
 GZIP_BYTES_MIN = 1400
-#: The longest body that is cached for the next request of its kind. With all cached heads, they take 16 MiB at most.
+#: The share of the budget for bodies that are cached for the next request of their kind, and the longest of them.
+CACHED_BODIES_SHARE = 1 / 8
 CACHED_BODY_BYTES_MAX = 4096
+#: The memory of a call, and how many times the bytes of its body it keeps, with the value that this was made from.
+_CALL_BYTES, _BODY_FACTOR = 1000, 4
 #: The default of zlib, and of Go.
 GZIP_LEVEL = 6
 GZIP = b"Content-Encoding: gzip\r\n"
-#: Cached compressed bodies, and the longest of them. A body that many clients read is compressed once.
-CACHED_GZIP_BODIES_MAX = 16
+#: The same for compressed bodies. A body that many clients read is compressed once.
+CACHED_GZIP_SHARE = 1 / 32
 CACHED_GZIP_BYTES_MAX = 1 << 17
 #: zlib's code for gzip's header and trailer.
 _GZIP_WINDOW = 31
@@ -191,9 +195,32 @@ def cached_json_response(api: API, call: Call, source: object, make: Callable[[]
         if not isinstance(encoded, bytes):
             return Response(200, api.settings.common_head + head + JSON, encoded)
         data = encoded
-        if len(data) <= CACHED_BODY_BYTES_MAX:
-            call.cached_body = (source, data)
+        cache_body(api, call, source, data)
+    else:
+        api.bodies.hits += 1
     return Response(200, api.settings.common_head + head + JSON, data)
+
+
+def body_cache(budget: Budget) -> SizedCache[int, Call]:
+    """Make the cache of the calls that have a cached body, by their identities."""
+    return SizedCache("http_bodies", budget, share=CACHED_BODIES_SHARE, on_evicted=_drop_body)
+
+
+def _drop_body(call: Call) -> None:
+    call.cached_body = (None, b"")
+
+
+def cache_body(api: API, call: Call, source: object, data: bytes) -> None:
+    """Keep a short body with a call, from the second request on. Most calls are used only once."""
+    if not call.is_repeated:
+        call.is_repeated = True
+    elif len(data) == len(call.cached_body[1]):
+        call.cached_body = (source, data)
+    else:
+        api.bodies.pop(id(call))
+        size = _CALL_BYTES + 4 * len(call.target.path) + _BODY_FACTOR * len(data)
+        is_cached = len(data) <= CACHED_BODY_BYTES_MAX and api.bodies.offer(id(call), call, size)
+        call.cached_body = (source, data) if is_cached else (None, b"")
 
 
 def bytes_response(settings: HTTPSettings, data: bytes, head: bytes) -> Response:
@@ -253,26 +280,32 @@ def accepts_gzip(header: bytes) -> bool:
         return False
 
 
-def compress(response: Response) -> Response:
-    """Compress a response, if it is large enough."""
-    body = response.body
-    if b"Content-Encoding:" in response.head:
-        return response
-    data: bytes | Iterator[bytes]
-    if type(body) is not bytes:
-        if JSON not in response.head:  # an archive, which is already compressed
+class Compressor:
+    """Compresses responses, and caches the short ones."""
+
+    def __init__(self, budget: Budget) -> None:
+        self._cache: SizedCache[bytes, bytes] = SizedCache("http_gzip", budget, share=CACHED_GZIP_SHARE)
+
+    def compress(self, response: Response) -> Response:
+        """Compress a response, if it is large enough."""
+        body = response.body
+        if b"Content-Encoding:" in response.head:
             return response
-        data = _compress(body)
-    elif len(body) < GZIP_BYTES_MIN:
-        return response
-    else:
-        data = _compress_cached(body) if len(body) <= CACHED_GZIP_BYTES_MAX else _compress(slices(body))
-    return Response(response.status, response.head + GZIP, data)
-
-
-@lru_cache(CACHED_GZIP_BODIES_MAX)
-def _compress_cached(body: bytes) -> bytes:
-    return b"".join(_compress(iter((body,))))
+        data: bytes | Iterator[bytes] | None
+        if type(body) is not bytes:
+            if JSON not in response.head:  # an archive, which is already compressed
+                return response
+            data = _compress(body)
+        elif len(body) < GZIP_BYTES_MIN:
+            return response
+        elif len(body) > CACHED_GZIP_BYTES_MAX:
+            data = _compress(slices(body))
+        elif (data := self._cache.get(body)) is None:
+            data = b"".join(_compress((body,)))
+            self._cache.offer(body, data, len(body) + len(data))
+        else:
+            self._cache.hits += 1
+        return Response(response.status, response.head + GZIP, data)
 
 
 def _compress(pieces: Any) -> Iterator[bytes]:

@@ -119,6 +119,7 @@ class Call(msgspec.Struct):
     @ivar control: the Cache-Control header.
     @ivar accepts_gzip: whether the client accepts gzip.
     @ivar cached_body: the last short body, and the value that it was made from.
+    @ivar is_repeated: whether a body was made for it before.
     """
 
     action: Action
@@ -132,6 +133,7 @@ class Call(msgspec.Struct):
     control: str = ""
     accepts_gzip: bool = False
     cached_body: tuple[object, bytes] = _NO_BODY
+    is_repeated: bool = False
 
 
 def datacenter(api: API, target: Target) -> str:

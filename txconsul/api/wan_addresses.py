@@ -7,9 +7,9 @@ Source: Consul's documentation of C{translate_wan_addrs}.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import cache
 from typing import Any, TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from txconsul.api.settings import HTTPSettings
@@ -34,12 +34,16 @@ def translating_converter(settings: HTTPSettings, datacenter: str, to_json: Conv
     @param to_json: the function for rows whose addresses need no change.
     @return: the same function each time, as L{view_response<txconsul.api.responses.view_response>} requires.
     """
-    return _with_translation(to_json) if uses_wan_addresses(settings, datacenter) else to_json
+    return _Translating(to_json) if uses_wan_addresses(settings, datacenter) else to_json
 
 
-@cache
-def _with_translation(to_json: Converter[V]) -> Converter[V]:
-    return lambda rows: to_json(map_rows(with_wan_address, rows))
+class _Translating(Struct, frozen=True):
+    """Those for equal converters are equal, so they find the same cached JSON."""
+
+    to_json: Converter[Any]
+
+    def __call__(self, rows: Iterable[Any]) -> object:
+        return self.to_json(map_rows(with_wan_address, rows))
 
 
 def with_wan_address(row: V) -> V:

@@ -30,14 +30,11 @@ from txconsul.caching.entry import (
     Waiter,
     backoff,
 )
+from txconsul.sized_cache import Budget, SizedCache
 
 #: The most entries. Beyond that, the least recently used one is removed. Each may have an open blocking query at a
 #: server.
 ENTRIES_MAX = 16384
-#: The approximate size limit of all values in bytes. Beyond that, entries are removed likewise.
-BYTES_MAX = 64 << 20
-#: How many entries that are in use are skipped in the search for one to remove.
-SKIPPED_MAX = 16
 
 #: A response without changes that arrives sooner than this was not from a blocking query.
 QUICK_SECONDS = 1.0
@@ -90,21 +87,30 @@ class Cache:
     The cached responses of an agent.
 
     @ivar limits: may be replaced at any time.
-    @ivar size: the approximate size of all values in bytes.
     @ivar counts: event counters: C{("hit", kind)}, C{("miss_new", kind)}, C{("miss_block", kind)}, C{("fetch_success",
         kind)}, C{("fetch_error", kind)}, of those C{("fetch_refused", kind)}, and C{("evict_expired", "")}.
+    @param is_pinned: whether an entry must not be evicted.
+    @param on_evicted: called after an eviction, which another cache may cause. There may be new outputs then.
     """
 
     def __init__(
-        self, limits: FetchLimits, rng: Random, entries_max: int = ENTRIES_MAX, bytes_max: int = BYTES_MAX
+        self,
+        limits: FetchLimits,
+        rng: Random,
+        budget: Budget,
+        is_pinned: Callable[[Entry], bool] = lambda entry: False,
+        on_evicted: Callable[[], object] = lambda: None,
+        entries_max: int = ENTRIES_MAX,
     ) -> None:
         self.limits = limits
-        self.size = 0
         self.counts: Counter[tuple[str, str]] = Counter()
         self._rng = rng
         self._entries_max = entries_max
-        self._bytes_max = bytes_max
-        self._entries: dict[Hashable, Entry] = {}
+        self._is_pinned = is_pinned
+        self._on_evicted = on_evicted
+        self._entries: SizedCache[Hashable, Entry] = SizedCache(
+            "agent_cache", budget, is_in_use=self._is_in_use, on_evicted=self._evict
+        )
         #: By retention time: the entries in the order of their last use, which is that of their expiration.
         self._by_retention: dict[float, OrderedDict[Entry, None]] = {}
         #: A heap of timers: time, a number for a unique order, the action, the entry, and the number of its fetch.
@@ -119,32 +125,54 @@ class Cache:
     # ---- requests ----
 
     def ask(
-        self, key: Hashable, kind: CachedType, request: object, options: CacheOptions, now: float
+        self,
+        key: Hashable,
+        kind: CachedType,
+        request: object,
+        options: CacheOptions,
+        now: float,
+        size: int = 0,
+        is_for_proxy: bool = False,
     ) -> CachedResponse | Waiter:
         """
         Return the cached response for a key, if it is good enough; otherwise a waiter, which a later L{Deliver} or
         L{DeliverError} contains.
 
         @param request: for the source, if there is no entry yet.
+        @param size: the bytes of such an entry, to which those of its value are added.
         """
-        entry = self._get_or_create_entry(key, kind, request, now)
+        entry = self._entries.get(key)
+        is_new = entry is None
+        if entry is None:
+            entry = Entry(key, kind, request, self.limits, now)
+            self._by_retention.setdefault(kind.retention_seconds, OrderedDict())[entry] = None
+        else:
+            self._mark_used(entry, now)
+        entry.is_for_proxy |= is_for_proxy
         if entry.satisfies(options, now):
             self.counts["hit", kind.name] += 1
+            self._entries.hits += 1
             return entry.response(True, now)
         self.counts["miss_block" if kind.blocks and options.min_index else "miss_new", kind.name] += 1
         waiter = Waiter(entry, options)
         entry.waiters[waiter] = None
+        if is_new:
+            if len(self._entries) >= self._entries_max:
+                self._entries.evict_oldest()
+            self._entries.put(key, entry, size)
         self._schedule_fetch(entry, now, now)
         return waiter
 
     def on_timeout(self, waiter: Waiter, now: float) -> CachedResponse | None:
         """A waiting request timed out: return the present response, if there is one."""
-        waiter.entry.waiters.pop(waiter, None)
-        return waiter.entry.response(False, now) if waiter.entry.index else None
+        response = waiter.entry.response(False, now) if waiter.entry.index else None
+        self.remove_waiter(waiter)
+        return response
 
     def remove_waiter(self, waiter: Waiter) -> None:
         """Remove a waiting request that was cancelled."""
         waiter.entry.waiters.pop(waiter, None)
+        self._entries.release(waiter.entry.key)
 
     def waiting(self) -> list[Waiter]:
         """All waiting requests."""
@@ -178,7 +206,7 @@ class Cache:
 
     def clear(self, error: Exception, now: float) -> None:
         """Remove all entries. Waiting requests get the present response, or else the error."""
-        for entry in list(self._entries.values()):
+        for entry in self._entries.values():
             if entry.index:
                 self._deliver(entry, list(entry.waiters), now)
             self._remove_entry(entry, error)
@@ -207,7 +235,6 @@ class Cache:
         entry.is_current = True
         entry.failures = 0 if index and waited else entry.failures + 1
         entry.value = value
-        self._set_size(entry, size)
         entry.fetched_at = now
         entry.lost_at = None
         if entry.index != before or is_amended:
@@ -217,15 +244,14 @@ class Cache:
         else:
             served = list(entry.waiters)
         self._deliver(entry, served, now)
-        if kind.refreshes or entry.waiters:
+        self._set_size(entry, size)
+        if self._keeps(entry) and (kind.refreshes or entry.waiters):
             self._schedule_fetch(entry, now + backoff(entry.failures, self._rng), now)
-        self._evict_to_size(now)
 
-    def on_growth(self, entry: Entry, value: object, size: int, now: float) -> None:
+    def on_growth(self, entry: Entry, value: object, size: int) -> None:
         """Add to the size of an entry, because an encoded form of its value was cached with it."""
         if entry.value is value and self._entries.get(entry.key) is entry:
             self._set_size(entry, entry.size + size)
-            self._evict_to_size(now)
 
     def on_fetch_failed(self, entry: Entry, number: int, error: Exception, refused: bool, now: float) -> None:
         """
@@ -250,7 +276,7 @@ class Cache:
             accept_stale = [waiter for waiter in entry.waiters if entry.index and waiter.options.stale_if_error > age]
             self._deliver(entry, accept_stale, now, hit=True)
         self._deliver_error(entry, error)
-        if kind.refreshes:
+        if self._keeps(entry) and kind.refreshes:
             self._schedule_fetch(entry, now + backoff(entry.failures, self._rng), now)
 
     # ---- time ----
@@ -289,19 +315,9 @@ class Cache:
 
     # ---- entries ----
 
-    def _get_or_create_entry(self, key: Hashable, kind: CachedType, request: object, now: float) -> Entry:
-        entry = self._entries.get(key)
-        if entry is not None:
-            self._mark_used(entry, now)
-            return entry
-        if len(self._entries) >= self._entries_max:
-            self._evict_one(now)
-        entry = self._entries[key] = Entry(key, kind, request, self.limits, now)
-        self._by_retention.setdefault(kind.retention_seconds, OrderedDict())[entry] = None
-        return entry
-
     def _mark_used(self, entry: Entry, now: float) -> None:
         entry.used_at = now
+        self._entries.touch(entry.key)
         self._by_retention[entry.kind.retention_seconds].move_to_end(entry)
 
     def _renew_if_used(self, entry: Entry, now: float) -> bool:
@@ -316,32 +332,26 @@ class Cache:
         return True
 
     def _set_size(self, entry: Entry, size: int) -> None:
-        self.size += size - entry.size
-        entry.size = size
+        added, entry.size = size - entry.size, size
+        self._entries.grow(entry.key, added)
 
-    def _evict_to_size(self, now: float) -> None:
-        while self.size > self._bytes_max and self._evict_one(now):
-            pass
+    def _keeps(self, entry: Entry) -> bool:
+        """Whether an entry stays, after its requests have got their responses."""
+        self._entries.release(entry.key)
+        return self._entries.get(entry.key) is entry
 
-    def _evict_one(self, now: float) -> bool:
-        """
-        Remove one unused entry, if one is found soon. Waiting requests are limited by the number of connections.
+    def _is_in_use(self, entry: Entry) -> bool:
+        """Waiting requests are limited by the number of connections."""
+        return bool(entry.waiters) or self._is_pinned(entry)
 
-        @return: whether an entry was removed.
-        """
-        for _ in range(min(SKIPPED_MAX, len(self._entries))):
-            oldest = min(
-                (next(iter(queue)) for queue in self._by_retention.values() if queue), key=lambda entry: entry.used_at
-            )
-            if not self._renew_if_used(oldest, now):
-                self._remove_entry(oldest, None)
-                return True
-        return False
+    def _evict(self, entry: Entry) -> None:
+        self._remove_entry(entry, None)
+        self._on_evicted()
 
     def _remove_entry(self, entry: Entry, error: Exception | None) -> None:
-        del self._entries[entry.key]
+        self._entries.pop(entry.key)
         del self._by_retention[entry.kind.retention_seconds][entry]
-        self._set_size(entry, 0)
+        entry.value = None  # a timer or a cancelled fetch may still refer to the entry
         self._cancel_fetch(entry)
         entry.fetch_at = None
         self._notify_watchers(entry)

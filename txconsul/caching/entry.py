@@ -102,6 +102,7 @@ class Entry:
     @ivar index: that of the value; 0 while there is none.
     @ivar is_current: False if the response may have changed without a new index, so the next fetch must not wait.
     @ivar size: the approximate size of the value in bytes.
+    @ivar is_for_proxy: whether a proxy has requested it.
     @ivar fetch: the number of the running fetch, or 0.
     @ivar fetch_at: when the next fetch is due; None if there is none, or one is running.
     @ivar started_at: when the last fetch started.
@@ -121,6 +122,7 @@ class Entry:
         "fetched_at",
         "index",
         "is_current",
+        "is_for_proxy",
         "key",
         "kind",
         "lost_at",
@@ -142,6 +144,7 @@ class Entry:
         self.is_current = True
         self.value: object = None
         self.size = 0
+        self.is_for_proxy = False
         self.fetch = 0
         self.fetch_at: float | None = None
         self.fetched_at = now

@@ -7,7 +7,6 @@ answers without a read. Any other entry answers only after a read has returned t
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from weakref import ref
 
@@ -17,9 +16,8 @@ from txconsul.dns.catalog_lookups import IDoor, Instances, Read
 from txconsul.dns.message import HEADER_BYTES, QUESTION_POINTER, RECORD_FIELDS, SRV
 from txconsul.dns.queries import Form, Query, lower_question
 from txconsul.door.cached_reads import View
+from txconsul.sized_cache import Budget, SizedCache
 
-#: Bytes of all entries, about; the oldest are evicted. This is enough for 50,000 small services.
-BYTES_MAX = 96 << 20
 #: Responses in random order that are kept for one question and form.
 VARIANTS = 16
 #: Uses of these responses until one of them is made again.
@@ -147,28 +145,27 @@ class Entry:
         return responses.get(question) if responses else None
 
 
+def _stop_watches(entry: Entry) -> None:
+    for _, unwatch in entry.watches or ():
+        unwatch()
+
+
 class AnswerCache:
-    """
-    The entries, by their questions.
+    """The entries, by their questions."""
 
-    @ivar size: about how many bytes they take.
-    """
-
-    def __init__(self, door: IDoor, bytes_max: int = BYTES_MAX) -> None:
+    def __init__(self, door: IDoor, budget: Budget) -> None:
         self._door = door
-        self._entries: OrderedDict[bytes, Entry] = OrderedDict()
-        self._bytes_max = bytes_max
+        self.entries: SizedCache[bytes, Entry] = SizedCache("dns", budget, on_evicted=_stop_watches)
         self._generation = 0
         self._permission_watches: list[Callable[[], None] | None] = []
-        self.size = 0
 
     def watched(self) -> int:
         """The number of entries that answer without a read."""
-        return sum(entry.watches is not None and self.get(key) is entry for key, entry in self._entries.items())
+        return sum(entry.watches is not None and self.get(entry.key) is entry for entry in self.entries.values())
 
     def get(self, question: bytes) -> Entry | None:
         """The entry of a question in any letter case."""
-        entry = self._entries.get(question) or self._entries.get(lower_question(question))
+        entry = self.entries.get(question) or self.entries.get(lower_question(question))
         if entry is None or entry.generation != self._generation:
             return None
         if entry.followed_view is not None and not ((view := entry.followed_view()) and view.generation.is_current):
@@ -178,10 +175,8 @@ class AnswerCache:
     def put(self, entry: Entry) -> None:
         """Add an entry, in place of any other for its question."""
         self._remove(entry.key)
-        self._entries[entry.key] = entry
         entry.generation = self._generation
-        self.size += entry.size
-        self._evict()
+        self.entries.put(entry.key, entry, entry.size)
 
     def follow_view(self, entry: Entry, view: View) -> None:
         """Use an entry without a read, until a view is dropped or any permission changes."""
@@ -249,19 +244,12 @@ class AnswerCache:
 
     def _grow(self, entry: Entry, size: int) -> None:
         entry.size += size
-        self.size += size
-        self._evict()
-
-    def _evict(self) -> None:
-        while self.size > self._bytes_max:
-            self._remove(next(iter(self._entries)))
+        self.entries.grow(entry.key, size)
 
     def _remove(self, key: bytes) -> None:
-        entry = self._entries.pop(key, None)
+        entry = self.entries.pop(key)
         if entry is not None:
-            self.size -= entry.size
-            for _, unwatch in entry.watches or ():
-                unwatch()
+            _stop_watches(entry)
 
     def clear(self) -> None:
         """Use none of the present entries any more. They are replaced or evicted later, so this takes no time."""
@@ -272,6 +260,6 @@ class AnswerCache:
 
     def close(self) -> None:
         """Remove all entries, and end all watches."""
-        for key in list(self._entries):
-            self._remove(key)
+        for entry in self.entries.values():
+            self._remove(entry.key)
         self.clear()

@@ -51,6 +51,7 @@ from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.query import Context
+from txconsul.sized_cache import Budget
 
 #: Open TCP connections: each needs a file descriptor.
 CONNECTIONS_MAX = 1024
@@ -85,6 +86,7 @@ class DNSServer:
         now_utc: Callable[[], float],
         metrics: Metrics | None = None,
         node: str = "",
+        budget: Budget | None = None,
     ) -> None:
         """
         @param rng: for the order of records.
@@ -98,7 +100,8 @@ class DNSServer:
         self._rng = rng
         self._secret_rng = secret_rng
         self._now_utc = now_utc
-        self.cache = AnswerCache(door)
+        self.cache = AnswerCache(door, budget or Budget())
+        self._no_cache = AnswerCache(door, Budget(0))
         self.streams = _TCPFactory(self, network.clock)
         self._configure(settings)
 
@@ -123,7 +126,7 @@ class DNSServer:
     def with_token(self, token: str) -> DNSServer:
         """A server for one query that has a token of its own. It shares no cached response with other queries."""
         server = copy(self)
-        server.cache, server._watches = AnswerCache(self._door), False
+        server.cache, server._watches = self._no_cache, False
         server._reader = copy(self._reader)
         server._reader.context = Context(token=token, source="dns")
         return server
@@ -153,9 +156,11 @@ class DNSServer:
                 if (decoded := decode_question(question)) is not None:
                     return self._respond_to(Query(packet, question, form, client_address, started, decoded), None)
             elif entry.watches is not None and (cached := entry.response(question, form)):
+                self.cache.entries.hits += 1
                 self.times.measure(question, started)
                 return packet[:2] + cached
             else:
+                self.cache.entries.hits += 1
                 return self._respond_to(Query(packet, question, form, client_address, started), entry)
         try:
             return self._respond_to_unusual(packet, udp, client_address, started)

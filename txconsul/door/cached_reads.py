@@ -8,8 +8,8 @@ returns a value that an uncached read would not return.
 
 from __future__ import annotations
 
-from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Generator, Hashable, Iterator, Sized
+from collections import defaultdict
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Sized
 from functools import partial
 from itertools import islice
 from os.path import commonprefix
@@ -28,6 +28,7 @@ from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
+from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.watches import Key, Wait, Watches
 
 if TYPE_CHECKING:
@@ -37,15 +38,9 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-#: The most bytes of all views, about; the oldest are dropped. A response with 10,000 instances has about 10 MB as JSON.
-BYTES_MAX = 64 << 20
-#: That limit grows by this for each instance in the catalog, so that a view of each service fits. It is about half of
-#: what the instance takes in the state.
-BYTES_PER_INSTANCE = 2000
 #: Bytes for a view with its key and its watch, and for each row, beside the records of the state.
 VIEW_BYTES = 1500
 _ROW_BYTES = 300
-_EXCESS_BYTES_AT_ONCE = 1 << 20
 #: Steps of 50 views that one write may drop. If it changes more, all views are dropped, and freed later.
 _DROP_STEPS_MAX = 40
 #: If a read checks more names than this, a token needs the permission for their common prefix to share the view.
@@ -79,15 +74,18 @@ class View:
     @ivar size: about how many bytes it takes, with what is derived.
     @ivar waiters: the requests that wait for the value; None when it is there.
     @ivar on_growth: called with the size of each derived thing.
+    @ivar key: in a server's cache.
     @ivar generation: says whether the value is known to be of this server's present state.
     """
 
     __slots__ = (
         "__weakref__",
+        "budget",
         "derived",
         "filtered",
         "generation",
         "index",
+        "key",
         "needs",
         "on_growth",
         "size",
@@ -96,7 +94,9 @@ class View:
         "waiters",
     )
 
-    def __init__(self, value: Sized, on_growth: Callable[[View, int], object]) -> None:
+    def __init__(self, value: Sized, on_growth: Callable[[View, int], object], budget: Budget) -> None:
+        self.budget = budget
+        self.key: Hashable = None
         self.value = value
         self.index = 0
         self.derived: dict[Hashable, Any] = {}
@@ -132,7 +132,8 @@ class View:
             self.keep(form, rendered, len(rendered))
             return rendered
         render_again = partial(render, self.value)
-        data = self.derived[form] = Rendering(rendered, render_again, partial(_add_size, ref(self)))  # type: ignore[arg-type]
+        on_growth = partial(_add_size, ref(self))
+        data = self.derived[form] = Rendering(rendered, render_again, on_growth, self.budget)  # type: ignore[arg-type]
         return data
 
 
@@ -215,19 +216,16 @@ class Views:
     For each request, the tokens that may read the whole result share a view: one for those that may read the whole
     catalog, whose rows need no checks, and one for the rest. Other tokens have one view for each set of permissions.
 
-    @ivar size: about how many bytes they take.
     @param slices: runs long reads.
     """
 
-    def __init__(self, store: Store, slices: TimeSlicer, bytes_max: int = BYTES_MAX) -> None:
+    def __init__(self, store: Store, slices: TimeSlicer, budget: Budget) -> None:
         self._store = store
         self._slices = slices
-        self._views: OrderedDict[Hashable, View] = OrderedDict()
+        self._views: SizedCache[Hashable, View] = SizedCache("views", budget, on_evicted=self._mark_outdated)
         self._watches = Watches()
-        self._bytes_max = bytes_max
         self._generation = _Generation()
         self._count_growth = self._on_growth  # one object for all views
-        self.size = 0
         store.caches.append(self)
 
     def __len__(self) -> int:
@@ -272,7 +270,7 @@ class Views:
         view_key = (endpoint.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
         view = self._views.get(view_key)
         if view is None:
-            if decision is not None and (endpoint.name, request, ref(decision)) in self._views:
+            if decision is not None and self._views.get((endpoint.name, request, ref(decision))):
                 return self._read_filtered(endpoint, request, authorizer, run_steps)
             reader = authorizer
             if decision is not None:
@@ -284,6 +282,8 @@ class Views:
                     raise
                 return self._read_filtered(endpoint, request, authorizer, run_steps)
             index = view.index
+        else:
+            self._views.hits += 1
         if view.waiters is None:
             if decision is None or not view.needs or _grants(decision, view.needs):
                 return index, view.value, view, False
@@ -314,6 +314,7 @@ class Views:
             view = self._create_view(view_key, endpoint, request, authorizer.for_response(), run_steps)
             index = view.index
         else:
+            self._views.hits += 1
             index = abs(endpoint.view_index(endpoint.source(self._store, request), request))
         reports = authorizer.reports_filtered
         if view.waiters is None:
@@ -334,10 +335,11 @@ class Views:
         keys = endpoint.watch_keys(self._store, request)
         if endpoint.order_keys is not None:
             keys = (*keys, *endpoint.order_keys(request))
-        view = self._views[view_key] = View((), self._count_growth)
-        view.generation = self._generation
-        view.wait = self._watches.wait(keys, partial(self._drop, view_key))
-        self._on_growth(view, VIEW_BYTES + len(request_bytes(request)))
+        view = View((), self._count_growth, self._views.budget)
+        view.key, view.size = view_key, VIEW_BYTES + 2 * len(request_bytes(request))
+        if self._views.put(view_key, view, view.size):
+            view.generation = self._generation
+            view.wait = self._watches.wait(keys, partial(self._drop, view_key))
         try:
             result = endpoint.function(endpoint.source(self._store, request), request, authorizer)
             if type(result) is GeneratorType:
@@ -373,20 +375,16 @@ class Views:
             waiter.errback(failure)
 
     def _on_growth(self, view: View, size: int) -> None:
-        if view.generation is not self._generation:
-            return
         view.size += size
-        self.size += size
-        excess = self.size - self._bytes_max - BYTES_PER_INSTANCE * len(self._store.tables.services.rows)
-        if excess > 0:
-            # If the catalog has shrunk, the excess is dropped over several calls.
-            target = self.size - min(excess, size + _EXCESS_BYTES_AT_ONCE)
-            while self.size > target:
-                self._drop(next(iter(self._views)))
+        if view.generation is self._generation:
+            self._views.grow(view.key, size)
 
     def _drop(self, view_key: Hashable) -> None:
         view = self._views.pop(view_key)
-        self.size -= view.size
+        if view is not None:
+            self._mark_outdated(view)
+
+    def _mark_outdated(self, view: View) -> None:
         view.generation = _OUTDATED
         if view.wait is not None:
             self._watches.cancel(view.wait)
@@ -398,20 +396,19 @@ class Views:
             rest = self._watches.wake_in_steps(touched)
             if rest is None or len([*islice(rest, _DROP_STEPS_MAX)]) < _DROP_STEPS_MAX:
                 return []
-        freeing = _free_in_steps(self._views, self._watches)
-        self._views, self._watches, self.size = OrderedDict(), Watches(), 0
+        freeing = _free_in_steps(self._views.take_all(), self._watches)
+        self._watches = Watches()
         self._generation.is_current = False
         self._generation = _Generation()
         return [freeing]
 
 
-def _free_in_steps(views: OrderedDict[Hashable, View], watches: Watches) -> Iterator[None]:
-    while views:
-        _, view = views.popitem()
+def _free_in_steps(views: Iterable[View], watches: Watches) -> Iterator[None]:
+    for number, view in enumerate(views, 1):
         if view.wait is not None:
             watches.cancel(view.wait)
             view.wait = None
-        if len(views) % 100 == 0:
+        if number % 100 == 0:
             yield
 
 

@@ -6,32 +6,33 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import ClassVar
 
-#: The most bytes of all renderings in the process. More pieces are made again for each client.
-BYTES_MAX = 128 << 20
+from txconsul.sized_cache import Budget
 
 
 class Rendering:
     """
     The bytes of a long response, in pieces that are cached as long as this object exists.
 
-    If there is no more room, the rest is made again for each client, and not cached. So slow clients need no more
+    Clients that still read it keep it in memory after its cache has dropped it. So all renderings of an agent together
+    have the limit of its budget. Beyond it, the rest is made again for each client, and slow clients need no more
     memory, however many they are.
 
     @param pieces: the bytes of the response, rendered on demand.
     @param render_again: returns a new iterator of the same pieces.
     @param on_growth: called with the size of each new piece.
-    @cvar held: bytes of all renderings.
     """
 
-    __slots__ = ("_on_growth", "_pieces", "_render_again", "_rest", "_size")
-
-    held: ClassVar[int] = 0
+    __slots__ = ("_budget", "_on_growth", "_pieces", "_render_again", "_rest", "_size")
 
     def __init__(
-        self, pieces: Iterator[bytes], render_again: Callable[[], Iterator[bytes]], on_growth: Callable[[int], object]
+        self,
+        pieces: Iterator[bytes],
+        render_again: Callable[[], Iterator[bytes]],
+        on_growth: Callable[[int], object],
+        budget: Budget,
     ) -> None:
+        self._budget = budget
         self._render_again = render_again
         self._on_growth = on_growth
         self._pieces: list[bytes] = []
@@ -45,7 +46,7 @@ class Rendering:
                 yield pieces[position]
             elif self._rest is None:
                 return
-            elif Rendering.held >= BYTES_MAX:
+            elif self._budget.sending_bytes >= self._budget.limit:
                 for number, piece in enumerate(self._render_again()):
                     yield piece if number >= position else b""  # making a piece takes time, even if it was sent already
                 return
@@ -69,8 +70,8 @@ class Rendering:
     def _cache_piece(self, piece: bytes) -> None:
         self._pieces.append(piece)
         self._size += len(piece)
-        Rendering.held += len(piece)
+        self._budget.sending_bytes += len(piece)
         self._on_growth(len(piece))
 
     def __del__(self) -> None:
-        Rendering.held -= self._size
+        self._budget.sending_bytes -= self._size

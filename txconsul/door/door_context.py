@@ -26,6 +26,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.query import ITSELF, Context
 from txconsul.serf.coordinate import ORIGIN
+from txconsul.sized_cache import Budget
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -55,6 +56,7 @@ class DoorContext:
     @ivar own_name: the name of this agent's node.
     @ivar initial_position: the network coordinate until gossip has one; None if C{disable_coordinates} is set.
     @ivar metrics: the agent's metrics.
+    @ivar budget: for the agent's caches.
     @ivar primary: the name of the primary datacenter; empty in that datacenter, and for clients.
     @ivar forwarder: forwards requests to other servers; None if there are none.
     @ivar other_datacenters: returns the names of the other datacenters, the nearest first.
@@ -81,6 +83,7 @@ class DoorContext:
     own_name: str = ""
     initial_position: Position | None = field(default_factory=lambda: ORIGIN)
     metrics: Metrics = field(default_factory=Metrics)
+    budget: Budget = field(default_factory=Budget)
     primary: str = ""
     forwarder: RequestForwarder | None = None
     other_datacenters: Callable[[], list[str]] = list

@@ -12,11 +12,14 @@ from txconsul.door.long_reads import Steps, in_steps
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.prepared_queries import ServiceQuery
 from txconsul.records.health import CRITICAL, PASSING
+from txconsul.sized_cache import Budget, SizedCache
 
 Instances = list[CheckServiceNode]
 
-#: The most cached results. Each takes eight bytes an instance, and keeps its view.
-SELECTIONS_MAX = 256
+#: The share of the budget for the selections of queries.
+SELECTIONS_SHARE = 1 / 4
+#: Bytes for each instance of a selection: it may have the last reference to the list of all, and to their records.
+_INSTANCE_BYTES = 300
 
 
 class Selections:
@@ -24,9 +27,10 @@ class Selections:
     Results of prepared queries, cached as long as the query and the view of the service's health are the same objects.
     """
 
-    def __init__(self, selections_max: int = SELECTIONS_MAX) -> None:
-        self._cached: dict[int, tuple[ServiceQuery, Sequence[CheckServiceNode], Instances]] = {}
-        self._selections_max = selections_max
+    def __init__(self, budget: Budget) -> None:
+        self._cached: SizedCache[int, tuple[ServiceQuery, Sequence[CheckServiceNode], Instances]] = SizedCache(
+            "query_selections", budget, share=SELECTIONS_SHARE
+        )
 
     def __len__(self) -> int:
         return len(self._cached)
@@ -40,10 +44,11 @@ class Selections:
                 if number:
                     yield
                 selected += select(service, batch)
-            if id(service) not in self._cached and len(self._cached) >= self._selections_max:
-                del self._cached[next(iter(self._cached))]
-            # both are referenced, so that their identities cannot be reused
-            cached = self._cached[id(service)] = (service, instances, selected)
+            cached = (service, instances, selected)  # both are referenced, so that their identities cannot be reused
+            self._cached.pop(id(service))
+            self._cached.offer(id(service), cached, (len(instances) + 3) * _INSTANCE_BYTES)
+        else:
+            self._cached.hits += 1
         return cached[2][:]
 
 

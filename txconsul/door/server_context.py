@@ -261,8 +261,8 @@ class ServerContext(DoorContext):
             self.authority = mesh_authority
         if peering_tokens is not None:
             self.peering = peering_tokens
-        self.views = Views(self.store, self.slices)
-        self.selections = Selections()
+        self.views = Views(self.store, self.slices, self.budget)
+        self.selections = Selections(self.budget)
         self.overview = Overview(self.clock.seconds())
 
     @property

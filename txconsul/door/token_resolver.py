@@ -7,7 +7,6 @@ decision (L{AuthorizerCache}).
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -15,7 +14,7 @@ from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.acl.authorizer_cache import AuthorizerCache
+from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.request_routing import Destination
@@ -27,6 +26,7 @@ from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
 from txconsul.records.query import Context
 from txconsul.records.secrets import same_secret
+from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
 from txconsul.state.schema.acl_tables import expires
@@ -37,8 +37,6 @@ if TYPE_CHECKING:
 
 #: Secrets that had a meaning in old versions.
 ROOT_SECRETS = frozenset({"allow", "deny", "manage"})
-#: The most tokens whose permissions are cached; the oldest is dropped. There may be a token for each service.
-TOKENS_MAX = 65536
 _TOKENS = (table("acl-tokens"),)
 _NOT_BOOTSTRAPPED = (
     "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
@@ -105,6 +103,7 @@ class StateTokenResolver:
         arrival: Callable[[str], Deferred[None] | None] = lambda secret: None,
         seconds: Callable[[], float] = lambda: 0.0,
         metrics: Metrics | None = None,
+        budget: Budget | None = None,
     ) -> None:
         self._store = store
         self._datacenter = datacenter
@@ -119,8 +118,8 @@ class StateTokenResolver:
         self._arrival = arrival
         self._seconds = seconds
         self._resolve_timer = (metrics or Metrics()).sample("acl.ResolveToken")
-        self._cache: OrderedDict[str, _CachedToken] = OrderedDict()
-        self._decisions = AuthorizerCache()
+        self._cache: SizedCache[str, _CachedToken] = SizedCache("acl_tokens", budget or Budget())
+        self._decisions = AuthorizerCache(self._cache)
         self._policy_version = 0
         self._followed_table: object = None
         self._watch_acl_tables()
@@ -131,6 +130,8 @@ class StateTokenResolver:
             started = self._seconds()
             cached = self._resolve(token)
             self._resolve_timer.add((self._seconds() - started) * 1000)
+        else:
+            self._cache.hits += 1
         if cached.until is not None and cached.until <= self._wall_ns():
             raise ACLNotFound()
         return cached.authorizer
@@ -140,11 +141,10 @@ class StateTokenResolver:
         self._cache.clear()
 
     def _resolve(self, presented: str) -> _CachedToken:
-        self._cache.pop(presented, None)
+        self._cache.pop(presented)
         if same_secret(self._recovery, presented):
-            cached = self._cache[presented] = _CachedToken(
-                recovery_authorizer(self._node, presented), None, self._policy_version
-            )
+            cached = _CachedToken(recovery_authorizer(self._node, presented), None, self._policy_version)
+            self._cache.put(presented, cached, TOKEN_BYTES)
             return cached
         if not self._caught_up():
             raise NotCaughtUp()
@@ -176,9 +176,7 @@ class StateTokenResolver:
             until,
             self._policy_version,
         )
-        if len(self._cache) >= TOKENS_MAX:
-            self._cache.popitem(last=False)
-        self._cache[presented] = cached
+        self._cache.put(presented, cached, TOKEN_BYTES)
         return cached
 
     def _role_by_id(self, id: str) -> ACLRole | None:
@@ -189,9 +187,9 @@ class StateTokenResolver:
 
     def move(self, secret: str, before: ACLToken | None, after: ACLToken | None) -> None:
         """Drop a token that was changed or deleted; see L{txconsul.state.db.table.Follower}."""
-        self._cache.pop(secret, None)
+        self._cache.pop(secret)
         if secret == ANONYMOUS_SECRET:
-            self._cache.pop("", None)
+            self._cache.pop("")
 
     def _watch_acl_tables(self) -> None:
         tokens = self._store.tables.acl.tokens

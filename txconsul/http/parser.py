@@ -25,8 +25,8 @@ import httptools
 from msgspec import Struct
 
 from txconsul.http.body_reader import CHUNKED, BodyReader
-from txconsul.http.bounded_cache import BoundedCache
 from txconsul.http.request import BodyRefused, BodySink, BodyTooLarge, Head, Request, RequestUnreadable
+from txconsul.sized_cache import Budget, SizedCache
 
 #: Consul's C{http_config.max_header_bytes} if it is unset, 0 or negative: Go's DefaultMaxHeaderBytes.
 HEADER_BYTES_MAX_DEFAULT = 1 << 20
@@ -38,17 +38,14 @@ HEADERS_MAX = 1000
 #: Memory for all unfinished requests of a listener. Above it, a request that holds more than an equal share is refused
 #: when it grows. So a thousand slow clients with large bodies cannot fill the memory, and small requests still succeed.
 HELD_BYTES_MAX = 32 << 20
-#: Memory for cached header blocks, and the longest of them. Each token has a block of its own: this is enough for about
-#: 15,000 short ones.
-CACHED_BLOCKS_BYTES_MAX = 16 << 20
+#: The share of the budget for cached header blocks, and the longest of them. Each token has a block of its own.
+CACHED_BLOCKS_SHARE = 1 / 8
 CACHED_BLOCK_BYTES_MAX = 2048
-#: Cached heads, and the longest of them.
-CACHED_HEADS_MAX = 4096
+#: The same for heads.
+CACHED_HEADS_SHARE = 1 / 12
 CACHED_HEAD_BYTES_MAX = 1024
-#: A head counts once more for each such number of lines.
-_USUAL_LINES_MAX = 16
-#: The memory of a cached block and of each of its lines, beside their text.
-_BLOCK_BYTES, _LINE_BYTES = 500, 100
+#: Memory beside the text: of a block, of a head with what the application prepares, and of a line or a parameter.
+_BLOCK_BYTES, _HEAD_BYTES, _LINE_BYTES, _PARAMETER_BYTES = 500, 600, 100, 250
 
 _CLOSE, _KEEP_ALIVE, _EXPECT_CONTINUE, _EXPECT_OTHER, _HOST, _HOSTS = 1, 2, 4, 8, 16, 32
 _SPECIAL_HEADERS = frozenset({b"host", b"content-length", b"transfer-encoding", b"connection", b"expect"})
@@ -188,12 +185,18 @@ class Rules:
 
     __slots__ = ("blocks", "head_bytes_max", "heads", "held", "held_max", "take_body", "unfinished")
 
-    def __init__(self, header_bytes_max: int, take_body: Callable[[Request], tuple[int, BodySink | None]]) -> None:
+    def __init__(
+        self,
+        header_bytes_max: int,
+        take_body: Callable[[Request], tuple[int, BodySink | None]],
+        budget: Budget | None = None,
+    ) -> None:
         limit = header_bytes_max if header_bytes_max > 0 else HEADER_BYTES_MAX_DEFAULT
         self.head_bytes_max = limit + HEADER_BYTES_SLACK
         self.take_body = take_body
-        self.blocks: BoundedCache[bytes, HeaderBlock] = BoundedCache(CACHED_BLOCKS_BYTES_MAX)
-        self.heads: BoundedCache[bytes, Head] = BoundedCache(CACHED_HEADS_MAX)
+        budget = budget or Budget()
+        self.blocks: SizedCache[bytes, HeaderBlock] = SizedCache("http_headers", budget, share=CACHED_BLOCKS_SHARE)
+        self.heads: SizedCache[bytes, Head] = SizedCache("http_heads", budget, share=CACHED_HEADS_SHARE)
         self.held = 0
         self.held_max = HELD_BYTES_MAX
         self.unfinished = 0
@@ -216,11 +219,14 @@ class Rules:
             block = _parse_block(lines)
             if len(lines) <= CACHED_BLOCK_BYTES_MAX:
                 self.blocks.offer(lines, block, _BLOCK_BYTES + block.lines * _LINE_BYTES + 3 * len(lines))
+        else:
+            self.blocks.hits += 1
         if target[0] != 47 or method == b"CONNECT":
             target = _normalize_target(method, target)
         head = Head(method, target, block)
         if size <= CACHED_HEAD_BYTES_MAX:
-            self.heads.offer(data, head, 1 + block.lines // _USUAL_LINES_MAX)
+            parts = block.lines * _LINE_BYTES + target.count(b"&") * _PARAMETER_BYTES  # a head may outlast its block
+            self.heads.offer(data, head, _HEAD_BYTES + 4 * size + parts)
         return head
 
 
@@ -326,7 +332,12 @@ class RequestReader:
 
     def _start_request(self, data: bytes) -> Request | None:
         """@param data: a head without the empty line at its end. The held bytes start with its body."""
-        head = self._rules.heads.get(data) or self._rules.parse_head(data)
+        heads = self._rules.heads
+        head = heads.get(data)
+        if head is None:
+            head = self._rules.parse_head(data)
+        else:
+            heads.hits += 1
         block = head.block
         request = Request(
             head.method, head.target, block.headers, self.client, block.version, block.keep_alive, b"", None, head

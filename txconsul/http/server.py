@@ -23,6 +23,7 @@ from txconsul.http.request import BodySink, Request, RequestUnreadable
 from txconsul.http.response import Response, plain, reason_phrase, status_line, unreadable
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
+from txconsul.sized_cache import Budget
 
 #: Handles a request, and returns a response or a Deferred. It should not raise an error; if it does, the status is 500.
 Application = Callable[[Request], "Response | Deferred[Response]"]
@@ -132,12 +133,13 @@ class HTTPFactory:
         head_seconds_max: float = HEAD_SECONDS_MAX,
         limits: TimeLimits | None = None,
         now_utc: Callable[[], float] = time.time,
+        budget: Budget | None = None,
     ) -> None:
         self.application: Application = application
         self.clock = clock
         self.refused = refused
         self.unreadable: Callable[[str, RequestUnreadable], Response] = refuse_unreadable
-        self.rules = Rules(header_bytes_max, take_body)
+        self.rules = Rules(header_bytes_max, take_body, budget)
         self.connections_per_client_max = connections_per_client_max
         self.connections: dict[HTTPConnection, None] = {}
         self.prefixes: dict[int, bytes] = {}

@@ -41,6 +41,7 @@ _TABLE = """
     api.http | sample | method path | HTTP requests, errors and waiting included, by method and route
     autopilot.failure_tolerance | gauge | | Voting servers that may fail without loss of the majority
     autopilot.healthy | gauge | | On the leader: 1 if all servers are healthy, else 0
+    cache.bytes | gauge | cache | Estimated memory of each cache
     cache.catalog-datacenters.* | counter | | Hits, misses and fetches of cached datacenters
     cache.catalog-list-services.* | counter | | Hits, misses and fetches of cached names of services
     cache.catalog-services.* | counter | | Hits, misses and fetches of cached instances of services
@@ -48,12 +49,15 @@ _TABLE = """
     cache.connect-ca-root.* | counter | | Hits, misses and fetches of cached root certificates of the mesh
     cache.entries_count | gauge | | Entries in the agent's cache
     cache.evict_expired | counter | | Cache entries removed because no request used them
+    cache.evictions | counter | cache | Entries that were removed from each cache to stay within `cache.max_bytes`
     cache.fetch_error | counter | fatal | Failed fetches of cache entries; fatal ones remove the entry
     cache.fetch_success | counter | result_not_modified | Successful fetches of cache entries
     cache.health-services.* | counter | | Hits, misses and fetches of cached health of services
+    cache.hits | counter | cache | Lookups that found their entry, for each cache
     cache.intention-match.* | counter | | Hits, misses and fetches of cached intentions
     cache.intention-upstreams.* | counter | | Hits, misses and fetches of cached upstreams of transparent proxies
     cache.intention-upstreams-destination.* | counter | | Hits, misses and fetches of cached upstreams outside the mesh
+    cache.max_bytes | gauge | | The limit of the memory of all caches together
     cache.node-services.* | counter | | Hits, misses and fetches of cached services of nodes
     cache.peered-upstreams.* | counter | | Hits, misses and fetches of cached upstreams from cluster peers
     cache.prepared-query.* | counter | | Hits, misses and fetches of cached results of prepared queries

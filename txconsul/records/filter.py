@@ -17,7 +17,6 @@ Source: Consul's page on filtering; the behaviour of hashicorp/go-bexpr 0.1.2, w
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import lru_cache
 from operator import attrgetter
 from typing import Any, TypeVar
 
@@ -30,6 +29,7 @@ from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind
 from txconsul.records.filter_fields import Selectable, selectable_fields
+from txconsul.sized_cache import Budget, SizedCache
 
 #: Characters of an expression. It is part of a URL, and proxies allow no longer ones.
 TEXT_MAX = 8 * 1024
@@ -37,10 +37,12 @@ TEXT_MAX = 8 * 1024
 MATCHES_MAX = 512
 #: Matches with a regular expression. The limit on their size applies to all of them together.
 PATTERNS_MAX = 32
-#: Compiled filters in the cache, the most recently used. Clients repeat their filters.
-CACHED_FILTERS_MAX = 128
+#: Memory for the compiled filters of the process. Clients repeat their filters.
+CACHED_FILTERS_BYTES = 6 << 20
 #: Cached automaton steps of all patterns of one cached filter, about 100 bytes each.
 _CACHED_STEPS_MAX = 4_000
+#: The memory of a filter: for each character, for each instruction of its patterns, and for their cached steps.
+_CHARACTER_BYTES, _INSTRUCTION_BYTES, _STEPS_BYTES = 60, 200, 100 * _CACHED_STEPS_MAX
 
 R = TypeVar("R", bound=Record)
 T = TypeVar("T")
@@ -61,10 +63,12 @@ class Filter:
     A compiled expression.
 
     @ivar matches: C{record -> bool}: whether the record passes. It may raise L{TooCostly}.
+    @ivar size: about how many bytes it may take, if it is from L{filter_for}.
     """
 
     def __init__(self, matches: Test, patterns: _Patterns) -> None:
         self.matches = matches
+        self.size = patterns.size
         self._patterns = patterns
 
     def select(self, records: Iterable[R]) -> list[R]:
@@ -129,6 +133,11 @@ class _Patterns:
         self._all.append(pattern)
         return pattern
 
+    @property
+    def size(self) -> int:
+        """About how many bytes they may take."""
+        return _STEPS_BYTES + _INSTRUCTION_BYTES * sum(pattern.size for pattern in self._all) if self._all else 0
+
     def __enter__(self) -> None:
         self.allowance.refill()
 
@@ -138,7 +147,10 @@ class _Patterns:
                 pattern.forget()
 
 
-@lru_cache(CACHED_FILTERS_MAX)
+#: A filter depends only on its text, so all agents of a process share this cache.
+_filters: SizedCache[tuple[str, type[Record]], Filter] = SizedCache("filters", Budget(CACHED_FILTERS_BYTES))
+
+
 def filter_for(expression: str, record: type[Record]) -> Filter:
     """
     Compile an expression for records of one class.
@@ -146,10 +158,15 @@ def filter_for(expression: str, record: type[Record]) -> Filter:
     @raise BadExpression: the expression is invalid, or selects a field that these records do not have. Clients see this
         text, which is Consul's.
     """
-    try:
-        return _compile_filter(_parse_with_limits(expression), record)
-    except BadExpression as error:
-        raise _evaluator_error(error) from None
+    compiled = _filters.get((expression, record))
+    if compiled is None:
+        try:
+            compiled = _compile_filter(_parse_with_limits(expression), record)
+        except BadExpression as error:
+            raise _evaluator_error(error) from None
+        compiled.size += 1000 + _CHARACTER_BYTES * len(expression)
+        _filters.put((expression, record), compiled, compiled.size)
+    return compiled
 
 
 def select_untyped(expression: str, record: type[R], records: Mapping[str, R]) -> dict[str, R]:

@@ -19,7 +19,7 @@ Source: docs/internals/wire/rpc.md, section 3: QueryOptions, QueryMeta and Write
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import cached_property, lru_cache
+from functools import cached_property
 from itertools import chain
 from struct import Struct
 from typing import Any, Protocol, TypeVar, runtime_checkable
@@ -52,9 +52,6 @@ _decode_typed_request = msgspec.msgpack.Decoder(tuple[bytes, bytes, msgspec.Raw]
 _TYPED_HEADER = Struct(">cQd??")
 
 _STRING = Shape(Kind.SCALAR, str, False)
-#: Cached bodies for each direction, and the maximum size of each: some megabytes in all.
-_CACHED_BODIES_MAX = 1024
-_CACHED_BYTES_MAX = 2048
 
 
 class RequestForm:
@@ -87,7 +84,7 @@ class RequestForm:
             return False
         fields = typed_msgpack.nested_fields(self._typed_shape)
         is_declared = not any(field.hide_wire or _is_undeclared(field.shape) for field in fields)
-        return is_declared and (self._has_options or self._has_token)
+        return is_declared and (self.has_options or self._has_token)
 
     @cached_property
     def _has_token(self) -> bool:
@@ -100,16 +97,17 @@ class RequestForm:
         return typed_msgpack.decoder(self._typed_shape)
 
     @cached_property
-    def _has_options(self) -> bool:
+    def has_options(self) -> bool:
+        """Whether its requests have query options, so that they are reads."""
         return any(field.wire == "Options" for field in fields_of(self.record))
 
     @cached_property
     def _encode_fields(self) -> Callable[..., dict[str, object]]:
         fields = {field.wire: (field.shape, f"r.{field.attribute}") for field in fields_of(self.record)}
-        if self._has_options:
+        if self.has_options:
             del fields["Options"]
             fields |= {field.wire: (field.shape, f"r.options.{field.attribute}") for field in fields_of(QueryOptions)}
-        if self._has_options or "Token" in fields:
+        if self.has_options or "Token" in fields:
             fields["Token"] = (_STRING, "t")
         encode = compile_map_encoder(fields, "r, t")
         optional = {field.wire for field in fields_of(self.record) if field.omit_wire}
@@ -139,11 +137,16 @@ class RequestForm:
         @return: the request, and its token.
         @raise BadMessage: the body is not a map, or a value does not have the declared type.
         """
-        return (
-            _decode_request_cached(self, body)
-            if self._has_options and len(body) <= _CACHED_BYTES_MAX
-            else self.read(body)
-        )
+        fields = _require_map(unpack(body))
+        request = self._decoder(fields)
+        if self.has_options:
+            options = _read_options(fields)
+            if options != DEFAULT:
+                request = msgspec.structs.replace(request, options=options)
+        if self._from_wire is not None:
+            request = self._from_wire(request)
+        token = fields.get(b"Token") or b""
+        return request, token.decode("utf-8", "surrogateescape") if type(token) is bytes else ""
 
     def encode_typed(self, request: Record, token: str, validator: bytes = b"") -> bytes:
         """As L{encode}, if L{is_typed}."""
@@ -161,24 +164,6 @@ class RequestForm:
         if self._has_token:  # some endpoints read it there, and Consul's format has only this one
             request = msgspec.structs.replace(request, token=token)
         return request, token, validator
-
-    def read(self, body: bytes) -> tuple[Record, str]:
-        """Decode a body without the cache."""
-        fields = _require_map(unpack(body))
-        request = self._decoder(fields)
-        if self._has_options:
-            options = _read_options(fields)
-            if options != DEFAULT:
-                request = msgspec.structs.replace(request, options=options)
-        if self._from_wire is not None:
-            request = self._from_wire(request)
-        token = fields.get(b"Token") or b""
-        return request, token.decode("utf-8", "surrogateescape") if type(token) is bytes else ""
-
-
-@lru_cache(_CACHED_BODIES_MAX)
-def _decode_request_cached(form: RequestForm, body: bytes) -> tuple[Record, str]:
-    return form.read(body)
 
 
 def _is_undeclared(shape: Shape) -> bool:
@@ -437,10 +422,6 @@ class IndexedReply:
         """Decode the response with its metadata."""
         if body[:1] == TYPED_MARK:
             return _typed_response(body, self.from_wire(self._typed_decoder(body[_TYPED_HEADER.size :])))
-        return _decode_reply_cached(self, body) if len(body) <= _CACHED_BYTES_MAX else self.read(body)
-
-    def read(self, body: bytes) -> ReadResponse:
-        """Decode a body without the cache."""
         fields = _require_map(unpack(body))
         return self._read_response(self.from_wire(self._decoder(fields.get(self._field))), fields)
 
@@ -464,11 +445,6 @@ class IndexedReply:
         contact = _int_or_zero(fields.get(b"LastContact")) / SECOND
         known, hidden = (fields.get(name) is True for name in (b"KnownLeader", b"ResultsFilteredByACLs"))
         return ReadResponse(_int_or_zero(fields.get(b"Index")), value, contact, known, hidden=hidden)
-
-
-@lru_cache(_CACHED_BODIES_MAX)
-def _decode_reply_cached(form: IndexedReply, body: bytes) -> ReadResponse:
-    return form.read(body)
 
 
 def _typed_response(body: bytes, value: object) -> ReadResponse:

@@ -14,8 +14,10 @@ from txconsul.records.base import Record
 from txconsul.records.query import Relayed
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RawReply
+from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import SERVED, Method
 from txconsul.rpc_api.result_chunks import encode_changes
+from txconsul.sized_cache import Budget
 
 #: A longer reply of another server is passed on in pieces of this size.
 _RELAYED_BYTES = 1 << 16
@@ -29,7 +31,8 @@ class RPCEndpoint:
     @param served: the methods, by their names in Consul's protocol.
     """
 
-    def __init__(self, door: ICaller, served: Mapping[str, Method] = SERVED) -> None:
+    def __init__(self, door: ICaller, served: Mapping[str, Method] = SERVED, budget: Budget | None = None) -> None:
+        self._bodies = BodyCache(budget or Budget())
         self._door = door
         self._served = served
         self._services = frozenset(name.partition(".")[0] for name in served)
@@ -52,7 +55,7 @@ class RPCEndpoint:
             if typed:
                 request, token, validator = row.request.decode_typed(body)
             else:
-                request, token = row.request.decode(body)
+                request, token = self._bodies.request(row.request, body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         context = Relayed(token=token, source=source, validator=validator, method=method, body=body, typed=typed)

@@ -34,11 +34,13 @@ from txconsul.rpc.dialer import Peer
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc.router import Router, Server
 from txconsul.rpc.snapshot.client import RemoteArchive
-from txconsul.rpc_api.bodies import LongReplyForm, RawReply, RequestForm
+from txconsul.rpc_api.bodies import TYPED_MARK, LongReplyForm, RawReply, RequestForm
+from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import CALLED, SERVED, Method
 from txconsul.rpc_api.remote_errors import HOP, error_from_message
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
+from txconsul.sized_cache import Budget
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
 CALL_TIMEOUT = 60.0
@@ -99,6 +101,7 @@ class Forwarder:
         call_timeout: float = CALL_TIMEOUT,
         do_long: Callable[[Generator[None, None, object]], object] = finish,
         metrics: Metrics | None = None,
+        budget: Budget | None = None,
     ) -> None:
         """
         @param peer_of: converts a server of the router for C{calls}.
@@ -125,7 +128,9 @@ class Forwarder:
         self._max_query_time = max_query_time
         self.call_timeout = call_timeout
         self._do_long = do_long
-        self.results = ResultCache()
+        budget = budget or Budget()
+        self.results = ResultCache(budget)
+        self._bodies = BodyCache(budget)
         metrics = metrics or Metrics()
         self._failures = metrics.counter("client.rpc.failed")
         self._cross_dc_calls = metrics.counters("rpc.cross-dc", "datacenter")
@@ -210,7 +215,7 @@ class Forwarder:
                 return decoded if isinstance(decoded, ReadResponse) else self._do_long(_checked(decoded, row))
             if len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
                 return self._do_long(_checked(form.decode_in_steps(body), row))
-            return form.decode(body, request)
+            return form.decode(body, request) if body[:1] == TYPED_MARK else self._bodies.reply(form, body, request)
         except BadMessage as error:
             raise _unreadable_reply(row, error) from None
 

@@ -8,7 +8,6 @@ same object as before, and so are the rows in the unchanged chunks of a changed 
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterator
 from functools import cache, partial
 from typing import Any, NamedTuple
@@ -24,17 +23,17 @@ from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.field_declarations import Kind
+from txconsul.records.memory_size import decoded_size
 from txconsul.records.query import ReadRequest
 from txconsul.rpc_api.bodies import IndexedReply
 from txconsul.rpc_api.methods import CALLED
 from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, entries, is_manifest, is_short, parts_of
+from txconsul.sized_cache import Budget, SizedCache
 
-#: The most bytes of all results, about; the least recently used are dropped. One result may take half of it.
-BYTES_MAX = 64 << 20
 #: The longest manifest that is sent with a request.
 MANIFEST_BYTES_MAX = 1 << 16
-#: Records take about this many times the bytes of their encoding.
-_DECODED_FACTOR = 5
+#: Bytes for a chunk and for a row in the whole result, beside the decoded rows.
+_CHUNK_BYTES, _ROW_BYTES = 150, 40
 
 #: The method, the encoded request, and the token; None for a result that ACLs did not filter.
 _Key = tuple[str, bytes, str | None]
@@ -58,15 +57,13 @@ class ResultCache:
     """
     The results of one agent. All tokens that get the whole result of a request share one entry.
 
-    @ivar size: about how many bytes they take.
     @ivar waiting_bytes: the bytes of the results that blocking queries refer to. They stay in memory even if they are
-        dropped here, so they have the same limit.
+        dropped here, so they have a limit of their own: half of the budget.
     """
 
-    def __init__(self, bytes_max: int = BYTES_MAX) -> None:
-        self._results: OrderedDict[_Key, _Result] = OrderedDict()
-        self._bytes_max = bytes_max
-        self.size = 0
+    def __init__(self, budget: Budget) -> None:
+        self._results: SizedCache[_Key, _Result] = SizedCache("results", budget)
+        self._budget = budget
         self.waiting_bytes = 0
 
     def __len__(self) -> int:
@@ -81,7 +78,7 @@ class ResultCache:
         last = self._results.get(key) or self._results.get((method, key[1], None))
         if last is None or not request.options.min_query_index:
             return PendingRead(self, form, key, last)
-        if self.waiting_bytes + last.view.size > self._bytes_max:
+        if self.waiting_bytes + last.view.size > self._budget.bytes_max // 2:
             return PendingRead(self, form, key, None)
         return _BlockingRead(self, form, key, last)
 
@@ -90,37 +87,28 @@ class ResultCache:
         result = self._results.get(key)
         if result is None or result.manifest != manifest:
             return None
-        self._results.move_to_end(key)
+        self._results.hits += 1
+        self._results.touch(key)
         return result
 
     def add(self, key: _Key, manifest: bytes, chunks: dict[bytes, tuple[Any, int]], value: Any) -> _Result | None:
         """Replace the result of a request; None if the new one is too large to be cached."""
         self.drop(key)
-        result = _Result(manifest, chunks, View(value, partial(self._on_growth, key)))
+        result = _Result(manifest, chunks, View(value, partial(self._on_growth, key), self._budget))
         view = result.view
-        view.size += VIEW_BYTES + len(key[1]) + len(key[2] or "") + sum([size for _, size in chunks.values()])
-        if view.size > self._bytes_max // 2 or len(manifest) > MANIFEST_BYTES_MAX:
-            return None
-        self._results[key] = result
-        self._add_size(view.size)
-        return result
+        view.size = VIEW_BYTES + len(key[1]) + len(key[2] or "") + sum([size for _, size in chunks.values()])
+        view.size += len(chunks) * _CHUNK_BYTES + len(value) * _ROW_BYTES
+        return result if len(manifest) <= MANIFEST_BYTES_MAX and self._results.put(key, result, view.size) else None
 
     def drop(self, key: _Key) -> None:
         """Remove a result, if it is cached."""
-        result = self._results.pop(key, None)
-        if result is not None:
-            self.size -= result.view.size
+        self._results.pop(key)
 
     def _on_growth(self, key: _Key, view: View, size: int) -> None:
         result = self._results.get(key)
         if result is not None and result.view is view:
             view.size += size
-            self._add_size(size)
-
-    def _add_size(self, size: int) -> None:
-        self.size += size
-        while self.size > self._bytes_max:
-            self.drop(next(iter(self._results)))
+            self._results.grow(key, size)
 
 
 class PendingRead:
@@ -178,7 +166,8 @@ class PendingRead:
             chunk = chunks.get(digest) or last.get(digest)
             if chunk is None:
                 data = next(parts)
-                chunk = form.from_wire(decode(data)), len(data) * _DECODED_FACTOR
+                rows = form.from_wire(decode(data))
+                chunk = rows, decoded_size(data, rows)
             chunks[digest] = chunk
             add_rows(chunk[0])
             yield

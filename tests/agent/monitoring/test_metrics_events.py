@@ -137,6 +137,13 @@ class RequestTests(MetricsTestCase):
         asked = {"Target": "web", "ClientCertURI": "spiffe://x/ns/default/dc/dc1/svc/api", "ClientCertSerial": "1"}
         self.ask("POST", "agent/connect/authorize", asked, agent="client1")
 
+    @changes("cache.bytes cache.evictions cache.hits cache.max_bytes")
+    def test_cacheBudget(self) -> None:
+        """Caches are used, and then get a lower limit."""
+        for _ in range(2):
+            self.ask("GET", "catalog/services?cached", agent="client1")
+        self.cluster["client1"].agent.budget.change(1000)
+
     @changes(
         "cache.intention-upstreams.* cache.intention-upstreams-destination.*",
         "cache.peered-upstreams.* cache.service-gateways.*",

@@ -29,6 +29,7 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, UserEventReceived
 from txconsul.serf.server_members import server_of
+from txconsul.sized_cache import Budget
 from txconsul.storage.disk_thread import Inline
 
 AT = Context()
@@ -79,7 +80,7 @@ class RoutingTests(SynchronousTestCase):
         self.leader = ""
         pools: Any = self.pools
         self.routing = Routing(
-            configuration, here, Dialer(here), pools, Random(1), lambda: self.leader, Metrics(), Inline()
+            configuration, here, Dialer(here), pools, Random(1), lambda: self.leader, Metrics(), Inline(), Budget()
         )
         self.routing.startService()
 

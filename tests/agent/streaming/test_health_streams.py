@@ -225,7 +225,7 @@ class LifetimeTests(StreamsTestCase):
         for one in waiting:
             self.assertEqual(self.outcome(one), (["a", "b", "c"], "streaming"))
         self.cluster.advance(2 * IDLE_SECONDS + 30)
-        self.assertEqual((len(streams_of(self.client)), streams_of(self.client).size), (0, 0))
+        self.assertEqual((len(streams_of(self.client)), streams_of(self.client)._subscriptions.size), (0, 0))
         self.assertEqual(self.gauge(self.cluster["server1"], "grpc.server.connections"), 0)
 
     def test_noCycles(self) -> None:
@@ -248,6 +248,7 @@ class LifetimeTests(StreamsTestCase):
         for name in ("SUBSCRIPTIONS_MAX", "BYTES_MAX"):
             patch = self.patch(health_streams, name, 1)
             self.start()
+            self.client.agent.budget.change(1)
             waiting = self.watch()
             self.assertEqual(backend(self.get("index=1", path="service/consul")), "blocking-query")
             self.cluster.advance(2)

@@ -12,13 +12,14 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.caching import CachedServer
 from tests.api.test_request_dispatch import Asking, settings
 from txconsul.api.catalog.prepared_queries import _instance_json
-from txconsul.api.catalog.service_instance_cache import RenderedInstances
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
+from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.http.response import Response
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
+from txconsul.sized_cache import Budget
 
 
 class QueryTests(SynchronousTestCase):
@@ -198,7 +199,7 @@ class RenderedTests(SynchronousTestCase):
 
     def test_kept(self) -> None:
         """An instance is rendered once, and an equal one again. The oldest entries are dropped."""
-        rendered = RenderedInstances(4000)
+        rendered = RenderedInstances(Budget(6000))
         first, second = [CheckServiceNode(node=Node(node="n"), service=NodeService()) for _ in range(2)]
         once, again, other = [rendered.render(_instance_json, instance) for instance in (first, first, second)]
         self.assertIs(once, again)

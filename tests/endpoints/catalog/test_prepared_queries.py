@@ -37,6 +37,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions, QuerySource
+from txconsul.sized_cache import Budget
 
 WEB = ServiceQuery(service="web")
 
@@ -365,8 +366,8 @@ class ExecutionTests(SynchronousTestCase):
         same()
 
     def test_keptSelections(self) -> None:
-        """A selection is cached for the same query and view. The oldest ones are dropped."""
-        selections = Selections(2)
+        """A selection is cached for the same query and view. Their memory is limited."""
+        selections = Selections(Budget(12_000))
         query, view = ServiceQuery(tags=("a",)), [CheckServiceNode(service=NodeService(tags=("a",)))]
         first = finish(selections.select(query, view))
         first.clear()
@@ -374,7 +375,7 @@ class ExecutionTests(SynchronousTestCase):
         view.clear()  # no other code does this: it shows that the selection is not repeated
         self.assertEqual(len(finish(selections.select(query, view))), 1)
         self.assertEqual(finish(selections.select(query, [])), [])
-        for _ in range(3):
+        for _ in range(30):
             finish(selections.select(ServiceQuery(tags=("b",)), view))
         self.assertEqual(len(selections), 2)
 

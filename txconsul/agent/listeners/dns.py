@@ -14,6 +14,7 @@ from txconsul.dns.settings import DNSSettings
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
+from txconsul.sized_cache import Budget
 
 #: The default port of DNS servers.
 DNS_PORT = 53
@@ -81,7 +82,12 @@ def dns_settings(configuration: Configuration) -> DNSSettings:
 
 
 def dns_server(
-    configuration: Configuration, door: IDoor, network: INetwork, metrics: Metrics, environment: Environment
+    configuration: Configuration,
+    door: IDoor,
+    network: INetwork,
+    metrics: Metrics,
+    environment: Environment,
+    budget: Budget,
 ) -> DNSServer:
     """Create the DNS server, which does not listen yet."""
     return DNSServer(
@@ -93,6 +99,7 @@ def dns_server(
         now_utc=environment.now_utc,
         metrics=metrics,
         node=configuration.node_name,
+        budget=budget,
     )
 
 

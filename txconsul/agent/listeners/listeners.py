@@ -148,7 +148,7 @@ class Listeners:
         has_grpc = bool(config.grpc_addresses) or serves_envoys(config)
         if not has_grpc and not config.dns_addresses:
             return
-        self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._environment)
+        self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._environment, self._api.budget)
         if has_grpc:
             self._envoys = self._make_xds_server(self.dns)
             for address in wildcard_last(config.grpc_addresses):
@@ -211,6 +211,7 @@ class Listeners:
             handshake_seconds_max=config.limits.https_handshake_timeout,
             head_seconds_max=config.http.read_header_timeout,
             limits=_time_limits(config.http),
+            budget=self._api.budget,
             now_utc=self._environment.now_utc,
         )
 

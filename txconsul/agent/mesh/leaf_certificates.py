@@ -17,7 +17,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address
-from itertools import islice
 from random import Random
 from typing import NamedTuple
 
@@ -46,14 +45,18 @@ from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
+from txconsul.sized_cache import Budget, Held, SizedCache
 from txconsul.storage.disk_thread import Worker
 
 #: A service's certificate is renewed for this long after its last use.
 UNUSED_SECONDS_MAX = 72 * 3600.0
 #: A failed renewal is reported if the certificate was requested within so many seconds.
 IN_USE_SECONDS = 120.0
-#: Maximum number of certificates: more than an agent has services. Beyond it, the least recently used is dropped.
+#: Maximum number of certificates: more than an agent has services. Beyond it, the least recently used is dropped;
+#: first those that were never issued.
 CACHED_MAX = 4096
+#: Bytes of a certificate with its key and its timers. They count for the budget, which never evicts them.
+LEAF_BYTES = 6000
 #: Certificates that are requested at the same time. The default rate limit of the CA lets this many wait.
 REQUESTS_MAX = 16
 #: Seconds before a failed query for the CA's roots is repeated.
@@ -113,7 +116,8 @@ class _CachedLeaf:
     @ivar changed: the callbacks of permanent users, for each change.
     """
 
-    def __init__(self, life: Leaf) -> None:
+    def __init__(self, life: Leaf, held: Held) -> None:
+        self.held = held
         self.life = life
         self.driver: Driver
         self.issued: IssuedCert | None = None
@@ -134,7 +138,14 @@ class LeafCertificates(Service):
     _log = Logger("txconsul.agent")
 
     def __init__(
-        self, datacenter: str, cache: ICaller, signing_context: SigningContext, *, wait: float, job: Job | None = None
+        self,
+        datacenter: str,
+        cache: ICaller,
+        signing_context: SigningContext,
+        *,
+        wait: float,
+        job: Job | None = None,
+        budget: Budget | None = None,
     ) -> None:
         """
         @param cache: handles the queries.
@@ -147,6 +158,7 @@ class LeafCertificates(Service):
         self._clock = signing_context.clock
         self._wait = wait
         self._cached: dict[Subject, _CachedLeaf] = {}
+        self._sizes: SizedCache[Subject, None] = SizedCache("certificates", budget or Budget())
         self._requesting = ConcurrencyLimit(REQUESTS_MAX, signing_context.clock)
         self._roots = IndexedCARoots()
         self._watching: Deferred[None] | None = None
@@ -272,21 +284,23 @@ class LeafCertificates(Service):
     def _get_or_add(self, subject: Subject) -> _CachedLeaf:
         leaf = self._cached.get(subject)
         if leaf is None:
-            leaf = self._cached[subject] = _CachedLeaf(Leaf(self._signing_context.rng))
+            held = self._sizes.hold(LEAF_BYTES + len(subject.service) + len(subject.token))
+            leaf = self._cached[subject] = _CachedLeaf(Leaf(self._signing_context.rng), held)
             leaf.driver = Driver(leaf.life, self._clock, {RequestLeaf: lambda _: self._request(subject, leaf)})
             if not self._clock_check.running:
                 self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
             if self._watching is None:
                 self._watching = in_background(self._watch_roots(), self._log, "The query for the CA's roots stopped")
             if len(self._cached) > CACHED_MAX:
-                for oldest in islice(
-                    (candidate for candidate, other in self._cached.items() if other.idle and candidate != subject), 1
-                ):
-                    self._drop(oldest)
+                idle = [candidate for candidate, other in self._cached.items() if other.idle and other is not leaf]
+                if idle:
+                    self._drop(next((one for one in idle if self._cached[one].issued is None), idle[0]))
         return leaf
 
     def _drop(self, subject: Subject) -> None:
-        self._cached.pop(subject).driver.stop()
+        leaf = self._cached.pop(subject)
+        leaf.driver.stop()
+        del leaf.held
 
     def _request(self, subject: Subject, leaf: _CachedLeaf) -> None:
         """Request a new certificate. If the old one was not used for long, drop it instead."""

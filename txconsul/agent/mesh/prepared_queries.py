@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.connect.sni import internal_server_name
 from txconsul.door.method_registry import ReadResponse, call_method
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
@@ -89,7 +90,7 @@ def _service_name(result: PreparedQueryExecuteResponse) -> str:
 def _execute(queries: Queries, name: str, datacenter: str) -> PreparedQueryExecuteResponse | None:
     """The latest result, with only what changes the proxy's configuration."""
     call, clock = queries.sources.door.call, queries.sources.clock
-    context = Context(token=queries.token, source="proxy")
+    context = Context(token=queries.token, source=PROXY_SOURCE)
     request = PreparedQueryExecuteRequest(
         datacenter=datacenter, query_id_or_name=name, connect=True, options=QueryOptions(allow_stale=True)
     )

@@ -26,6 +26,7 @@ class ProxySources(NamedTuple):
     @ivar domain: the end of the names of servers and ingress gateways; C{alt_domain}: a second one, or empty.
     @ivar locality: that of this agent.
     @ivar worker: runs what blocks in a thread.
+    @ivar on_authorized: called with the ID and the token of a proxy, before its data is read.
     """
 
     local: LocalServices
@@ -42,3 +43,4 @@ class ProxySources(NamedTuple):
     alt_domain: str = ""
     is_server: bool = False
     locality: Locality | None = None
+    on_authorized: Callable[[str, str], object] = lambda proxy_id, token: None

@@ -15,6 +15,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
 from txconsul.agent.mesh.proxy_sources import ProxySources
+from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Method, ReadResponse, call_method
@@ -98,7 +99,7 @@ class SharedWatches:
             max_query_time=WAIT_SECONDS * SECOND,
             filter=request.options.filter,
         )
-        context = Context(token=token, source="proxy")
+        context = Context(token=token, source=PROXY_SOURCE)
         return call_method(self.sources.door.call, method, replace(request, options=options), context)
 
 

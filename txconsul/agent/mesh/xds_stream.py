@@ -191,6 +191,7 @@ class XDSStream:
         # Envoy continues to listen after a deregistration, so it still needs the changes of its intentions.
         self._registration = self._source.get(self._queries) or self._registration
         self._authorize(authorizer)
+        self._sources.on_authorized(self._id, self._token)
         snapshot = None if self._registration is None else (yield from self._state.snapshot(self._registration))
         self._log_failures()
         if self._registration is None and self._source.missing and not self._queries.was_pending():

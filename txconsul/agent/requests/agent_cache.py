@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sized
 from functools import partial
+from itertools import count
 from math import inf
 from random import Random
 from typing import Any
@@ -22,6 +23,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.agent.requests.default_token import Door
+from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.agent.timers import cancel
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import CachedResponse, CachedType, CacheOptions, Entry, FetchLimits, Waiter
@@ -30,17 +32,18 @@ from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.cached_reads import View
 from txconsul.door.method_registry import CacheStatus, ReadResponse
 from txconsul.driver import Driver
+from txconsul.endpoints.mesh import ca
 from txconsul.errors import RequestRefused, TooManyRequests, TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions, ReadRequest
+from txconsul.sized_cache import Budget
 
 #: Seconds that a background fetch waits for a change before it is repeated.
 FETCH_SECONDS = 600
-#: Bytes for each entry, beside the rows of its response.
-ENTRY_BYTES = 3000
-#: Bytes for each row on a server, beside the records of the state.
-ROW_BYTES = 300
+#: Bytes of an entry without its response: with its request, and the blocking query that refreshes it.
+ENTRY_BYTES = 7000
 #: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
 #: age; and how long the request then waits before it gets the old response.
 DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5
@@ -73,18 +76,24 @@ class AgentCache:
         limits: FetchLimits,
         default_query_time: float,
         max_query_time: float,
+        budget: Budget | None = None,
+        is_proxy_token: Callable[[str], bool] = lambda token: False,
     ) -> None:
         """
         @param kinds: how responses are cached, by method.
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that it waits at most.
+        @param is_proxy_token: whether a registered proxy uses a token. What it has read is never evicted.
         """
         self._door = door
         self._kinds = kinds
         self._clock = clock
         self._default_query_time = default_query_time
         self._max_query_time = max_query_time
-        self._core = Cache(limits, rng)
+        self._budget = budget or Budget()
+        self._is_proxy_token = is_proxy_token
+        self._numbers = count()
+        self._core = Cache(limits, rng, self._budget, self._is_pinned, lambda: self._driver.schedule_drain())
         self._fetches: dict[int, Deferred[object]] = {}
         self._closed = False
         self._driver = Driver(
@@ -126,12 +135,18 @@ class AgentCache:
         if kind is None or not request.options.use_cache or self._closed:
             return self._door.call(method, request, context)
         options = request.options
+        key: tuple[str, bytes, str] | tuple[str, bytes, str, int] = self._key(method, request, context.token)
+        is_for_proxy = context.source == PROXY_SOURCE
+        if not (self._budget.bytes_max or is_for_proxy or self._is_roots(method, request)):
+            key = (*key[:3], next(self._numbers))  # caches are off, so no other request shares the entry
         cached = self._core.ask(
-            self._key(method, request, context.token),
+            key,
             kind,
             (method, request, Context(token=context.token, source=CACHE_SOURCE)),
             _cache_options(kind, options),
             self._clock.seconds(),
+            ENTRY_BYTES + 4 * (len(key[1]) + len(context.token)),
+            is_for_proxy,
         )
         if type(cached) is CachedResponse:
             return _cached_response(cached)
@@ -193,6 +208,19 @@ class AgentCache:
             self._core.remove_waiter(waiter)
             cancel(waiter.client[1])
             waiter.client[0].errback(TxconsulError())
+
+    def _is_pinned(self, entry: Entry) -> bool:
+        """Whether an entry has the roots or the data of a registered proxy, which are needed most without servers."""
+        method, request, context = entry.request
+        return bool(entry.index) and (
+            self._is_roots(method, request) or (entry.is_for_proxy and self._is_proxy_token(context.token))
+        )
+
+    def _is_roots(self, method: str, request: Any) -> bool:
+        """Only the plain request counts, since clients can vary its other fields without limit."""
+        if method != ca.roots.name:
+            return False
+        return self._key(method, request, "") == self._key(method, type(request)(datacenter=request.datacenter), "")
 
     # ---- waiting requests ----
 
@@ -262,13 +290,10 @@ class AgentCache:
 
     def _on_fetched(self, result: object, fetch: Fetch) -> None:
         response: ReadResponse[object] = result if type(result) is ReadResponse else ReadResponse(1, result)
-        view, size = None, ENTRY_BYTES
+        view, size = None, _value_size(response)
         if isinstance(response.value, Sized):
             # Its renderings are shared, and dropped with it.
-            view = View(response.value, partial(self._on_growth, ref(fetch.entry)))
-            size += view.size
-        else:
-            size += ROW_BYTES * len(getattr(response.value, "nodes", None) or ())
+            view = View(response.value, partial(self._on_growth, ref(fetch.entry)), self._budget)
         response = msgspec.structs.replace(response, view=view)
         entry, now = fetch.entry, self._clock.seconds()
         # Changed permissions and a restore may leave the index as it is.
@@ -281,8 +306,7 @@ class AgentCache:
         """The reference is weak: a result in a cycle would never be freed once the garbage collector has frozen it."""
         entry = entry_ref()
         if entry is not None and isinstance(entry.value, ReadResponse) and entry.value.view is view:
-            self._core.on_growth(entry, entry.value, added, self._clock.seconds())
-            self._driver.schedule_drain()
+            self._core.on_growth(entry, entry.value, added)
 
     def _on_fetch_failed(self, failure: Failure, fetch: Fetch) -> None:
         error = failure.value
@@ -340,6 +364,13 @@ class _Watcher:
             self._core.unwatch(key, self)
         if self.stop_uncached is not None:
             self.stop_uncached()
+
+
+def _value_size(response: ReadResponse[object]) -> int:
+    """The bytes of a response. Streamed instances count for their subscription, which lasts as long as the entry."""
+    if response.streamed:
+        return 0
+    return memory_size(response.value) if response.view is None else response.view.size
 
 
 def _has_default_age(kind: CachedType, options: QueryOptions) -> bool:

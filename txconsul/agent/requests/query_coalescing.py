@@ -31,6 +31,7 @@ from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.deadlines import Deadlines
+from txconsul.sized_cache import Budget
 
 #: The shortest wait time in a request; zero would mean the default.
 _SECONDS_MIN = 0.001
@@ -45,7 +46,12 @@ class QueryCoalescer:
     """
 
     def __init__(
-        self, forwarder: RequestForwarder, clock: IReactorTime, default_query_time: float, max_query_time: float
+        self,
+        forwarder: RequestForwarder,
+        clock: IReactorTime,
+        default_query_time: float,
+        max_query_time: float,
+        budget: Budget | None = None,
     ) -> None:
         """
         @param default_query_time: seconds that a blocking query waits by default.
@@ -55,6 +61,7 @@ class QueryCoalescer:
         self._clock = clock
         self._default_query_time = default_query_time
         self._max_query_time = max_query_time
+        self._budget = budget or Budget()
         self._core = SingleFlight()
         self._deadlines = Deadlines(clock)
         self._calls: dict[SendQuery, Deferred[ReadResponse[object]]] = {}
@@ -124,7 +131,7 @@ class QueryCoalescer:
         response = output.response
         if len(output.waiters) > 1 and response.view is None and isinstance(response.value, list | tuple | dict):
             response = replace(
-                response, view=View(response.value, lambda view, size: None)
+                response, view=View(response.value, lambda view, size: None, self._budget)
             )  # its renderings are shared
 
         def steps() -> Steps[None]:

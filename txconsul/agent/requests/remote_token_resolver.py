@@ -17,7 +17,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer import Authorizer as Decision
-from txconsul.acl.authorizer_cache import AuthorizerCache
+from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
@@ -36,8 +36,10 @@ from txconsul.records.acl.requests import (
     ACLRoleBatchGetRequest,
     ACLTokenGetRequest,
 )
+from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.secrets import same_secret
+from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.schema.acl_tables import expires
 
@@ -46,27 +48,27 @@ if TYPE_CHECKING:
 
 R = TypeVar("R", ACLPolicy, ACLRole)
 
-#: The most tokens whose permissions are cached, as in Consul; the oldest is dropped.
-TOKENS_MAX = 1024
-#: The most cached policies, and roles.
-LINKS_MAX = 1024
+#: So many bytes of tokens are kept for C{down_policy}, whatever the budget: more than Consul's 1,024 tokens.
+TOKENS_BYTES_MIN = 4 << 20
 #: A reply is valid for at least this time, so that the requests that waited for it can use it.
 SECONDS_MIN = 1.0
 #: Seconds without a new request after a server replied that ACLs are disabled.
 DISABLED_SECONDS = 30.0
 #: The accessor ID while no server can be reached, as in Consul.
 UNKNOWN_ACCESSOR = "primary-dc-down"
+_UNKNOWN_BYTES = 1500
 #: A follower may respond, too.
 _ANY_SERVER = QueryOptions(allow_stale=True)
 
 
 class _CachedToken(NamedTuple):
     """
-    @ivar until: when it must be requested again.
+    @ivar received_at: when the reply came; C{until}: when it must be requested again.
     @ivar expires_at: when the token expires, in ns since 1970.
     """
 
     authorizer: TokenAuthorizer
+    received_at: float
     until: float
     expires_at: int | None = None
 
@@ -78,28 +80,34 @@ class _LinkCache(Generic[R]):
     @param replicated: C{id -> policy}: those that this server has replicated.
     """
 
-    def __init__(self, seconds: float, replicated: Callable[[str], R | None]) -> None:
+    def __init__(self, name: str, budget: Budget, seconds: float, replicated: Callable[[str], R | None]) -> None:
         self._seconds = max(seconds, SECONDS_MIN)
         self._replicated: Callable[[str], R | None] = replicated
-        self._rows: dict[str, tuple[R | None, float]] = {}
+        self._rows: SizedCache[str, tuple[R | None, float]] = SizedCache(name, budget)
 
-    def get(self, id: str) -> R | None:
-        """The policy or role with an ID: the replicated one, or the cached one; None if there is none."""
-        return self._replicated(id) or self._rows.get(id, (None, 0.0))[0]
+    def look_up(self, ids: Iterable[str], now: float) -> tuple[dict[str, R | None], tuple[str, ...]]:
+        """
+        Return those that are replicated or were cached recently, by ID, and the IDs that must be requested. The caller
+        keeps the result, since a policy that is evicted meanwhile would be missing from a token's permissions.
+        """
+        known: dict[str, R | None] = {}
+        missing = []
+        for id in sorted({*ids}):
+            if (row := self._replicated(id)) is not None:
+                known[id] = row
+            elif (cached := self._rows.get(id)) is not None and now - cached[1] <= self._seconds:
+                self._rows.hits += 1
+                known[id] = cached[0]
+            else:
+                missing.append(id)
+        return known, tuple(missing)
 
-    def outdated(self, ids: Iterable[str], now: float) -> tuple[str, ...]:
-        """The IDs that must be requested: they are not replicated here, and not cached or cached too long ago."""
-        missing = {id for id in ids if self._replicated(id) is None}
-        return tuple(sorted([id for id in missing if id not in self._rows or now - self._rows[id][1] > self._seconds]))
-
-    def store(self, ids: Iterable[str], replies: Iterable[R], now: float) -> None:
-        """Cache the reply to a request for some IDs. Those that it lacks are cached as missing."""
+    def store(self, ids: Iterable[str], replies: Iterable[R], now: float) -> dict[str, R]:
+        """Cache the reply to a request for some IDs, and return it by ID. Those that it lacks are cached as missing."""
         rows = {row.id: row for row in replies}
         for id in ids:
-            self._rows.pop(id, None)
-            self._rows[id] = (rows.get(id), now)
-        while len(self._rows) > LINKS_MAX:
-            del self._rows[next(iter(self._rows))]
+            self._rows.put(id, (rows.get(id), now), memory_size((id, rows.get(id), now)))
+        return rows
 
 
 class RemoteTokenResolver:
@@ -112,6 +120,7 @@ class RemoteTokenResolver:
     @param store: that of a server: policies and roles are replicated to every datacenter.
     @param node: the name of this agent's node.
     @param seconds: monotonic; C{wall_ns}: the time of day, in ns since 1970.
+    @param is_proxy_token: whether a registered proxy uses a token. Such a token is never evicted.
     """
 
     _log = Logger("txconsul.acl")
@@ -127,8 +136,10 @@ class RemoteTokenResolver:
         asked: str = "",
         store: Store | None = None,
         metrics: Metrics | None = None,
+        budget: Budget | None = None,
+        is_proxy_token: Callable[[str], bool] = lambda token: False,
     ) -> None:
-        metrics = metrics or Metrics()
+        metrics, budget = metrics or Metrics(), budget or Budget()
         self._resolve_timer = metrics.sample("acl.ResolveToken")
         self._hits = metrics.counter("acl.token.cache_hit")
         self._misses = metrics.counter("acl.token.cache_miss")
@@ -139,15 +150,28 @@ class RemoteTokenResolver:
         self._node = node
         self._seconds = seconds
         self._wall_ns = wall_ns
-        self._cache: dict[str, _CachedToken] = {}
+        self._cache: SizedCache[str, _CachedToken] = SizedCache(
+            "acl_tokens",
+            budget,
+            bytes_min=TOKENS_BYTES_MIN,
+            is_in_use=lambda cached: (
+                seconds() < cached.received_at + SECONDS_MIN or is_proxy_token(cached.authorizer.secret)
+            ),
+        )
         self._waiting: dict[str, list[Deferred[None]]] = {}
         self._policies: _LinkCache[ACLPolicy] = _LinkCache(
-            settings.policy_ttl, lambda id: store.tables.acl.policies.rows.get(digits(id)) if store else None
+            "acl_policies",
+            budget,
+            settings.policy_ttl,
+            lambda id: store.tables.acl.policies.rows.get(digits(id)) if store else None,
         )
         self._roles: _LinkCache[ACLRole] = _LinkCache(
-            settings.role_ttl, lambda id: store.tables.acl.roles.rows.get(digits(id)) if store else None
+            "acl_roles",
+            budget,
+            settings.role_ttl,
+            lambda id: store.tables.acl.roles.rows.get(digits(id)) if store else None,
         )
-        self._decisions = AuthorizerCache()
+        self._decisions = AuthorizerCache(self._cache)
         self._recovery = ""
         self._disabled_until = 0.0
 
@@ -170,6 +194,7 @@ class RemoteTokenResolver:
             raise ACLNotFound()
         if cached is not None and now < cached.until:
             self._hits.count += 1
+            self._cache.hits += 1
             return cached.authorizer
         self._misses.add()
         waiter: Deferred[None] = Deferred()
@@ -216,8 +241,7 @@ class RemoteTokenResolver:
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
-        await self._fetch_links(ask, token, context)
-        policies = tuple(policies_of(token, self._roles.get, self._policies.get, self._datacenter))
+        policies = await self._fetch_policies(ask, token, context)
         decision = self._decisions.of(policies, default=self._settings.default_policy == "allow")
         expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
         authorizer = TokenAuthorizer(
@@ -229,48 +253,50 @@ class RemoteTokenResolver:
         )
         self._cache_authorizer(presented, authorizer, self._settings.token_ttl, expires_at)
 
-    async def _fetch_links(self, ask: Ask, token: ACLToken, context: Context) -> None:
-        """Request the roles and policies of a token that are not cached, or were cached too long ago."""
-        role_ids = [link.id for link in token.roles or ()]
-        if ids := self._roles.outdated(role_ids, self._seconds()):
+    async def _fetch_policies(self, ask: Ask, token: ACLToken, context: Context) -> tuple[ACLPolicy, ...]:
+        """Return all policies of a token. Roles and policies are requested unless they were cached recently."""
+        roles, ids = self._roles.look_up([link.id for link in token.roles or ()], self._seconds())
+        if ids:
             role_request = ACLRoleBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, role_ids=ids
             )
-            roles = await call_method(ask, queries.resolve_roles, role_request, context)
-            self._roles.store(ids, roles.value, self._seconds())
-        holders: list[ACLToken | ACLRole] = [token, *filter(None, map(self._roles.get, role_ids))]
-        if ids := self._policies.outdated(
-            [link.id for holder in holders for link in holder.policies or ()], self._seconds()
-        ):
+            role_reply = await call_method(ask, queries.resolve_roles, role_request, context)
+            roles |= self._roles.store(ids, role_reply.value, self._seconds())
+        holders: list[ACLToken | ACLRole] = [token, *filter(None, roles.values())]
+        linked = [link.id for holder in holders for link in holder.policies or ()]
+        policies, ids = self._policies.look_up(linked, self._seconds())
+        if ids:
             request = ACLPolicyBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, policy_ids=ids
             )
-            policies = await call_method(ask, queries.resolve_policies, request, context)
-            self._policies.store(ids, policies.value, self._seconds())
+            reply = await call_method(ask, queries.resolve_policies, request, context)
+            policies |= self._policies.store(ids, reply.value, self._seconds())
+        return tuple(policies_of(token, roles.get, policies.get, self._datacenter))
 
     def _cache_authorizer(
         self, presented: str, authorizer: TokenAuthorizer, seconds: float, expires_at: int | None = None
     ) -> None:
-        self._cache.pop(presented, None)
-        if len(self._cache) >= TOKENS_MAX:
-            del self._cache[next(iter(self._cache))]
-        self._cache[presented] = _CachedToken(authorizer, self._seconds() + max(seconds, SECONDS_MIN), expires_at)
+        now = self._seconds()
+        until = now + max(seconds if self._cache.budget.bytes_max else 0.0, SECONDS_MIN)
+        # Without servers, a token has an authorizer of its own, and may be any long text.
+        size = TOKEN_BYTES + len(presented) + (_UNKNOWN_BYTES if authorizer.accessor == UNKNOWN_ACCESSOR else 0)
+        self._cache.put(presented, _CachedToken(authorizer, now, until, expires_at), size)
 
     def _on_resolve_failed(self, reason: Failure, token: str) -> Failure | None:
         """Pass on the refusal of a token. If no server could be reached, apply C{down_policy} instead."""
         reason.trap(TxconsulError)
         message = str(reason.value)
         if ACLNotFound.text in message or isinstance(reason.value, PermissionDenied):
-            self._cache.pop(token, None)
+            self._cache.pop(token)
             return Failure(ACLNotFound()) if ACLNotFound.text in message else reason
         if ACLDisabled.text in message:
             self._log.debug("ACLs disabled on servers, will retry: seconds={seconds}", seconds=DISABLED_SECONDS)
             self._disabled_until = self._seconds() + DISABLED_SECONDS
             return None
         self._log.error("Error resolving token: error={error}", error=message)
-        authorizer = self.without_servers(token)
-        if authorizer.accessor == UNKNOWN_ACCESSOR:  # only briefly, so that the token works when a server is back
+        cached, authorizer = self._cache.get(token), self.without_servers(token)
+        if cached is None or authorizer.accessor == UNKNOWN_ACCESSOR:  # briefly: the token works when a server is back
             self._cache_authorizer(token, authorizer, SECONDS_MIN)
         else:
-            self._cache_authorizer(token, authorizer, self._settings.token_ttl, self._cache[token].expires_at)
+            self._cache_authorizer(token, authorizer, self._settings.token_ttl, cached.expires_at)
         return None

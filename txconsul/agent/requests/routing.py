@@ -41,6 +41,7 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.sized_cache import Budget
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
@@ -76,6 +77,7 @@ class Routing(Service):
         leader_address: Callable[[], str],
         metrics: Metrics,
         importer: Worker,
+        budget: Budget,
     ) -> None:
         """
         @param dialer: opens connections to server ports.
@@ -116,6 +118,7 @@ class Routing(Service):
             call_timeout=configuration.limits.rpc_client_timeout,
             do_long=self._long_replies.decode,
             metrics=metrics,
+            budget=budget,
         )
         self._driver = Driver(self.router, network.clock, {Ping: self._ping})
         pools.listen(self._on_event)

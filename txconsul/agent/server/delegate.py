@@ -51,6 +51,7 @@ from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.rpc.dialer import Dialer
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
 
 
@@ -82,6 +83,7 @@ class ServerDelegate(ReportingMultiService):
         tokens: AgentTokens,
         introspection: AgentIntrospection,
         metrics: Metrics,
+        budget: Budget,
         registration: RegisterRequest,
         failed: Callable[[Failure], object],
         get_agent: Callable[[], AgentContext],
@@ -109,6 +111,7 @@ class ServerDelegate(ReportingMultiService):
             introspection=introspection,
             failed=failed,
             metrics=metrics,
+            budget=budget,
             group=group,
             forwarder=forwarder,
             leaders=RoutedLeaders(routing),
@@ -118,7 +121,7 @@ class ServerDelegate(ReportingMultiService):
                 configuration, tokens, network, environment, stores, lambda: self.server.duties.acl_replication_status()
             ),
             acl_default_allow=configuration.acl.default_policy == "allow",
-            remote_tokens=_remote_tokens(configuration, network, environment, metrics),
+            remote_tokens=_remote_tokens(configuration, network, environment, metrics, budget),
             dial_peer=partial(call_peer, network, environment.now_utc, GRPCClientMetrics(metrics, "external")),
             get_agent=get_agent,
         )
@@ -276,7 +279,7 @@ def _acl_context(
 
 
 def _remote_tokens(
-    configuration: Configuration, network: INetwork, environment: Environment, metrics: Metrics
+    configuration: Configuration, network: INetwork, environment: Environment, metrics: Metrics, budget: Budget
 ) -> Callable[[Ask, Store], TokenResolver] | None:
     """Makes the resolver of a datacenter without tokens; None for one that has them."""
     if configuration.datacenter == configuration.primary_datacenter or configuration.acl.enable_token_replication:
@@ -291,4 +294,5 @@ def _remote_tokens(
         asked=configuration.primary_datacenter,
         store=store,
         metrics=metrics,
+        budget=budget,
     )

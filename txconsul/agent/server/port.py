@@ -125,7 +125,7 @@ class OwnPort(Service):
         self.raft.consensus = server.consensus
         self._lan = pools.lan
         pools.listen(self._on_event)
-        endpoint = RPCEndpoint(door)
+        endpoint = RPCEndpoint(door, budget=server.context.budget)
         limits = self._configuration.limits
         calls = CallServer(
             self._network.clock,
@@ -138,7 +138,9 @@ class OwnPort(Service):
         )
         calls.register(self.port)
         serve_frames(calls, self.port)
-        insecure = partial(self._serve_without_certificate, RPCEndpoint(door, WITHOUT_CERTIFICATE))
+        insecure = partial(
+            self._serve_without_certificate, RPCEndpoint(door, WITHOUT_CERTIFICATE, server.context.budget)
+        )
         calls_without_certificate = CallServer(self._network.clock, insecure, self.port.warnings, metrics=self._metrics)
         self.port.protocols[FirstByte.TLS_INSECURE] = calls_without_certificate.single
         self._calls = [calls, calls_without_certificate]

@@ -59,6 +59,7 @@ from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.log import Server as RaftServer
 from txconsul.serf.coordinate import ORIGIN
+from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
 
 _NANOSECONDS = 1_000_000_000
@@ -113,6 +114,7 @@ class Server(ReportingMultiService, Observer):
         introspection: AgentIntrospection,
         failed: Callable[[Failure], object],
         metrics: Metrics | None = None,
+        budget: Budget | None = None,
         group: Group | None = None,
         forwarder: RequestForwarder | None = None,
         leaders: Leaders | None = None,
@@ -139,6 +141,7 @@ class Server(ReportingMultiService, Observer):
         """
         super().__init__()
         self._settings = settings
+        self._budget = budget or Budget()
         self._failed = failed
         self._clock = clock
         self._recovery = stores.recovery
@@ -230,6 +233,7 @@ class Server(ReportingMultiService, Observer):
             introspection=introspection,
             snapshots=SnapshotArchives(self.consensus, stores.snapshots, slices, self._on_restore),
             metrics=metrics,
+            budget=self._budget,
             own_name=settings.name,
             initial_position=ORIGIN if settings.coordinates else None,
             primary=settings.primary,
@@ -307,6 +311,7 @@ class Server(ReportingMultiService, Observer):
             arrival=lambda secret: self._new_tokens.arrival(secret),
             seconds=self._clock.seconds,
             metrics=metrics,
+            budget=self._budget,
         )
 
     # ---- start and stop ----

@@ -37,6 +37,7 @@ from txconsul.records.query import Context
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.router import Router
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
+from txconsul.sized_cache import Budget, SizedCache
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
@@ -44,10 +45,12 @@ if TYPE_CHECKING:
 
 #: A subscription ends after this many seconds without a request, or up to twice as many.
 IDLE_SECONDS = 60.0
-#: The most subscriptions, and about how many bytes they may take. Beyond that, idle ones end and cached results
-#: are dropped. If that is not enough, other services are read by blocking queries.
+#: The most subscriptions, and the most bytes of those with waiting requests, unless the budget is higher. Beyond that,
+#: other services are read by blocking queries.
 SUBSCRIPTIONS_MAX = 16384
 BYTES_MAX = 256 << 20
+#: Bytes of a subscription with its call, without instances.
+SUBSCRIPTION_BYTES = 6000
 #: The least seconds between two searches for idle subscriptions.
 SEARCH_SECONDS = 1.0
 
@@ -69,11 +72,7 @@ def may_stream(request: ServiceSpecificRequest) -> bool:
 
 
 class HealthStreams(Service):
-    """
-    A L{RequestForwarder} in front of another one, which gets every request that no subscription serves.
-
-    @ivar size: about how many bytes the subscriptions take.
-    """
+    """A L{RequestForwarder} in front of another one, which gets every request that no subscription serves."""
 
     jobs = NoJob("it works for requests, which get its errors")
 
@@ -88,9 +87,10 @@ class HealthStreams(Service):
         rng: Random,
         metrics: Metrics,
         importer: Worker,
+        budget: Budget,
     ) -> None:
         """@param importer: imports the modules for gRPC, at the first subscription."""
-        self.size = 0
+        self._budget = budget
         self._configuration = configuration
         self._forwarder = forwarder
         self._clock = clock
@@ -99,7 +99,13 @@ class HealthStreams(Service):
         self._connections: Connections | None = None
         self._is_importing = False
         self._is_stopped = False
-        self._subscriptions: dict[tuple[ServiceSpecificRequest, str], Subscription] = {}
+        self._subscriptions: SizedCache[tuple[ServiceSpecificRequest, str], Subscription] = SizedCache(
+            "subscriptions", budget, is_in_use=self._is_in_use, on_evicted=Subscription.close
+        )
+        #: The subscription that a request is about to use.
+        self._newest: Subscription | None = None
+        self._release_alarm = Alarm(clock, self._release)
+        self._released: dict[Subscription, None] = {}
         self._alarm = Alarm(clock, self._close_idle)
         self._searched_at = 0.0
         self._shared = Shared(
@@ -107,7 +113,9 @@ class HealthStreams(Service):
             rng=rng,
             slices=TimeSlicer(clock, SLICE_SECONDS),
             query=partial(forwarder.send, Destination.SERVER, _HEALTH),
-            on_growth=self._on_growth,
+            budget=budget,
+            on_growth=lambda subscription, size: self._subscriptions.grow(subscription.key, size),
+            on_idle=self._on_idle,
             on_closed=lambda subscription: self._subscriptions.pop(subscription.key),
         )
 
@@ -137,9 +145,10 @@ class HealthStreams(Service):
 
     def _stop(self) -> None:
         self._is_stopped = True
-        self._alarm.cancel()
-        for subscription in [*self._subscriptions.values()]:
+        for subscription in self._subscriptions.values():
             subscription.close()
+        self._alarm.cancel()
+        self._release_alarm.cancel()
         if self._connections is not None:
             self._connections.close()
 
@@ -168,7 +177,15 @@ class HealthStreams(Service):
                 return None
             if not self._subscriptions:
                 self._alarm.start(IDLE_SECONDS)
-            subscription = self._subscriptions[key] = Subscription(self._shared, key)
+            subscription = self._newest = Subscription(self._shared, key)
+            self._subscriptions.put(
+                key, subscription, SUBSCRIPTION_BYTES + 2 * (len(token) + len(request.service_name))
+            )
+            self._newest = None
+            self._on_idle(subscription)  # the request may still be refused
+        else:
+            self._subscriptions.hits += 1
+            self._subscriptions.touch(key)
         if self._connections is not None:
             subscription.connect(self._connections)
         elif not self._is_importing:
@@ -181,7 +198,7 @@ class HealthStreams(Service):
         from txconsul.agent.streaming.connections import Connections
 
         self._connections = Connections(*self._connection_arguments)
-        for subscription in [*self._subscriptions.values()]:
+        for subscription in self._subscriptions.values():
             subscription.connect(self._connections)
 
     def _on_import_failed(self, failure: Failure) -> None:
@@ -190,12 +207,28 @@ class HealthStreams(Service):
 
     @property
     def _is_full(self) -> bool:
-        return len(self._subscriptions) >= SUBSCRIPTIONS_MAX or self.size > BYTES_MAX
+        subscriptions = self._subscriptions
+        return len(subscriptions) >= SUBSCRIPTIONS_MAX or subscriptions.size > max(BYTES_MAX, self._budget.bytes_max)
 
-    def _on_growth(self, size: int) -> None:
-        self.size += size
-        if self.size > BYTES_MAX:
-            self._search_soon()
+    def _is_in_use(self, subscription: Subscription) -> bool:
+        return subscription.waiting > 0 or subscription is self._newest
+
+    def _on_idle(self, subscription: Subscription) -> None:
+        """While the caches are over their budget, do not keep it beyond this turn, unless a new request comes."""
+        if self._budget.size > self._budget.bytes_max and not self._is_stopped:
+            self._released[subscription] = None
+            self._release_alarm.start(0.0)
+
+    def _release(self) -> None:
+        released, self._released = self._released, {}
+
+        def steps() -> Iterator[None]:
+            for subscription in released:
+                self._subscriptions.release(subscription.key)
+                yield
+
+        self._shared.slices.run(steps())
+        self._budget.trim()
 
     def _search_soon(self) -> None:
         if not self._is_stopped:
@@ -210,10 +243,6 @@ class HealthStreams(Service):
             for subscription in sorted(idle, key=attrgetter("used_at")):
                 if not subscription.waiting and (self._is_full or subscription.used_at + IDLE_SECONDS <= now):
                     subscription.close()
-                    yield
-            for subscription in [*self._subscriptions.values()]:
-                if self.size > BYTES_MAX:
-                    subscription.drop_views()
                     yield
 
         if self._subscriptions:

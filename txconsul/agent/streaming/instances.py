@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING
 
 from txconsul.agent.streaming.selection import Key, Row
 from txconsul.door.long_reads import Steps, in_steps
+from txconsul.records.memory_size import instance_bytes
 
 if TYPE_CHECKING:
     from txconsul.rpc_api.subscribe_events import Event, Summary
 
-#: Bytes of an instance's records, beside the length of its encoding.
-ROW_BYTES = 2000
+#: Bytes for the key of a row, and for its place in the map and in a selection.
+ROW_BYTES = 300
 
 
 class Instances:
@@ -61,7 +62,9 @@ class Instances:
             if (None if row is None else row.instance) == instance:
                 self._changes.pop(key, None)
             else:
-                self._changes[key] = None if instance is None else Row(instance, ROW_BYTES + size)
+                self._changes[key] = (
+                    None if instance is None else Row(instance, ROW_BYTES + instance_bytes(instance, size))
+                )
             if self.in_snapshot:
                 self._seen.add(key)
             yield

@@ -12,16 +12,19 @@ from weakref import ref
 from msgspec import Struct
 
 from txconsul.door import long_reads
-from txconsul.door.cached_reads import View
+from txconsul.door.cached_reads import View, request_bytes
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.health import CRITICAL, PASSING
+from txconsul.sized_cache import Budget
 
 #: The name of an instance's node and the ID of its service, in lower case. Instances are sorted by it.
 Key = tuple[str, str]
 
 #: A selection that lacks more changes is made again from all instances.
 CHANGES_MAX = 1000
+#: Bytes of a selection with its request and an empty view.
+SELECTION_BYTES = 2500
 
 
 class Row(Struct, gc=False):
@@ -43,16 +46,19 @@ class Selection:
     The result of a request, as L{txconsul.endpoints.catalog.reads.health_service_nodes} would return it.
 
     @ivar view: has the instances; None while changes are not applied.
+    @ivar size: its bytes without the view.
     """
 
-    def __init__(self, request: ServiceSpecificRequest, on_growth: Callable[[int], object]) -> None:
+    def __init__(self, request: ServiceSpecificRequest, on_growth: Callable[[int], object], budget: Budget) -> None:
         """
         @param on_growth: called with the change of the size in bytes.
         @raise BadExpression: the request's filter is not valid.
         """
         self.view: View | None = None
         self._request = request
+        self._budget = budget
         self._filter = long_reads.filter_of(request, CheckServiceNode)
+        self.size = SELECTION_BYTES + 3 * len(request_bytes(request)) + (self._filter.size if self._filter else 0)
         self._tags = set() if request.connect else {tag.lower() for tag in request.service_tags}
         self._on_growth = on_growth
         self._keys: list[Key] = []
@@ -96,7 +102,7 @@ class Selection:
                 self._set(key, selected.get(key))
             yield
         if self._last_view is None:
-            self._last_view = View(self._instances.copy(), partial(_on_view_growth, ref(self)))
+            self._last_view = View(self._instances.copy(), partial(_on_view_growth, ref(self)), self._budget)
             self._on_growth(self._last_view.size)
         self.view, self._changed = self._last_view, []
 

@@ -21,6 +21,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.requests.agent_cache import CACHE_SOURCE
 from txconsul.agent.streaming.instances import Instances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
@@ -34,6 +35,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context
 from txconsul.serf.server_members import ServerParts
+from txconsul.sized_cache import Budget
 
 if TYPE_CHECKING:
     from txconsul.agent.streaming.connections import Connections
@@ -68,7 +70,8 @@ class Shared:
     What all subscriptions of an agent share.
 
     @ivar query: sends a request to a server as a blocking query.
-    @ivar on_growth: called with the change of a subscription's size in bytes.
+    @ivar on_growth: called with a subscription and the change of its size in bytes.
+    @ivar on_idle: called when the last request of a subscription has got its response, or was cancelled.
     @ivar on_closed: called when a subscription takes no more requests.
     """
 
@@ -76,7 +79,9 @@ class Shared:
     rng: Random
     slices: TimeSlicer
     query: Callable[[ServiceSpecificRequest, Context], Deferred[Response]]
-    on_growth: Callable[[int], object]
+    budget: Budget
+    on_growth: Callable[[Subscription, int], object]
+    on_idle: Callable[[Subscription], object]
     on_closed: Callable[[Subscription], object]
 
 
@@ -134,7 +139,6 @@ class Subscription:
         self.waiting = 0
         self._shared = shared
         self._instances = Instances()
-        self._size = 0
         self._groups: dict[Hashable, _Group] = {}
         #: The highest index that clients may have got, unless the leader has confirmed a lower one.
         self._highest_index = 0
@@ -171,7 +175,11 @@ class Subscription:
         @param is_cached: the caller keeps the result, so it must also learn of changes that leave the index as it is.
         @raise BadExpression: the request's filter is not valid.
         """
-        group = self._group(request, is_cached)
+        self.waiting += 1  # it must not be evicted to make room for the new group
+        try:
+            group = self._group(request, is_cached)
+        finally:
+            self.waiting -= 1
         if group is None:
             return self._shared.query(request, context)
         waiter = _Waiter(group, request, context)
@@ -194,17 +202,15 @@ class Subscription:
         if group is None:
             idle = [other for other, known in self._groups.items() if not known.waiters]
             for other in idle[:-IDLE_SELECTIONS_MAX]:
-                self._groups.pop(other).selection.drop_view()
+                selection = self._groups.pop(other).selection
+                selection.drop_view()
+                self._on_growth(-selection.size)
             if len(self._groups) >= SELECTIONS_MAX:
                 return None
-            group = _Group(Selection(request, self._on_growth), is_cached)
+            group = _Group(Selection(request, self._on_growth, self._shared.budget), is_cached)
+            self._on_growth(group.selection.size)
         self._groups[key] = group
         return group
-
-    def drop_views(self) -> None:
-        """Free the results and their renderings. They are made again when they are needed."""
-        for group in self._groups.values():
-            group.selection.drop_view()
 
     def _is_due(self, waiter: _Waiter) -> bool:
         min_index = waiter.request.options.min_query_index
@@ -224,6 +230,8 @@ class Subscription:
         self._remove(waiter)
         if waiter.query is not None:
             waiter.query.cancel()
+        if waiter.context.source == CACHE_SOURCE and not self.waiting:  # the entry that needed it was removed
+            self.close()
 
     def _remove(self, waiter: _Waiter) -> None:
         if waiter in waiter.group.waiters:
@@ -231,6 +239,8 @@ class Subscription:
             cancel(waiter.timer)
             self.waiting -= 1
             self.used_at = self._shared.clock.seconds()
+            if not self.waiting:
+                self._shared.on_idle(self)
 
     def _respond(self, waiter: _Waiter, is_fresh: bool) -> None:
         """
@@ -304,7 +314,6 @@ class Subscription:
         if self._is_closed:
             return
         self._end_call()
-        self._on_growth(-self._size)
         self._is_closed = True
         self._shared.on_closed(self)
         waiters = [waiter for group in self._groups.values() for waiter in group.waiters]
@@ -479,5 +488,4 @@ class Subscription:
 
     def _on_growth(self, size: int) -> None:
         if not self._is_closed:
-            self._size += size
-            self._shared.on_growth(size)
+            self._shared.on_growth(self, size)

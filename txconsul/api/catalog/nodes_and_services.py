@@ -15,7 +15,6 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
-from txconsul.api.catalog.service_instance_cache import ToJSON, render_instance
 from txconsul.api.field_aliases import deregistration, registration
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_options
@@ -43,6 +42,7 @@ from txconsul.api.route_definition import (
     render_true,
     required_name,
 )
+from txconsul.api.service_instance_cache import RenderedInstances, ToJSON
 from txconsul.api.wan_addresses import translating_converter, uses_wan_addresses, with_wan_address
 from txconsul.codec.json import PlainMap
 from txconsul.codec.json_pieces import Members, map_rows
@@ -140,13 +140,11 @@ def _catalog_instances_json(instances: Iterable[ServiceNode]) -> Iterable[Servic
 
 def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
     head = _consistency_head(call, result)
-    to_json = _health_json
+    to_json = _HealthJSON(api.instances, _instance_json)
     if call.prepared.options is not DEFAULT and _uses_streaming(api, call):
         if result.streamed or api.settings.is_server:
             head = head.replace(_BLOCKING, _STREAMING)
-        to_json = _streamed_health_json
-        if call.prepared.connect:
-            to_json = _streamed_mesh_json
+        to_json = _HealthJSON(api.instances, _streamed_instance_json, call.prepared.connect)
         if call.prepared.connect and call.prepared.service_tags:
             tagged = [instance for instance in result.value if _has_tags(instance.service, call.prepared.service_tags)]
             result = msgspec.structs.replace(result, value=tagged, view=None)
@@ -167,15 +165,22 @@ def _uses_streaming(api: API, call: Call) -> bool:
     )
 
 
-def _health_json(instances: Iterable[CheckServiceNode]) -> Iterable[object]:
-    """Prepare instances with their nodes and checks for JSON, with empty lists instead of null."""
-    return _map_instances(_instance_json, instances)
+class _HealthJSON(msgspec.Struct, frozen=True):
+    """
+    Prepares instances for JSON. The JSON of those in a long list is cached, since most stay the same after a change.
 
+    @ivar only_mesh: as in Consul's streaming views, which have only gateways that are registered as such.
+    """
 
-def _map_instances(to_json: ToJSON, instances: Iterable[CheckServiceNode]) -> Iterable[object]:
-    """Prepare each instance. The JSON of those in a long list is cached, since most stay the same after a change."""
-    is_long = isinstance(instances, list) and len(instances) > _FEW_INSTANCES
-    return map_rows(partial(render_instance, to_json) if is_long else to_json, instances)
+    cache: RenderedInstances
+    to_json: ToJSON
+    only_mesh: bool = False
+
+    def __call__(self, instances: Iterable[CheckServiceNode]) -> Iterable[object]:
+        if self.only_mesh:
+            instances = [row for row in instances if row.service is not None and _is_in_mesh(row.service)]
+        is_long = isinstance(instances, list) and len(instances) > _FEW_INSTANCES
+        return map_rows(partial(self.cache.render, self.to_json) if is_long else self.to_json, instances)
 
 
 class _InstanceJSON(Record, frozen=True):
@@ -193,22 +198,11 @@ def _instance_json(instance: CheckServiceNode) -> _InstanceJSON:
     return _InstanceJSON(node=instance.node, service=service, checks=tuple(map(_check_json, instance.checks or ())))
 
 
-def _streamed_health_json(instances: Iterable[CheckServiceNode]) -> Iterable[object]:
-    """Format instances like Consul's streaming views, which have no empty maps."""
-    return _map_instances(_streamed_instance_json, instances)
-
-
 def _streamed_instance_json(instance: CheckServiceNode) -> _InstanceJSON:
+    """Format an instance like Consul's streaming views, which have no empty maps."""
     node = _without_empty(instance.node, "meta", "tagged_addresses")
     return _instance_json(
         msgspec.structs.replace(instance, node=node, service=_without_empty(instance.service, "meta"))
-    )
-
-
-def _streamed_mesh_json(instances: Iterable[CheckServiceNode]) -> Iterable[object]:
-    """Format mesh instances like Consul's streaming views, which have only gateways that are registered as such."""
-    return _streamed_health_json(
-        [instance for instance in instances if instance.service is not None and _is_in_mesh(instance.service)]
     )
 
 

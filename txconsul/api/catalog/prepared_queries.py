@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.catalog.service_instance_cache import render_instance
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, with_cache_control
 from txconsul.api.responses import JSON, consistency_head, consistency_mode, format_json, json_value, meta_head
@@ -200,7 +199,7 @@ def _render_execution(api: API, call: Call, result: ReadResponse) -> Response:
     is_long = len(instances) > WHOLE_INSTANCES_MAX
     if uses_wan_addresses(api.settings, result.value.datacenter):
         instances = map(with_wan_address, instances)
-    nodes = map(partial(render_instance, _instance_json), instances)
+    nodes = map(partial(api.instances.render, _instance_json), instances)
     if is_long:
         return json_value(api.settings, replace(execution, nodes=nodes), call.pretty, head)
     before, name, after = json.encode(execution).partition(b'"Nodes":null')

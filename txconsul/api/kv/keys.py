@@ -86,8 +86,9 @@ def _render_entry(api: API, call: Call, result: ReadResponse[DirEntry | None]) -
         if entry.value is not None and len(entry.value) > responses.CACHED_BODY_BYTES_MAX:
             return responses.json_value(settings, (entry,), call.pretty, head)
         data = responses.format_json(settings, b"[%b]" % json.encode(entry), call.pretty)
-        if len(data) <= responses.CACHED_BODY_BYTES_MAX:
-            call.cached_body = (entry, data)
+        responses.cache_body(api, call, entry, data)
+    else:
+        api.bodies.hits += 1
     return Response(200, settings.common_head + head + responses.JSON, data)
 
 

@@ -24,6 +24,7 @@ from txconsul.agent.configuration.setting_declaration import (
 )
 from txconsul.agent.configuration.value_types import STRING, UINT32, Block, BlockList
 from txconsul.language.go.quote import quote
+from txconsul.sized_cache import CLIENT_BYTES, SERVER_BYTES
 
 #: Consul's limit for the data of one Raft command, which limits values and transactions.
 _DATA_BYTES = 512 * 1024
@@ -117,6 +118,12 @@ class HTTP(Section, frozen=True, kw_only=True):
 class CacheLimits(Section, frozen=True, kw_only=True):
     """C{cache}."""
 
+    max_bytes: Size = setting(
+        "Memory for all [caches](internals/caching.md) of the agent, in bytes; 0 switches them off.",
+        otherwise="80 MiB; for a server 128 MiB, and 3 KB for each service instance",
+        reload=True,
+    )
+    grows_with_catalog: bool = computed_field("")
     entry_fetch_rate: Rate = setting(
         "Maximum number of fetches per second for one cache entry.", "Cache.EntryFetchRate", otherwise="no limit"
     )
@@ -124,7 +131,12 @@ class CacheLimits(Section, frozen=True, kw_only=True):
 
     @staticmethod
     def derive_fields(values: Values) -> dict[str, object]:
-        return {"entry_fetch_rate": values.rate("cache.entry_fetch_rate") or math.inf}
+        is_server = values.flag("server")
+        return {
+            "entry_fetch_rate": values.rate("cache.entry_fetch_rate") or math.inf,
+            "max_bytes": values.number("cache.max_bytes", SERVER_BYTES if is_server else CLIENT_BYTES),
+            "grows_with_catalog": is_server and not values.is_configured("cache.max_bytes"),
+        }
 
 
 class Limits(Section, frozen=True, kw_only=True):

@@ -7,7 +7,6 @@ instances.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable
 
 from msgspec import Raw
@@ -15,11 +14,8 @@ from msgspec import Raw
 from txconsul.codec import json
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.records.catalog.nodes import CheckServiceNode
-
-#: The most bytes; the oldest instances are dropped first. This is enough for about 20,000.
-BYTES_MAX = 48 << 20
-#: Bytes of an entry beside its JSON. It may be the last reference to the instance's records.
-_ENTRY_BYTES = 1200
+from txconsul.records.memory_size import instance_bytes
+from txconsul.sized_cache import Budget, SizedCache
 
 #: Converts an instance for the JSON encoder.
 ToJSON = Callable[[CheckServiceNode], object]
@@ -28,10 +24,9 @@ ToJSON = Callable[[CheckServiceNode], object]
 class RenderedInstances:
     """Renders instances, and caches the result by object identity, since records are immutable."""
 
-    def __init__(self, bytes_max: int = BYTES_MAX) -> None:
+    def __init__(self, budget: Budget) -> None:
         #: The instance is stored with its JSON, so that no other object can get its identity.
-        self._cache: OrderedDict[tuple[ToJSON, int], tuple[CheckServiceNode, Raw]] = OrderedDict()
-        self._bytes_left = bytes_max
+        self._cache: SizedCache[tuple[ToJSON, int], tuple[CheckServiceNode, Raw]] = SizedCache("instances", budget)
 
     def __len__(self) -> int:
         return len(self._cache)
@@ -44,18 +39,12 @@ class RenderedInstances:
         """
         cached = self._cache.get((to_json, id(instance)))
         if cached is not None:
+            self._cache.hits += 1
             return cached[1]
         value = to_json(instance)
         if weigh(instance) > PIECE_BYTES:
             return value
         data = Raw(json.encode(value))
-        self._cache[to_json, id(instance)] = (instance, data)
-        self._bytes_left -= len(data) + _ENTRY_BYTES
-        while self._bytes_left < 0:
-            _, (_, dropped) = self._cache.popitem(last=False)
-            self._bytes_left += len(dropped) + _ENTRY_BYTES
+        size = len(data) + instance_bytes(instance, len(data))  # this may be the last reference to its records
+        self._cache.put((to_json, id(instance)), (instance, data), size)
         return data
-
-
-#: The cache of this process.
-render_instance = RenderedInstances().render
