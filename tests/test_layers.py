@@ -52,6 +52,9 @@ BEYOND = {
     "rpc_api": ["driver", "grpc", "rpc"],
 }
 
+#: Every layer that may log may import this.
+THROTTLED_LOG = "txconsul.net.throttled_log"
+
 #: The cores of protocols in higher layers. They are as pure as layer 1.
 CORES = {
     *("dns.message", "http.body_reader", "http.parser", "http.request", "yamux.session", "yamux.stream"),
@@ -133,6 +136,7 @@ class LayerTests(SynchronousTestCase):
             for module, target, line in own_imports()
             if layer(target) not in MAY[layer(module)]
             and package(target) not in (package(module), *BEYOND.get(package(module), ()))
+            and not (target == THROTTLED_LOG and layer(module) > 1)
         ]
         self.assertEqual(wrong, [])
 

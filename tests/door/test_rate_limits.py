@@ -5,19 +5,10 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from hypothesis import given
-from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
-from txconsul.door.rate_limits import (
-    BURST_SECONDS,
-    LOGGED_PER_SECOND,
-    ClientRateLimit,
-    RateLimiter,
-    ServerRateLimits,
-    TokenBucket,
-)
+from txconsul.door.rate_limits import ClientRateLimit, LimitedRequests, RateLimiter, ServerRateLimits, TokenLookups
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import RetryElsewhere, RetryLater, TooManyRequests
 from txconsul.metrics.metrics import Metrics
@@ -28,29 +19,8 @@ from txconsul.records.query import Context
 WRITE = ("KVS.Apply", KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"1")))
 READ = ("KVS.Get", KeyRequest(key=b"a"))
 USAGE = ("Operator.Usage", OperatorUsageRequest())
-
-
-class TokenBucketTests(SynchronousTestCase):
-    """A token bucket has a rate and a burst."""
-
-    @given(
-        st.floats(0.1, 50),
-        st.integers(1, 20),
-        st.lists(st.floats(0, 3), max_size=60),
-    )
-    def test_neverMore(self, rate: float, burst: int, pauses: list[float]) -> None:
-        """A bucket never gives more than its burst and the refill since. After a long enough wait, it gives one."""
-        bucket, now, taken = TokenBucket(rate, burst, 0.0), 0.0, 0
-        for pause in pauses:
-            now += pause
-            taken += bucket.take(now)
-            self.assertLessEqual(taken, burst + rate * now + 1e-6)
-        self.assertTrue(bucket.take(now + 1.001 / rate))
-
-    def test_unlimited(self) -> None:
-        """An infinite rate allows everything."""
-        bucket = TokenBucket(math.inf, 0, 0.0)
-        self.assertTrue(all(bucket.take(0.0) for _ in range(1000)))
+#: Seconds of a rate that one client can use at once: ten, without the reserve.
+BURST = 8
 
 
 class GateTests(SynchronousTestCase):
@@ -62,7 +32,9 @@ class GateTests(SynchronousTestCase):
         seconds, server = self.served.clock.seconds, self.served.context
         self.calls = ClientRateLimit(METHODS, seconds, self.metrics)
         self.requests = ServerRateLimits(METHODS, lambda: server.status.is_leader, seconds, self.metrics)
-        self.gate = RateLimiter(self.served.door, (self.calls, self.requests))
+        self.gate = RateLimiter(
+            self.served.door, (self.calls, self.requests), LimitedRequests(seconds, self.metrics), TokenLookups(server)
+        )
 
     def change(self, mode: str, read_rate: float = math.inf, write_rate: float = math.inf) -> None:
         """Change the limits of the server."""
@@ -96,11 +68,11 @@ class GateTests(SynchronousTestCase):
 
     def test_enforcing(self) -> None:
         """
-        A burst of ten seconds is allowed. Then reads get "retry elsewhere", and writes at the leader "retry later".
+        A burst is allowed. Then reads get "retry elsewhere", and writes at the leader "retry later".
         """
         self.change("enforcing", 2.0, 1.0)
-        self.assertEqual(self.refused(READ, 2 * BURST_SECONDS + 3), [RetryElsewhere] * 3)
-        self.assertEqual(self.refused(WRITE, BURST_SECONDS + 2), [RetryLater] * 2)
+        self.assertEqual(self.refused(READ, 2 * BURST + 3), [RetryElsewhere] * 3)
+        self.assertEqual(self.refused(WRITE, BURST + 2), [RetryLater] * 2)
         self.served.clock.advance(1.0)
         self.assertEqual(self.refused(READ, 3), [RetryElsewhere])
 
@@ -115,37 +87,37 @@ class GateTests(SynchronousTestCase):
         self.change("enforcing", 0.0, 0.0)
         for name in METHODS:
             if name.startswith(("Operator.", "Status.", "Agent.")):
-                self.requests.check(name, Context())
+                self.gate.check(name, Context())
             elif name.startswith(("KVS.", "Catalog.", "Health.")):
-                self.assertRaises((RetryElsewhere, RetryLater), self.requests.check, name, Context())
+                self.assertRaises((RetryElsewhere, RetryLater), self.gate.check, name, Context())
         self.assertEqual(self.refused(USAGE, 3), [])
 
     def test_kinds(self) -> None:
         """Every method that writes counts for the limit of writes, wherever it runs."""
         self.change("enforcing", write_rate=0.0)
         for name in ("ACL.PolicySet", "ConfigEntry.Apply", "Intention.Apply", "Internal.EventFire", "KVS.Apply"):
-            self.assertRaises(RetryLater, self.requests.check, name, Context())
+            self.assertRaises(RetryLater, self.gate.check, name, Context())
         for name in ("ACL.PolicyRead", "ACL.ReplicationStatus", "KVS.Get", "Peering.List", "PreparedQuery.Execute"):
-            self.requests.check(name, Context())
+            self.gate.check(name, Context())
 
     def test_permissive(self) -> None:
         """In permissive mode, requests over the limit are counted and served."""
         self.change("permissive", write_rate=1.0)
-        self.assertEqual(self.refused(WRITE, BURST_SECONDS + 5), [])
-        self.assertEqual(self.served.consensus.last_index, BURST_SECONDS + 5)
+        self.assertEqual(self.refused(WRITE, BURST + 5), [])
+        self.assertEqual(self.served.consensus.last_index, BURST + 5)
         labels = {"limit_type": "global/write", "op": "KVS.Apply", "mode": "permissive"}
         self.assertEqual(self.counted("rpc.rate_limit.exceeded"), [(5, labels)])
 
     def test_logIsBounded(self) -> None:
         """Endless requests do not fill the log. Messages that are not logged are counted."""
         self.change("enforcing", read_rate=0.0)
-        self.refused(READ, LOGGED_PER_SECOND + 7)
+        self.refused(READ, 1 + 7)
         self.assertEqual(self.counted("log_dropped"), [(7, {})])
 
     def test_sameLimit(self) -> None:
         """A reload without changes does not refill the buckets."""
         self.change("enforcing", read_rate=1.0)
-        self.refused(READ, BURST_SECONDS)
+        self.refused(READ, BURST)
         self.change("enforcing", read_rate=1.0)
         self.assertEqual(self.refused(READ, 1), [RetryElsewhere])
 
@@ -155,7 +127,7 @@ class GateTests(SynchronousTestCase):
         self.gate.update()
         self.assertEqual(self.refused(READ, 5), [TooManyRequests] * 2)
         self.assertEqual(self.counted("client.rpc.exceeded"), [(2, {})])
-        self.calls.check("Agent.Self", Context())
+        self.gate.check("Agent.Self", Context())
         self.calls.change(0.0, 3)
         self.gate.update()
         self.assertEqual(self.refused(READ, 5), [])

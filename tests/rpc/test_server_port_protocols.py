@@ -13,7 +13,6 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
-from txconsul.net.throttled_log import INTERVAL, SUBJECTS_MAX, ThrottledLog
 from txconsul.rpc.server_port_protocols import Connection, FirstByte, ServerPort
 
 
@@ -208,23 +207,3 @@ class ServerPortTests(SynchronousTestCase):
         _, transport = self.connect()
         self.port.stop()
         self.assertTrue(transport.disconnected)
-
-
-class ComplaintsTests(SynchronousTestCase):
-    """The rate limit of the log."""
-
-    def test_onceInAWhile(self) -> None:
-        """The same subject is logged once a minute, another one immediately."""
-        clock = Clock()
-        complaints = ThrottledLog(clock)
-        self.assertTrue(complaints.warn("a", "a misbehaves"))
-        self.assertFalse(complaints.warn("a", "a misbehaves"))
-        self.assertTrue(complaints.warn("b", "b misbehaves"))
-        clock.advance(INTERVAL)
-        self.assertTrue(complaints.warn("a", "a misbehaves"))
-
-    def test_bounded(self) -> None:
-        """The number of subjects and messages is limited."""
-        complaints = ThrottledLog(Clock())
-        said = [complaints.warn(number, "{number} misbehaves", number=number) for number in range(SUBJECTS_MAX + 10)]
-        self.assertEqual(sum(said), SUBJECTS_MAX)

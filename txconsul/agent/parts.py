@@ -350,7 +350,9 @@ class AgentParts(ReportingMultiService, ABC):
             intention_policy=configuration.default_intention_policy,
             synced=self.catalog.when_synced,
             examiner=self._make_examiner(),
-            count_requests=lambda seconds: self.listeners.count_requests(seconds),
+            count_requests=lambda seconds: Deferred.fromCoroutine(
+                self.delegate.rate_limiters.add_limited(self.listeners.count_requests(seconds))
+            ),
             parse_in_thread=LimitedWorker(self._stores.configuration, 16, "the parser").run,
             leave=self.leaving.leave,
             reload=self.reloading.reload,
@@ -638,6 +640,7 @@ class AgentParts(ReportingMultiService, ABC):
             self._environment.new_id,
             self.catalog.anti_entropy.leader_changed,
             run_command,
+            self._clock.seconds,
         )
         events.listen_to(self.pools)
         return events

@@ -13,7 +13,6 @@ from time import perf_counter
 
 from msgspec import Struct
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
-from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
@@ -31,6 +30,7 @@ from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
 from txconsul.sized_cache import Budget
@@ -54,8 +54,6 @@ class _Headers(Struct, frozen=True, gc=False):
 
 class API:
     """The application of an HTTP listener."""
-
-    _log = Logger("txconsul.http")
 
     def __init__(
         self,
@@ -87,6 +85,7 @@ class API:
         self.bodies = responses.body_cache(budget)
         self.instances = RenderedInstances(budget)
         self._compress = responses.Compressor(budget).compress
+        self.log = ThrottledLog(seconds, "txconsul.http")
         resolver = RequestResolver(self, routes, metrics or Metrics())
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
@@ -164,7 +163,7 @@ class API:
     # ---- errors ----
 
     def _refuse(self, error: TxconsulError, call: Call | None, request: Request) -> Response:
-        self._log.debug(
+        self.log.logger.debug(
             "Request error: method={method} from={source} error={error}",
             method=request.method.decode("ascii", "backslashreplace"),
             source=request.client,
@@ -198,7 +197,7 @@ class API:
         return self._internal_error(Failure(), request)
 
     def _internal_error(self, reason: Failure, request: Request) -> Response:
-        self._log.failure("Request failed: method={method}", failure=reason, method=request.method)
+        self.log.failure("Request failed: method={method}", reason, method=request.method)
         return responses.error_response(self.settings, TxconsulError())
 
 

@@ -11,7 +11,6 @@ from random import Random
 from typing import NamedTuple
 
 import msgspec
-from twisted.logger import Logger
 
 from txconsul.dns import resource_records as rr
 from txconsul.dns.catalog_lookups import Instances, Lookups
@@ -36,6 +35,7 @@ from txconsul.dns.settings import DNSSettings, ServiceTTLs
 from txconsul.dns.truncation import Room
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 
 #: CNAME records of this domain that are followed in a chain.
@@ -50,7 +50,6 @@ _NODE_TYPES = frozenset({ANY, A, AAAA, TXT})
 #: For these query types, a host name is resolved to its addresses of both families.
 _BOTH_FAMILIES = frozenset({ANY, SRV})
 
-_log = Logger()
 
 #: Resolves a host name with other DNS servers; see L{Recursor.resolve<txconsul.dns.recursor.Recursor.resolve>}.
 Resolve = Callable[[Name, Sequence[int]], Awaitable[list[Record]]]
@@ -73,6 +72,7 @@ class AnswerContext(NamedTuple):
     ttl_of: ServiceTTLs
     rng: Random
     resolve: Resolve | None
+    log: ThrottledLog
 
 
 class AnswerRecords(msgspec.Struct):
@@ -118,7 +118,9 @@ class AnswerRecords(msgspec.Struct):
         except NoPathToDatacenter:
             return NXDOMAIN
         except TxconsulError as error:
-            _log.warn("DNS lookup of {name} failed: {error}", name=format_name(self.question.name), error=error)
+            self.context.log.warn(
+                type(error), "DNS lookup of {name} failed: {error}", name=format_name(self.question.name), error=error
+            )
             return SERVFAIL
         return NOERROR if exists else NXDOMAIN
 
@@ -323,7 +325,9 @@ class AnswerRecords(msgspec.Struct):
             return await self.context.resolve(target, kinds)
         aliases = (*self.aliases, lower_name(self.question.name))
         if lower_name(target) in aliases or len(aliases) > ALIASES_MAX:
-            _log.error("CNAME chain is a loop or too long: last={name}", name=format_name(target))
+            self.context.log.error(
+                lower_name(target), "CNAME chain is a loop or too long: last={name}", name=format_name(target)
+            )
             return []
         question = Question(target, ANY if kind in _BOTH_FAMILIES else kind)
         inner = AnswerRecords(self.context, question, split[1], self.lookups, self.room, aliases=aliases)

@@ -46,6 +46,7 @@ from txconsul.dns.query_names import ParsedName, is_arpa, is_reversed_network, p
 from txconsul.dns.settings import ServiceTTLs
 from txconsul.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, encode_for_udp, room_for_answers
 from txconsul.errors import TxconsulError
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 
 #: Name servers in one response.
@@ -126,13 +127,15 @@ class Responder:
     @param now_utc: seconds since 1970, for serial numbers.
     """
 
-    def __init__(self, reader: Reader, rng: Random, now_utc: Callable[[], float], resolve: Resolve | None) -> None:
+    def __init__(
+        self, reader: Reader, rng: Random, now_utc: Callable[[], float], resolve: Resolve | None, log: ThrottledLog
+    ) -> None:
         self._reader = reader
         self._settings = settings = reader.settings
         self._now_utc = now_utc
         self._resolve = resolve
         self._zone = settings.zone()
-        self._context = AnswerContext(settings, self._zone, ServiceTTLs(settings.service_ttl), rng, resolve)
+        self._context = AnswerContext(settings, self._zone, ServiceTTLs(settings.service_ttl), rng, resolve, log)
         self._random = rng.random
         self._cached_layout = lru_cache(LAYOUTS_MAX)(self._layout)
 
@@ -230,7 +233,7 @@ class Responder:
         try:
             instances = await records.lookups.instances(ParsedName("service", SERVERS))
         except TxconsulError as error:
-            _log.warn("cannot find the name servers of the zone: {error}", error=error)
+            self._context.log.warn(type(error), "cannot find the name servers of the zone: {error}", error=error)
             return
         for instance in rr.healthy(records.shuffled(instances)):
             node = instance.node
@@ -252,7 +255,9 @@ class Responder:
         try:
             record = await self._ptr_record(question.name, lookups)
         except TxconsulError as error:
-            _log.warn("DNS lookup of {name} failed: {error}", name=format_name(question.name), error=error)
+            self._context.log.warn(
+                type(error), "DNS lookup of {name} failed: {error}", name=format_name(question.name), error=error
+            )
             return Reply(
                 refusal(question, form, SERVFAIL, self._resolve is not None), forward=self._resolve is not None
             )

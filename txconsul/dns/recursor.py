@@ -13,7 +13,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionLost, ConnectionRefusedError
 from twisted.internet.interfaces import IListeningPort
 from twisted.internet.protocol import DatagramProtocol, Factory
-from twisted.logger import Logger
 from twisted.protocols.basic import Int16StringReceiver
 from twisted.python.failure import Failure
 
@@ -32,11 +31,10 @@ from txconsul.dns.message import (
 )
 from txconsul.dns.settings import DNSSettings
 from txconsul.interfaces import INetwork
+from txconsul.net.throttled_log import ThrottledLog
 
 #: Queries at the same time: each needs a socket. More are refused, which also ends loops between servers.
 RECURSOR_QUERIES_MAX = 256
-
-_log = Logger()
 
 
 def _decode_response(packet: bytes, question: Question, id: int) -> Message | None:
@@ -139,6 +137,7 @@ class Recursor:
         self._random = settings.recursor_random
         self._rng = rng
         self._running = 0
+        self._log = ThrottledLog(network.clock, "txconsul.dns")
 
     async def forward(self, packet: bytes, question: Question, udp: bool) -> bytes | None:
         """
@@ -170,7 +169,7 @@ class Recursor:
 
     async def _forward(self, packet: bytes, question: Question, udp: bool) -> tuple[bytes, Message] | None:
         if self._running >= RECURSOR_QUERIES_MAX:
-            _log.warn("too many queries to recursors: count={count}", count=self._running)
+            self._log.warn("busy", "too many queries to recursors: count={count}", count=self._running)
             return None
         servers = [*self._servers]
         if self._random:
@@ -193,7 +192,9 @@ class Recursor:
         try:
             response = await (self._send_udp if udp else self._send_tcp)(packet, question, id, server)
         except Exception as error:
-            _log.info("recursor {host}:{port} failed: {error!r}", host=server[0], port=server[1], error=error)
+            self._log.info(
+                server, "recursor {host}:{port} failed: {error!r}", host=server[0], port=server[1], error=error
+            )
             return None
         return response if response[1].rcode in (NOERROR, NXDOMAIN) else None
 

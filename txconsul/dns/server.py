@@ -49,6 +49,7 @@ from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.query import Context
 from txconsul.sized_cache import Budget
@@ -95,6 +96,7 @@ class DNSServer:
         @param node: the node's name, a label of the metrics.
         """
         self.times = QueryMetrics(metrics or Metrics(), node, network.clock.seconds)
+        self._log = ThrottledLog(network.clock, "txconsul.dns")
         self._door = door
         self._network = network
         self._rng = rng
@@ -120,7 +122,7 @@ class DNSServer:
         self._recursor = Recursor(self._network, settings, self._secret_rng) if settings.recursors else None
         resolve = None if self._recursor is None else self._recursor.resolve
         self._reader = Reader(self._door, settings, self.times.stale, self._now_utc)
-        self._responder = Responder(self._reader, self._rng, self._now_utc, resolve)
+        self._responder = Responder(self._reader, self._rng, self._now_utc, resolve, self._log)
         self._watches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
 
     def with_token(self, token: str) -> DNSServer:
@@ -197,7 +199,7 @@ class DNSServer:
         return query.packet[:2] + response
 
     def _on_failure(self, failure: Failure, query: Query) -> bytes:
-        _log.failure("unhandled error while answering a DNS query", failure)
+        self._log.failure("unhandled error while answering a DNS query", failure)
         return query.packet[:2] + encode(refusal(query.decoded, query.form, SERVFAIL))[2:]
 
     def _look_up(self, query: Query, entry: Entry | None) -> _Response:

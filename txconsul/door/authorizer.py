@@ -193,5 +193,12 @@ class TokenResolver(Protocol):
         @raise TokenUnresolved: call this again when the permissions are known.
         """
 
+    def accessor_of(self, token: str) -> str | None:
+        """
+        The accessor ID of a token, without any request to a server.
+
+        @return: empty if the token is not valid; None if only another server can tell.
+        """
+
     def recover_with(self, token: str) -> None:
         """Set the recovery token, which may control this agent even if no server can be reached; empty for none."""

@@ -23,6 +23,7 @@ from txconsul.door.retries import RequestForwarder
 from txconsul.door.token_watches import TokenWatches
 from txconsul.driver import TimeSlicer
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.query import ITSELF, Context
 from txconsul.serf.coordinate import ORIGIN
@@ -66,6 +67,7 @@ class DoorContext:
     @ivar get_agent: returns L{agent}. Those parts use the door, so they are made after this context.
     @ivar slices: runs long reads in time slices.
     @ivar token_watches: calls back when the permissions of a token change.
+    @ivar log: for lines that a request can cause.
     @ivar closing: the agent stops: no blocking query may wait.
     @ivar searching_until: until then, a client agent that has just started may not have found its servers yet, and
         requests wait for them.
@@ -94,6 +96,7 @@ class DoorContext:
     def __post_init__(self) -> None:
         self.slices = TimeSlicer(self.clock, SLICE_SECONDS)
         self.token_watches = TokenWatches(self)
+        self.log = ThrottledLog(self.clock, "txconsul.endpoints")
         self.closing = False
         self.searching_until = 0.0
         self.blocking = 0

@@ -1,7 +1,9 @@
 """
 Rate limits in front of the door: how often an agent may call servers, and how often a server may be called.
 
-The leader's own duties are not limited. Without a limit, the limiter's C{call} is that of the door, and costs nothing.
+Each valid token has a share of a limit, named by its accessor ID. All other requests have the share of the anonymous
+token. The leader's own duties are not limited. Without a limit, the limiter's C{call} is that of the door, and costs
+nothing.
 
 Source: Consul's pages on C{limits} in the agent's configuration, and on traffic rate limits.
 """
@@ -9,57 +11,51 @@ Source: Consul's pages on C{limits} in the agent's configuration, and on traffic
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Protocol
 
-from twisted.logger import Logger
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import deferLater
+from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.acl.shared_rate import BURST_SECONDS, MAINTENANCE, ORDINARY, RENEWAL, SharedRate, reserve_of
+from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.method_registry import Rule
-from txconsul.errors import RetryElsewhere, RetryLater, TooManyRequests
+from txconsul.errors import RetryElsewhere, RetryLater, TooManyRequests, TxconsulError
 from txconsul.interfaces import ICaller
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.acl.builtin_policies import ANONYMOUS
+from txconsul.records.health import SERF_HEALTH
+from txconsul.records.query import ITSELF, Relayed
 
 if TYPE_CHECKING:
     from txconsul.door.dispatcher import Door
+    from txconsul.door.door_context import DoorContext
     from txconsul.door.method_registry import Endpoint
     from txconsul.metrics.metrics import Metrics
     from txconsul.records.query import Context
 
-#: The burst of a limit, in seconds of its rate, as in Consul.
-BURST_SECONDS = 10
-#: Requests above a limit that are logged one by one; the others are only counted.
-LOGGED_PER_SECOND = 100
+#: The source of the requests of this agent's anti-entropy.
+ANTI_ENTROPY = "anti-entropy"
+#: Unknown tokens of refused requests that are looked up in a second, and the longest wait for a lookup.
+LOOKUPS_PER_SECOND = 100
+LOOKUP_WAIT_SECONDS = 5.0
+#: The most pairs of token and limit that C{txconsul top} gets.
+COUNTED_MAX = 10_000
 
-_log = Logger("txconsul.rate-limit")
-
-
-class TokenBucket:
-    """
-    A rate with a burst.
-
-    @ivar rate: tokens that are added each second; infinite for no limit.
-    @ivar burst: the most tokens that it holds, and its first content.
-    """
-
-    __slots__ = ("_at", "_tokens", "burst", "rate")
-
-    def __init__(self, rate: float, burst: float, now: float) -> None:
-        self.rate = rate
-        self.burst = burst
-        self._tokens = burst
-        self._at = now
-
-    def take(self, now: float) -> bool:
-        """Take one token from the bucket; False if it is empty."""
-        if self.rate == math.inf:
-            return True
-        tokens = min(self._tokens + (now - self._at) * self.rate, self.burst)
-        self._at = now
-        if tokens < 1.0:
-            self._tokens = tokens
-            return False
-        self._tokens = tokens - 1.0
-        return True
+#: Without these, sessions end, or an agent cannot check tokens or renew certificates.
+_IMPORTANCE = {
+    "Session.Renew": RENEWAL,
+    "ACL.TokenRead": MAINTENANCE,
+    "ACL.PolicyResolve": MAINTENANCE,
+    "ACL.RoleResolve": MAINTENANCE,
+    "ConnectCA.Roots": MAINTENANCE,
+}
+_ANTI_ENTROPY_METHODS = frozenset(
+    {"Catalog.Register", "Catalog.Deregister", "Catalog.NodeServices", "Catalog.NodeServiceList", "Health.NodeChecks"}
+)
 
 
 class RateLimit(Protocol):
@@ -69,38 +65,58 @@ class RateLimit(Protocol):
     def on(self) -> bool:
         """Whether the limit is enabled."""
 
-    def check(self, method: str, context: Context) -> None:
-        """@raise TxconsulError: the request exceeds the limit. Nothing was done."""
+    @property
+    def enforced(self) -> bool:
+        """Whether requests above the limit are refused."""
+
+    def exceeded(self, method: str, accessor: str | None, importance: float) -> str:
+        """
+        Count a request, if it fits.
+
+        @param accessor: see L{txconsul.door.authorizer.TokenResolver.accessor_of}.
+        @return: the name of the limit that the request exceeds; empty for none.
+        """
+
+    def error(self, method: str, limit: str) -> TxconsulError:
+        """Count a request that exceeds the limit in the metrics, and return its error."""
 
 
 class ClientRateLimit:
     """C{limits.rpc_rate}: how often this agent calls servers, or the server that it is."""
 
+    enforced = True
+
     def __init__(self, methods: Mapping[str, Endpoint], seconds: Callable[[], float], metrics: Metrics) -> None:
         self._agent_methods = frozenset(name for name, method in methods.items() if method.rule is Rule.AGENT)
         self._seconds = seconds
         self._exceeded = metrics.counter("client.rpc.exceeded")
-        self._bucket = TokenBucket(math.inf, 0, 0.0)
+        self._rate = SharedRate(math.inf, 0.0, 0.0, 0.0)
 
     @property
     def on(self) -> bool:
-        return self._bucket.rate != math.inf
+        return self._rate.limits[0] != math.inf
 
     def change(self, rate: float, burst: int) -> None:
         """
         Set a new rate and burst. An unchanged limit keeps its state.
 
         @param rate: requests a second; 0 or infinity for no limit.
+        @param burst: what one client may send at once. The reserve is added, since a burst may be as small as 1.
         """
-        rate = rate or math.inf
-        if (rate, burst) != (self._bucket.rate, self._bucket.burst):
-            self._bucket = TokenBucket(rate, burst, self._seconds())
+        reserve = min(max(burst / 5, 2.0), burst)
+        changed = SharedRate(rate or math.inf, burst + reserve, reserve, self._seconds())
+        if changed.limits != self._rate.limits:
+            self._rate = changed
 
-    def check(self, method: str, context: Context) -> None:
-        """See L{RateLimit}. Methods of the agent itself call no server."""
-        if method not in self._agent_methods and not self._bucket.take(self._seconds()):
-            self._exceeded.add()
-            raise TooManyRequests("RPC rate limit exceeded")
+    def exceeded(self, method: str, accessor: str | None, importance: float) -> str:
+        """See L{RateLimit}. Methods of the agent itself call a server only to look up an unknown token."""
+        if method in self._agent_methods and accessor is not None:
+            return ""
+        return self._rate.refusal(accessor or ANONYMOUS, importance, self._seconds()) and "rpc_rate"
+
+    def error(self, method: str, limit: str) -> TxconsulError:
+        self._exceeded.add()
+        return TooManyRequests("RPC rate limit exceeded")
 
 
 class ServerRateLimits:
@@ -113,63 +129,127 @@ class ServerRateLimits:
         seconds: Callable[[], float],
         metrics: Metrics,
     ) -> None:
-        self._kinds = {name: kind for name, method in methods.items() if (kind := _limit_name(method))}
+        self._kinds = {name: kind for name, method in methods.items() if (kind := _kind_of(method))}
         self._is_leader = is_leader
         self._seconds = seconds
         self._exceeded = metrics.counters("rpc.rate_limit.exceeded", "limit_type", "op", "mode")
-        self._not_logged = metrics.counter("rpc.rate_limit.log_dropped")
-        self._logged = TokenBucket(LOGGED_PER_SECOND, LOGGED_PER_SECOND, seconds())
         self._mode = "disabled"
-        self._buckets: dict[str, TokenBucket] = {}
+        self._rates: dict[str, SharedRate] = {}
 
     @property
     def on(self) -> bool:
         return self._mode != "disabled"
 
-    def change(self, mode: str, read_rate: float, write_rate: float) -> None:
+    @property
+    def enforced(self) -> bool:
+        return self._mode == "enforcing"
+
+    def change(
+        self,
+        mode: str,
+        read_rate: float,
+        write_rate: float,
+        token_read_rate: float = math.inf,
+        token_write_rate: float = math.inf,
+    ) -> None:
         """
         Set a new mode and rates. An unchanged limit keeps its state.
 
         @param mode: C{disabled}, C{permissive} or C{enforcing}.
         """
         self._mode = mode
-        for kind, rate in ((_READ, read_rate), (_WRITE, write_rate)):
-            bucket = self._buckets.get(kind)
-            if bucket is None or bucket.rate != rate:
-                self._buckets[kind] = TokenBucket(rate, rate * BURST_SECONDS, self._seconds())
+        for kind, rate, each in ((_READ, read_rate, token_read_rate), (_WRITE, write_rate, token_write_rate)):
+            burst = rate * BURST_SECONDS
+            changed = SharedRate(rate, burst, reserve_of(burst), self._seconds(), each)
+            if kind not in self._rates or self._rates[kind].limits != changed.limits:
+                self._rates[kind] = changed
 
-    def check(self, method: str, context: Context) -> None:
+    def exceeded(self, method: str, accessor: str | None, importance: float) -> str:
         kind = self._kinds.get(method)
         if kind is None:
-            return
-        now = self._seconds()
-        if self._buckets[kind].take(now):
-            return
-        enforced = self._mode == "enforcing"
-        self._exceeded.add(kind, method, self._mode)
-        if self._logged.take(now):
-            _log.debug(
-                "RPC exceeded allowed rate limit: rpc={rpc} source_addr={source} limit_type={kind}"
-                " limit_enforced={enforced}",
-                rpc=method,
-                source=context.source,
-                kind=kind,
-                enforced=str(enforced).lower(),
-            )
-        else:
-            self._not_logged.add()
-        if enforced:
-            raise RetryLater() if kind is _WRITE and self._is_leader() else RetryElsewhere()
+            return ""
+        scope = self._rates[kind].refusal(accessor or ANONYMOUS, importance, self._seconds())
+        return scope and f"{scope}/{kind}"
+
+    def error(self, method: str, limit: str) -> TxconsulError:
+        self._exceeded.add(limit, method, self._mode)
+        return RetryLater() if self._kinds[method] is _WRITE and self._is_leader() else RetryElsewhere()
 
 
-_READ, _WRITE = "global/read", "global/write"
+_READ, _WRITE = "read", "write"
 
 
-def _limit_name(method: Endpoint) -> str:
-    """The name of the limit that applies to a method; empty for none."""
+def _kind_of(method: Endpoint) -> str:
+    """Whether a method counts as a read or a write; empty if it is not limited."""
     if method.rule is Rule.AGENT or not method.group.rate_limited:
         return ""
     return _WRITE if method.writes else _READ
+
+
+class LimitedRequests:
+    """
+    Reports whose requests exceed a limit: in the log, and to C{txconsul top}.
+
+    @ivar counters: one for each client of C{txconsul top}. They count these requests by accessor ID and limit.
+    """
+
+    def __init__(self, seconds: Callable[[], float], metrics: Metrics) -> None:
+        self.counters: dict[object, Counter[tuple[str, str]]] = {}
+        self._log = ThrottledLog(seconds, "txconsul.rate-limit")
+        self._not_logged = metrics.counter("rpc.rate_limit.log_dropped")
+
+    def report(self, accessor: str, limit: str, enforced: bool, method: str, context: Context) -> None:
+        """Report one request."""
+        key = (accessor, limit)
+        for counter in self.counters.values():
+            if key in counter or len(counter) < COUNTED_MAX:
+                counter[key] += 1
+        if not self._log.warn(
+            key,
+            "RPC exceeded allowed rate limit: accessor_id={accessor} rpc={rpc} source_addr={source} limit_type={limit}"
+            " limit_enforced={enforced}",
+            accessor=f"{accessor} (no valid token)" if accessor == ANONYMOUS else accessor,
+            rpc=method,
+            source=context.source or "local",
+            limit=limit,
+            enforced="true" if enforced else "false",
+        ):
+            self._not_logged.add()
+
+
+class TokenLookups:
+    """
+    Looks up the unknown tokens of refused requests, in the order of their arrival and at a limited rate.
+
+    Only another server can tell a valid token from an invented one. Without the lookup, a valid token would never get
+    a share of its own while the anonymous share is used up.
+    """
+
+    def __init__(self, agent: DoorContext) -> None:
+        self._agent = agent
+        self._next_at = 0.0
+
+    def look_up(self, token: str) -> Deferred[None] | None:
+        """Return a Deferred that fires after the lookup, whatever its result; None if too many wait."""
+        clock = self._agent.clock
+        now = clock.seconds()
+        wait = max(self._next_at - now, 0.0)
+        if wait > LOOKUP_WAIT_SECONDS or self._agent.closing:
+            return None
+        self._next_at = now + wait + 1 / LOOKUPS_PER_SECOND
+        turn: Deferred[None] = deferLater(clock, wait)
+        return turn.addCallback(lambda _: self._resolve(token)).addErrback(_ignore_refusal)
+
+    def _resolve(self, token: str) -> Deferred[None]:
+        try:
+            self._agent.authorizer(token)
+        except TokenUnresolved as unresolved:
+            return unresolved.known
+        return succeed(None)
+
+
+def _ignore_refusal(reason: Failure) -> None:
+    reason.trap(TxconsulError)
 
 
 @implementer(ICaller)
@@ -183,22 +263,73 @@ class RateLimiter:
 
     call: Callable[[str, object, Context], Any]
 
-    def __init__(self, door: Door, limits: Iterable[RateLimit]) -> None:
+    def __init__(
+        self, door: Door, limits: Iterable[RateLimit], limited: LimitedRequests, lookups: TokenLookups
+    ) -> None:
         self._door = door
+        self._agent = door.context
         self._limits = tuple(limits)
         self.watch, self.watch_token = door.watch, door.watch_token
+        self._limited = limited
+        self._lookups = lookups
         self.update()
 
     def update(self) -> None:
         """Check the limits that are enabled now. Call this after any of them has changed."""
-        self._on = [limit.check for limit in self._limits if limit.on]
+        self._on = [limit for limit in self._limits if limit.on]
         self.call = self._call_within_limits if self._on else self._door.call
 
     def check(self, method: str, context: Context) -> None:
-        """Count a request that is served without a call; see L{RateLimit.check}."""
-        for check in self._on:
-            check(method, context)
+        """
+        Count a request that is served without a call.
 
-    def _call_within_limits(self, method: str, request: object, context: Context) -> object:
-        self.check(method, context)
+        @raise TxconsulError: it exceeds a limit. An unknown token is looked up for the client's next attempt.
+        """
+        if self._on:
+            accessor = self._accessor_of(context.token)
+            if (exceeded := self._count(method, None, context, accessor)) is not None:
+                if accessor is None:
+                    self._lookups.look_up(context.token)
+                raise self._report(*exceeded, method, context, accessor)
+
+    def _call_within_limits(self, method: str, request: object, context: Context, may_wait: bool = True) -> object:
+        if context is not ITSELF:
+            accessor = self._accessor_of(context.token)
+            if (exceeded := self._count(method, request, context, accessor)) is not None:
+                if accessor is None and may_wait and (lookup := self._lookups.look_up(context.token)) is not None:
+                    return lookup.addCallback(lambda _: self._call_within_limits(method, request, context, False))
+                raise self._report(*exceeded, method, context, accessor)
         return self._door.call(method, request, context)
+
+    def _accessor_of(self, token: str) -> str | None:
+        resolver = self._agent.token_resolver
+        return resolver.accessor_of(token) if token and resolver is not None else ANONYMOUS
+
+    def _count(
+        self, method: str, request: object, context: Context, accessor: str | None
+    ) -> tuple[RateLimit, str] | None:
+        """Count a request against all limits. Return the one that refuses it, with its name."""
+        importance = self._importance(method, request, context) if accessor else ORDINARY
+        for limit in self._on:
+            if name := limit.exceeded(method, accessor, importance):
+                if limit.enforced:
+                    return limit, name
+                self._report(limit, name, method, context, accessor)
+        return None
+
+    def _importance(self, method: str, request: object, context: Context) -> float:
+        if method not in _ANTI_ENTROPY_METHODS:
+            return _IMPORTANCE.get(method, ORDINARY)
+        server = self._agent.as_server
+        if type(context) is Relayed and server is not None:
+            # RPC does not mark anti-entropy. Its requests are about nodes with an agent, which have this check.
+            is_anti_entropy = server.store.catalog.check(getattr(request, "node", ""), SERF_HEALTH) is not None
+        else:
+            is_anti_entropy = context.source == ANTI_ENTROPY
+        return MAINTENANCE if is_anti_entropy else ORDINARY
+
+    def _report(
+        self, limit: RateLimit, name: str, method: str, context: Context, accessor: str | None
+    ) -> TxconsulError:
+        self._limited.report(accessor or ANONYMOUS, name, limit.enforced, method, context)
+        return limit.error(method, name)

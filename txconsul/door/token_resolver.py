@@ -84,6 +84,7 @@ class StateTokenResolver:
     @param key_lists: see L{TokenAuthorizer}.
     @param wall_ns: the time of day, in ns since 1970.
     @param caught_up: whether the state may be read; see L{txconsul.door.request_routing.AgentStatus}.
+    @param is_leader: whether this server leads, and so has every token.
     @param arrival: waits for a token that only the leader has; see L{NewTokens}.
     @param seconds: monotonic, for the metrics.
     """
@@ -100,6 +101,7 @@ class StateTokenResolver:
         initial: str = "",
         is_primary: bool = True,
         caught_up: Callable[[], bool] = lambda: True,
+        is_leader: Callable[[], bool] = lambda: True,
         arrival: Callable[[str], Deferred[None] | None] = lambda secret: None,
         seconds: Callable[[], float] = lambda: 0.0,
         metrics: Metrics | None = None,
@@ -115,6 +117,7 @@ class StateTokenResolver:
         self._initial = initial
         self._is_primary = is_primary
         self._caught_up = caught_up
+        self._is_leader = is_leader
         self._arrival = arrival
         self._seconds = seconds
         self._resolve_timer = (metrics or Metrics()).sample("acl.ResolveToken")
@@ -135,6 +138,15 @@ class StateTokenResolver:
         if cached.until is not None and cached.until <= self._wall_ns():
             raise ACLNotFound()
         return cached.authorizer
+
+    def accessor_of(self, token: str) -> str | None:
+        stored = self._store.tables.acl.tokens.rows.get(token)
+        if stored is not None:
+            until = stored.expiration_time
+            return "" if until and expires(stored) and unpack_time(until) <= self._wall_ns() else stored.accessor_id
+        if same_secret(self._recovery, token):
+            return self.authorizer(token).accessor
+        return "" if self._is_leader() else None
 
     def recover_with(self, token: str) -> None:
         self._recovery = token

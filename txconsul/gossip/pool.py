@@ -26,6 +26,7 @@ from txconsul.gossip.keys import KeyQueries
 from txconsul.gossip.protocol import GossipProtocol, StreamFactory, addr_of, host_of, printable
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import NoJob
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.serf import outputs as serf
 from txconsul.serf.coalesce import Coalescer, MemberCoalescer, UserEventCoalescer
 from txconsul.serf.keyring_queries import KeyResults
@@ -109,6 +110,7 @@ class GossipPool(Service):
         self.node: SerfNode | None = None
         self.on_event: Callable[[serf.Event], object] = lambda event: None
         self.clock: IReactorTime = network.clock
+        self._problems = ThrottledLog(self.clock, "txconsul.gossip")
         self._settings = settings
         self._listen_address = (host, port)
         self._advertise = advertise
@@ -409,10 +411,13 @@ class GossipPool(Service):
             broadcast.callback(None)
 
     def _warn(self, problem: swim.Problem) -> None:
-        (_log.warn if problem.severe else _log.info)("gossip: {text}", text=printable(problem.text))
+        (self._problems.warn if problem.severe else self._problems.info)(
+            None, "gossip: {text}", text=printable(problem.text)
+        )
 
     def _warn_conflict(self, conflict: swim.Conflict) -> None:
-        _log.warn(
+        self._problems.warn(
+            conflict.known.name,
             "gossip: two agents are called {name}, at {known} and at {other}: one of them needs another name",
             name=printable(conflict.known.name),
             known=host_of(conflict.known.addr),

@@ -25,6 +25,7 @@ from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import Target, factory_for
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.swim import outputs as swim
 from txconsul.swim.messages import Alive, BadGossip, ErrorMessage
 from txconsul.swim.packet import Wrapping
@@ -67,6 +68,7 @@ class GossipProtocol(DatagramProtocol):
     Sends and receives for one pool: packets itself, and each stream with a L{Stream}.
 
     @ivar wrapping: the pool's label and keys.
+    @ivar log: for lines that other hosts cause.
     @ivar streams: the open streams.
     @ivar counts: see L{GossipPool<txconsul.gossip.pool.GossipPool>}, like C{state_bytes}.
     @ivar queues: the transport of packets if they travel over connections; None for UDP.
@@ -92,6 +94,7 @@ class GossipProtocol(DatagramProtocol):
         self.stream_timeout = stream_timeout
         self.wrapping = wrapping
         self.clock: IReactorTime = network.clock
+        self.log = ThrottledLog(self.clock, "txconsul.gossip")
         self.streams: dict[Stream, None] = {}
         self.counts: Counter[str] = Counter()
         self.state_bytes = {"local": 0, "remote": 0}
@@ -163,13 +166,21 @@ class GossipProtocol(DatagramProtocol):
         try:
             opened = self.wrapping.open(datagram)
         except BadGossip as error:
-            _log.warn(
-                "gossip packet from {host}:{port} is refused: {error}", host=host, port=port, error=printable(error)
+            self.log.warn(
+                host,
+                "gossip packet from {host}:{port} is refused: {error}",
+                host=host,
+                port=port,
+                error=printable(error),
             )
             return
         for damage in opened.damage:
-            _log.warn(
-                "gossip packet from {host}:{port} is damaged: {damage}", host=host, port=port, damage=printable(damage)
+            self.log.warn(
+                host,
+                "gossip packet from {host}:{port} is damaged: {damage}",
+                host=host,
+                port=port,
+                damage=printable(damage),
             )
         sender, now = (addr_of(host), port), self.clock.seconds()
         queued = 0.0 if self.queues is None else self.queues.queueing_delay((host, port))
@@ -217,7 +228,7 @@ class GossipProtocol(DatagramProtocol):
     def _on_work_done(self, result: Failure | None, work: Deferred[None]) -> None:
         self._running.discard(work)
         if result is not None and not result.check(CancelledError):
-            _log.failure("a gossip stream failed", result)
+            self.log.failure("a gossip stream failed", result)
 
     def encode(self, message: StreamMessage) -> Steps[bytes]:
         """Encode a message for a stream, and count its bytes in the metrics."""
@@ -320,14 +331,19 @@ class IncomingStream(Stream):
             self._owner.run(self._serve(data))
 
     def _serve(self, data: bytes) -> Steps[None]:
-        peer = format_address(self.transport.getPeer())
+        sender = self.transport.getPeer()
         try:
             request = yield from self.read(data)
             if request is None:
                 return
             response = self._owner.serve(request)
         except BadGossip as error:
-            _log.warn("gossip stream from {peer} is refused: {error}", peer=peer, error=printable(error))
+            self._owner.log.warn(
+                getattr(sender, "host", ""),
+                "gossip stream from {peer} is refused: {error}",
+                peer=format_address(sender),
+                error=printable(error),
+            )
             response = ErrorMessage(error=str(error))
         self._is_served = True
         if response is not None:
@@ -345,7 +361,9 @@ class StreamFactory(Factory):
 
     def buildProtocol(self, addr: object) -> Protocol | None:
         if len(self._owner.streams) >= STREAMS_MAX:
-            _log.warn("too many gossip streams: one from {peer} is refused", peer=addr)
+            self._owner.log.warn(
+                getattr(addr, "host", ""), "too many gossip streams: one from {peer} is refused", peer=addr
+            )
             return None
         self._owner.counts["tcp.accept"] += 1
         return IncomingStream(self._owner, self._owner.stream_timeout)

@@ -16,7 +16,6 @@ from urllib.parse import quote
 from twisted.internet.interfaces import IAddress, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
 from twisted.internet.protocol import connectionDone
-from twisted.logger import Logger
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -76,8 +75,6 @@ DEFAULT_KEEPALIVE = Keepalive()
 _PRINTABLE = " !\"#$&'()*+,/:;<=>?@[\\]^`{|}"
 _HEADERS = encode_headers([(":status", "200"), ("content-type", "application/grpc")])
 _NO_METADATA: Mapping[str, str] = {}
-
-_log = Logger("txconsul.rpc")
 
 
 class Status(IntEnum):
@@ -253,7 +250,7 @@ class Stream(HTTP2Stream):
         elif isinstance(error, TxconsulError):
             self.end(next(status for kind, status in _STATUSES if isinstance(error, kind)), str(error))
         else:
-            _log.failure("gRPC call of {path} failed", Failure(error), path=self.path)
+            self._connection.warnings.failure("gRPC call of {path} failed", Failure(error), path=self.path)
             self.end(Status.INTERNAL, TxconsulError.text)
 
 
@@ -264,6 +261,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
     def __init__(self, server: GRPCServer, peer: IAddress) -> None:
         super().__init__(is_client=False)
         self._server = server
+        self.warnings = server.warnings
         self._peer = peer
         self.host = host_of(peer)
         self._last_number = 0

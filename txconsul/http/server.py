@@ -23,6 +23,7 @@ from txconsul.http.request import BodySink, Request, RequestUnreadable
 from txconsul.http.response import Response, plain, reason_phrase, status_line, unreadable
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.sized_cache import Budget
 
 #: Handles a request, and returns a response or a Deferred. It should not raise an error; if it does, the status is 500.
@@ -137,6 +138,7 @@ class HTTPFactory:
     ) -> None:
         self.application: Application = application
         self.clock = clock
+        self.log = ThrottledLog(clock, "txconsul.http")
         self.refused = refused
         self.unreadable: Callable[[str, RequestUnreadable], Response] = refuse_unreadable
         self.rules = Rules(header_bytes_max, take_body, budget)

@@ -80,7 +80,8 @@ class Streaming:
             except StopIteration:
                 return self._end_body()
             except TakesTooLong as reason:
-                _log.warn(
+                connection.factory.log.warn(
+                    connection.host,
                     "Response aborted: client={client} error={reason}",
                     client=connection.host or "unix",
                     reason=str(reason),

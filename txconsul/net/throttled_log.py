@@ -1,40 +1,92 @@
-"""Log problems with other agents and clients with a rate limit, so that they cannot fill the log."""
+"""Log what other agents and clients cause with a rate limit, so that they cannot fill the log."""
 
 from __future__ import annotations
 
-from twisted.internet.interfaces import IReactorTime
-from twisted.logger import Logger
+from collections.abc import Callable
+from functools import partialmethod
+from typing import Any
 
-#: Seconds between two messages with the same subject.
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger, LogLevel
+from twisted.python.failure import Failure
+
+#: Seconds for which the limits count.
 INTERVAL = 60.0
-#: Maximum number of subjects. When it is reached, new subjects are not logged until old ones expire.
-SUBJECTS_MAX = 1024
+#: The most lines of one kind in an interval.
+LINES_MAX = 20
+#: The number of lines that were left out is logged when it reaches this, and then each time it has grown tenfold.
+FIRST_COUNT = 100
+#: A longer value is cut.
+VALUE_CHARACTERS_MAX = 4096
+
+
+class _Kind:
+    """
+    The lines with the same level and format in one interval.
+
+    @ivar left_out: since the last line that was logged, also in an earlier interval.
+    @ivar report_at: the value of C{left_out} at which a line is logged all the same.
+    """
+
+    __slots__ = ("ends_at", "left_out", "report_at", "subjects")
+
+    def __init__(self, ends_at: float, left_out: int) -> None:
+        self.ends_at = ends_at
+        self.left_out = left_out
+        self.report_at = FIRST_COUNT
+        self.subjects: set[object] = set()
 
 
 class ThrottledLog:
-    """Logs warnings, at most one for each subject in L{INTERVAL} seconds."""
+    """
+    Logs at most L{LINES_MAX} lines of one kind in L{INTERVAL} seconds, and one for each subject. The next line of that
+    kind says how many were left out.
 
-    def __init__(self, clock: IReactorTime, namespace: str = "txconsul.rpc") -> None:
-        self._log = Logger(namespace)
-        self._clock = clock
-        self._logged: dict[object, float] = {}
+    @param clock: or a function that returns seconds.
+    @ivar logger: for lines that need no limit.
+    """
 
-    def warn(self, subject: object, text: str, **values: object) -> bool:
+    def __init__(self, clock: IReactorTime | Callable[[], float], namespace: str = "txconsul.rpc") -> None:
+        self.logger = Logger(namespace)
+        self._seconds = clock if callable(clock) else clock.seconds
+        self._kinds: dict[tuple[object, str], _Kind] = {}
+
+    def emit(self, level: Any, subject: object, text: str, /, **values: object) -> bool:
         """
-        Log a warning.
+        Log a line, unless there were too many.
 
-        @param subject: messages with the same subject share the limit.
-        @return: whether the message was logged.
+        @param subject: what the line is about, such as a host; None if repeated lines are of interest.
+        @param text: the format. It must be a constant, since it identifies the kind.
+        @return: whether the line was logged.
         """
-        now = self._clock.seconds()
-        logged = self._logged
-        while logged:
-            oldest = next(iter(logged))
-            if logged[oldest] + INTERVAL > now:
-                break
-            del logged[oldest]
-        if subject in logged or len(logged) >= SUBJECTS_MAX:
+        now = self._seconds()
+        kind = self._kinds.get((level, text))
+        if kind is None or now >= kind.ends_at:
+            kind = self._kinds[level, text] = _Kind(now + INTERVAL, 0 if kind is None else kind.left_out)
+        if subject not in kind.subjects and len(kind.subjects) < LINES_MAX:
+            kind.subjects.add(object() if subject is None else subject)
+        elif kind.left_out < kind.report_at:
+            kind.left_out += 1
             return False
-        logged[subject] = now
-        self._log.warn(text, **values)
+        else:
+            kind.report_at *= 10
+        shown = {name: _shorten(value) for name, value in values.items()}
+        if kind.left_out:
+            text += " (similar lines left out: {left_out})"
+            shown["left_out"], kind.left_out = kind.left_out, 0
+        self.logger.emit(level, text, **shown)
         return True
+
+    info = partialmethod(emit, LogLevel.info)
+    warn = partialmethod(emit, LogLevel.warn)
+    error = partialmethod(emit, LogLevel.error)
+
+    def failure(self, text: str, reason: Failure, /, **values: object) -> None:
+        """Log an unexpected error with its traceback, unless there were too many."""
+        self.emit(LogLevel.critical, None, text, log_failure=reason, **values)
+
+
+def _shorten(value: object) -> object:
+    if isinstance(value, str | Exception) and len(text := str(value)) > VALUE_CHARACTERS_MAX:
+        return text[:VALUE_CHARACTERS_MAX] + "..."
+    return value

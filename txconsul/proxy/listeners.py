@@ -16,6 +16,7 @@ from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import ServiceID
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import Target, TLSOptions, dial
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.contexts import wrap
 from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.identity import MeshIdentity, peer_identity
@@ -53,11 +54,13 @@ class Inbound:
     def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
         clock, seconds = self._agent.network.clock, self._public.handshake_seconds
+        log = ThrottledLog(clock, "txconsul.proxy")
         inner = Factory.forProtocol(
             lambda: AcceptedTLSRelay(  # type: ignore[arg-type]
                 "inbound",
                 self._traffic,
                 self._connect_onward,
+                log,
                 lambda end: clock.callLater(seconds, end),
                 self._forwarded.discard,
             )
@@ -110,7 +113,8 @@ class Outbound:
     def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
         name = f"upstream {self._upstream}"
-        factory = Factory.forProtocol(lambda: AcceptedRelay(name, self._traffic, self._connect_onward))  # type: ignore[arg-type]
+        log = ThrottledLog(self._agent.network.clock, "txconsul.proxy")
+        factory = Factory.forProtocol(lambda: AcceptedRelay(name, self._traffic, self._connect_onward, log))  # type: ignore[arg-type]
         factory.noisy = False
         return factory
 

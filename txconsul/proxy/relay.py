@@ -7,13 +7,13 @@ from collections.abc import Callable, Coroutine
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall, IHandshakeListener
 from twisted.internet.protocol import Protocol, connectionDone
-from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import TxconsulError
 from txconsul.metrics.instruments import Counter
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
 from txconsul.proxy.metrics import Traffic
 
@@ -78,12 +78,11 @@ class AcceptedRelay(RelayProtocol):
     @param connect: called with this side's transport; returns the other connection. An exception closes this one.
     """
 
-    _log = Logger("txconsul.proxy")
-
-    def __init__(self, name: object, traffic: Traffic, connect: Connect) -> None:
+    def __init__(self, name: object, traffic: Traffic, connect: Connect, log: ThrottledLog) -> None:
         """@param name: the purpose, for the log."""
         super().__init__()
         self._name = name
+        self._log = log
         self._traffic = traffic
         self._connect = connect
         self._connecting: Deferred[RelayProtocol] | None = None
@@ -112,7 +111,7 @@ class AcceptedRelay(RelayProtocol):
         if reason.check(CancelledError):
             return
         if reason.check(TxconsulError):
-            self._log.error("{name}: {error}", name=self._name, error=reason.getErrorMessage())
+            self._log.error(None, "{name}: {error}", name=self._name, error=reason.getErrorMessage())
         else:
             self._log.failure("{name}: error in a connection", reason, name=self._name)
         self.transport.abortConnection()
@@ -139,10 +138,11 @@ class AcceptedTLSRelay(AcceptedRelay):
         name: object,
         traffic: Traffic,
         connect: Connect,
+        log: ThrottledLog,
         start_timeout: Callable[[Callable[[], object]], IDelayedCall],
         on_lost: Callable[[object], object],
     ) -> None:
-        super().__init__(name, traffic, connect)
+        super().__init__(name, traffic, connect, log)
         self._start_timeout = start_timeout
         self._on_lost = on_lost
 
@@ -158,6 +158,6 @@ class AcceptedTLSRelay(AcceptedRelay):
             self._timer.cancel()
             error = tls_error(reason, self.transport)
             if error is not None:  # TCP health checks disconnect without a handshake
-                self._log.error("{name}: {error}", name=self._name, error=error)
+                self._log.error(None, "{name}: {error}", name=self._name, error=error)
         super().connectionLost(reason)
         self._on_lost(self.transport)

@@ -144,7 +144,7 @@ class CallServer:
         error = failure.value
         self.requests.add()
         if not isinstance(error, TxconsulError):
-            _log.failure("call of {method} failed", failure, method=method)
+            self.warnings.failure("call of {method} failed", failure, method=method)
             return TxconsulError.text
         if isinstance(error, UnknownMethod | BadMessage):
             self.errors.add()

@@ -49,8 +49,6 @@ _HEALTH = {
     events.TOPICS.values_by_name["ServiceHealthConnect"].number: True,
 }
 
-_COUNTED = Context(source="subscription")
-
 _Response = ReadResponse[Sequence[CheckServiceNode]]
 #: The request, and its token if it is forwarded.
 _ServiceKey = tuple[ServiceSpecificRequest, str | None]
@@ -131,10 +129,10 @@ class HealthSubscriptions:
         )
         key = (request, None if is_local else message.Token)
         service = self.services.get(key)
+        if is_local or service is not None:  # otherwise it is counted by its query, which has its token
+            self.door.check(catalog.health_service_nodes.name, Context(token=message.Token, source="subscription"))
         if service is None:
             service = self.services[key] = _Service(self, key)
-        else:  # the first subscriber is counted by its query
-            self.door.check(catalog.health_service_nodes.name, _COUNTED)
         subscriber = _Subscriber(service, self._token(message.Token), stream, message.Index, digest)
         subscriber.token.subscribers[subscriber] = None
         service.add(subscriber)

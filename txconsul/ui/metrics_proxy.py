@@ -13,7 +13,6 @@ from posixpath import normpath
 from urllib.parse import quote, unquote, urlsplit
 
 from twisted.internet.defer import Deferred
-from twisted.logger import Logger
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_definition import IGNORED, Action, Call, Route, call_door, render_result
@@ -27,8 +26,6 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 Fetch = Callable[[str], Deferred[tuple[int, str, bytes]]]
 
 _PATH = b"/v1/internal/ui/metrics-proxy/"
-
-_log = Logger("txconsul.http")
 
 
 def _not_configured(api: API, call: Call, request: Request) -> Response:
@@ -51,7 +48,9 @@ def metrics_route(base_url: str, paths: Collection[str], fetch: Fetch) -> Route:
     def forward(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
         path = normpath(f"{base.path}/{call.path_suffix.decode('utf-8', 'replace')}").replace("//", "/")
         if paths and path not in paths:
-            _log.error("metrics proxy: path is not allowed: path={path} path_allowlist={paths}", path=path, paths=paths)
+            api.log.error(
+                "path", "metrics proxy: path is not allowed: path={path} path_allowlist={paths}", path=path, paths=paths
+            )
             return Response(403, api.settings.common_head)
         if not f"{path}/".startswith(f"{base.path.rstrip('/')}/"):
             raise BadRequest("Invalid path.")

@@ -131,7 +131,7 @@ class LimitTests(SynchronousTestCase):
             return Counter(cluster.result(one).status for one in waiting)
 
         written, read = statuses("PUT", "/v1/kv/a"), statuses("GET", "/v1/kv/a?stale")
-        self.assertEqual(written, {200: 20, 503: 100})
-        self.assertGreater(read[200], 3 * 20)
+        self.assertEqual(written, {200: 16, 503: 104})
+        self.assertGreater(read[200], 3 * 16)
         self.assertEqual(set(read), {200, 429})
         self.assertEqual(statuses("GET", "/v1/operator/raft/configuration"), {200: 120})

@@ -39,6 +39,22 @@ class TopTests(SynchronousTestCase):
         outcome = invoke("top", "-once", agent=agent)
         self.assertEqual((outcome.status, outcome.out, outcome.err), (0, TABLES, ""))
 
+    def test_limited(self) -> None:
+        """Tokens above a rate limit get a table of their own."""
+        limited = [
+            {"AccessorID": "00000000-0000-0000-0000-000000000002", "Limit": "global/write", "Requests": 9},
+            {"AccessorID": "noisy", "Limit": "token/read", "Requests": 4},
+        ]
+        agent = FakeAgent({"GET /v1/txconsul/requests?seconds=2": answer(json.dumps(COUNTS | {"Limited": limited}))})
+        self.assertEqual(
+            invoke("top", "-once", agent=agent).out.removeprefix(TABLES + b"\n").splitlines(),
+            [
+                b"Limited accessor ID                                    Limit         Requests/s above it",
+                b"00000000-0000-0000-0000-000000000002 (no valid token)  global/write  4.5",
+                b"noisy                                                  token/read    2.0",
+            ],
+        )
+
     def test_continues(self) -> None:
         """Without C{-once}, there is a table after each interval, until the agent is gone."""
         answers = [answer(json.dumps(COUNTS)), answer(json.dumps(COUNTS)), answer("stopping", 500)]

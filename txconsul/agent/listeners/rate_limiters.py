@@ -4,13 +4,18 @@ The rate limits of an agent's requests: one set for its own requests and its cli
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.door.dispatcher import Door
-from txconsul.door.rate_limits import ClientRateLimit, RateLimiter, ServerRateLimits
+from txconsul.door.rate_limits import ClientRateLimit, LimitedRequests, RateLimiter, ServerRateLimits, TokenLookups
 from txconsul.endpoints.methods import METHODS
 from txconsul.metrics.metrics import Metrics
+from txconsul.records.operator.doctor import LimitedCount, RequestCounts
 
 
 class RateLimiters:
@@ -27,8 +32,10 @@ class RateLimiters:
         server = door.context
         self._calls = ClientRateLimit(METHODS, seconds, metrics)
         self._requests = ServerRateLimits(METHODS, lambda: server.status.is_leader, seconds, metrics)
-        self.own = RateLimiter(door, (self._calls, self._requests))
-        self.others = RateLimiter(door, (self._requests,))
+        self._limited = LimitedRequests(seconds, metrics)
+        lookups = TokenLookups(server)
+        self.own = RateLimiter(door, (self._calls, self._requests), self._limited, lookups)
+        self.others = RateLimiter(door, (self._requests,), self._limited, lookups)
         self.change(configuration)
 
     def change(self, configuration: Configuration) -> None:
@@ -36,6 +43,25 @@ class RateLimiters:
         limits = configuration.limits
         self._calls.change(limits.rpc_rate, limits.rpc_max_burst)
         if configuration.server:
-            self._requests.change(limits.request_mode, limits.request_read_rate, limits.request_write_rate)
+            self._requests.change(
+                limits.request_mode,
+                limits.request_read_rate,
+                limits.request_write_rate,
+                limits.token_read_rate,
+                limits.token_write_rate,
+            )
         self.own.update()
         self.others.update()
+
+    async def add_limited(self, counting: Deferred[RequestCounts]) -> RequestCounts:
+        """Count the requests that exceed a limit until C{counting} fires, and add them to its result."""
+        counter = self._limited.counters[counting] = Counter()
+        try:
+            counts = await counting
+        finally:
+            del self._limited.counters[counting]
+        rows = [
+            LimitedCount(accessor_id=accessor, limit=limit, requests=count)
+            for (accessor, limit), count in counter.most_common()
+        ]
+        return replace(counts, limited=tuple(rows))

@@ -6,19 +6,17 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from twisted.internet.defer import Deferred, TimeoutError
-from twisted.logger import Logger
 
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
 from txconsul.net.http.client import HTTPClient
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.ui.metrics_proxy import Fetch
 
 TIMEOUT_SECONDS = 30.0
 #: A longer response is refused.
 BODY_BYTES_MAX = 8 * 1024 * 1024
-
-_log = Logger("txconsul.http")
 
 
 def metrics_fetcher(network: INetwork, headers: Mapping[str, str]) -> Fetch:
@@ -27,6 +25,8 @@ def metrics_fetcher(network: INetwork, headers: Mapping[str, str]) -> Fetch:
 
     @param headers: of each request, such as one with credentials.
     """
+
+    log = ThrottledLog(network.clock, "txconsul.http")
 
     async def fetch(url: str) -> tuple[int, str, bytes]:
         client = HTTPClient(
@@ -43,7 +43,7 @@ def metrics_fetcher(network: INetwork, headers: Mapping[str, str]) -> Fetch:
         except (CannotDial, PeerMisbehaved, TimeoutError, ValueError) as error:
             parts = urlsplit(url)  # without user, password and query, which may have secrets
             address = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"
-            _log.error("metrics proxy: no response: url={url} error={error}", url=address, error=error)
+            log.error(address, "metrics proxy: no response: url={url} error={error}", url=address, error=error)
             return 502, "text/plain; charset=utf-8", b"The metrics server does not respond."
         finally:
             client.close()

@@ -36,6 +36,7 @@ from txconsul.agent.local_state import EVERYTHING, LocalState
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.door_context import SLICE_SECONDS
+from txconsul.door.rate_limits import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
 from txconsul.errors import PermissionDenied, RequestRefused
@@ -369,4 +370,4 @@ class AntiEntropy(Service):
         await self._slices.run(compare(self._local, services, checks))
 
     def _send(self, method: str, request: object, token: str) -> Deferred[Any]:
-        return maybeDeferred(self._door.call, method, request, Context(token=token, source="anti-entropy"))
+        return maybeDeferred(self._door.call, method, request, Context(token=token, source=ANTI_ENTROPY))

@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 
 from twisted.internet.interfaces import IAddress, IReactorTime
 from twisted.internet.protocol import Factory, Protocol
-from twisted.logger import Logger, LogLevel
+from twisted.logger import LogLevel
 
 from txconsul.agent.mesh.proxy_registration import LocalRegistration, RegistrationSource
 from txconsul.agent.mesh.proxy_sources import ProxySources
@@ -70,6 +70,7 @@ class XDSServer(Factory):
         self.grpc = GRPCServer(
             clock, {}, ThrottledLog(clock), {_STREAM: self._accept_stream}, keepalive, GRPCMetrics(metrics, "external")
         )
+        self._log = ThrottledLog(clock, "txconsul.agent")
         self._metrics = _XDSMetrics(metrics, clock.seconds)
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol:
@@ -81,7 +82,7 @@ class XDSServer(Factory):
         self.grpc.close()
 
     def _accept_stream(self, stream: Stream) -> _Envoy:
-        return _Envoy(stream, self._context, self._metrics)
+        return _Envoy(stream, self._context, self._metrics, self._log)
 
     def _registration_source(self, node: Any, changed: Callable[[], object]) -> RegistrationSource:
         """
@@ -121,9 +122,9 @@ class _Envoy:
     """One connected Envoy; see L{txconsul.grpc.framing.Conversation}."""
 
     message_bytes_max = _REQUEST_BYTES_MAX
-    _log = Logger("txconsul.agent")
 
-    def __init__(self, stream: Stream, context: StreamContext, metrics: _XDSMetrics) -> None:
+    def __init__(self, stream: Stream, context: StreamContext, metrics: _XDSMetrics, log: ThrottledLog) -> None:
+        self._log = log
         self._metrics = metrics
         self._started_at: float | None = metrics.seconds()
         self._has_token = "x-consul-token" in stream.metadata
@@ -142,7 +143,7 @@ class _Envoy:
         problem = _redact(self._deltas.handle_request(request))
         if problem and problem not in self._rejections:
             self._rejections.append(problem)
-            self._log.warn("Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)
+            self._log.warn(None, "Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)
         if not self._id:
             self._id = request.node.id
             if not self._id:
@@ -151,12 +152,12 @@ class _Envoy:
             self._updates = XDSStream(
                 request.node, token, self._context, self._send, self._refuse, self._deltas.has_earlier_listeners
             )
-            self._log.info("Envoy connected proxy={id}", id=self._id)
+            self._log.info(None, "Envoy connected proxy={id}", id=self._id)
         self._stream.wake()
 
     def _refuse(self, error: TxconsulError) -> None:
         level = LogLevel.info if isinstance(error, TooManyRequests) else LogLevel.warn  # it goes to another server
-        self._log.emit(level, "Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
+        self._log.emit(level, None, "Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
         self._stream.fail(error)
 
     def _send(self, config: Configuration) -> bool:

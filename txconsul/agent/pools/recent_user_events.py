@@ -14,12 +14,11 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from twisted.logger import Logger
-
 from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
 from txconsul.language.regexp.matching import Allowance, Pattern, TooCostly
 from txconsul.language.regexp.syntax import BadRegexp
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.event import EVENT_VERSION, EventPayload, UserEvent
 from txconsul.records.remote_exec import COMMAND_EVENT
@@ -34,8 +33,6 @@ EVENTS_MAX = 256
 _OF_CONSUL = "consul:"
 _OF_USERS = "consul:event:"
 _NEW_LEADER = "consul:new-leader"
-
-_log = Logger("txconsul.agent")
 
 
 class BadEvent(PeerMisbehaved):
@@ -101,6 +98,7 @@ class UserEvents:
         new_id: Callable[[], str],
         new_leader: Callable[[], object] = lambda: None,
         run_command: Callable[[UserEvent], object] | None = None,
+        seconds: Callable[[], float] = lambda: 0.0,
     ) -> None:
         """
         @param node: the agent's name.
@@ -108,8 +106,10 @@ class UserEvents:
         @param new_id: returns a random UUID as a string.
         @param new_leader: called when a server reports that it is the leader.
         @param run_command: called with remote execution events; None if they are disabled.
+        @param seconds: monotonic, for the limit of the log.
         """
         self.new_id = new_id
+        self._log = ThrottledLog(seconds, "txconsul.agent")
         self._new_leader = new_leader
         self._run_command = run_command
         self._node = node
@@ -143,21 +143,24 @@ class UserEvents:
     def receive(self, name: str, payload: bytes, l_time: int) -> None:
         """Handle an event of the LAN pool."""
         if name == _NEW_LEADER:
-            _log.info("New leader elected: payload={leader}", leader=_escape(payload.decode("utf-8", "replace")))
+            self._log.info(
+                None, "New leader elected: payload={leader}", leader=_escape(payload.decode("utf-8", "replace"))
+            )
             self._new_leader()
         elif name.startswith(_OF_USERS):
             self._receive_user_event(name, payload, l_time)
         elif name.startswith(_OF_CONSUL):
-            _log.warn("Unhandled local event: {name}", name=_escape(name))
+            self._log.warn(None, "Unhandled local event: {name}", name=_escape(name))
 
     def _receive_user_event(self, name: str, payload: bytes, l_time: int) -> None:
         try:
             event = read_event(payload, l_time)
         except BadEvent as error:
-            _log.error("Failed to decode event: error={error}", error=str(error))
+            self._log.error(None, "Failed to decode event: error={error}", error=str(error))
             return
         if event.version > EVENT_VERSION:
-            _log.warn(
+            self._log.warn(
+                None,
                 "Event version may have unsupported features: version={version} event={name}",
                 version=event.version,
                 name=_escape(event.name),
@@ -165,8 +168,8 @@ class UserEvents:
         try:
             matches = matches_filters(event, self._node, self._services())
         except (BadRegexp, TooCostly) as error:
-            _log.error(
-                "Failed to apply the filters of event {id}: error={error}", id=event.id, error=_escape(str(error))
+            self._log.error(
+                None, "Failed to apply the filters of event {id}: error={error}", id=event.id, error=_escape(str(error))
             )
             return
         if matches:
@@ -175,11 +178,11 @@ class UserEvents:
     def _deliver(self, event: UserEvent) -> None:
         if event.name == COMMAND_EVENT:
             if self._run_command is None:
-                _log.info("ignoring remote exec event, disabled.: event_id={id}", id=event.id)
+                self._log.info(None, "ignoring remote exec event, disabled.: event_id={id}", id=event.id)
             else:
                 self._run_command(event)
             return
-        _log.debug("new event: event_name={name} event_id={id}", name=_escape(event.name), id=event.id)
+        self._log.logger.debug("new event: event_name={name} event_id={id}", name=_escape(event.name), id=event.id)
         self._events.append(event)
         self.wake()
 

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
-from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer import Authorizer as Decision
@@ -25,9 +24,10 @@ from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl import queries, tokens
-from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError
+from txconsul.errors import ACLDisabled, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import (
@@ -123,8 +123,6 @@ class RemoteTokenResolver:
     @param is_proxy_token: whether a registered proxy uses a token. Such a token is never evicted.
     """
 
-    _log = Logger("txconsul.acl")
-
     def __init__(
         self,
         ask: Ask,
@@ -143,6 +141,7 @@ class RemoteTokenResolver:
         self._resolve_timer = metrics.sample("acl.ResolveToken")
         self._hits = metrics.counter("acl.token.cache_hit")
         self._misses = metrics.counter("acl.token.cache_miss")
+        self._log = ThrottledLog(seconds, "txconsul.acl")
         self._ask = ask
         self._settings = settings
         self._datacenter = datacenter
@@ -208,6 +207,15 @@ class RemoteTokenResolver:
             waiter.addErrback(lambda _: None)
             return cached.authorizer
         raise TokenUnresolved(waiter)
+
+    def accessor_of(self, token: str) -> str | None:
+        """See L{txconsul.door.authorizer.TokenResolver}. A cached token counts also after C{token_ttl}."""
+        cached = self._cache.get(token)
+        if cached is not None and cached.authorizer.accessor != UNKNOWN_ACCESSOR:
+            return "" if cached.expires_at and cached.expires_at <= self._wall_ns() else cached.authorizer.accessor
+        if same_secret(self._recovery, token):
+            return self.authorizer(token).accessor
+        return "" if self._seconds() < self._disabled_until else None
 
     def resolve_with(self, ask: Ask, token: str) -> Deferred[None]:
         """Request a token in another way than usual, and cache it. A failure changes nothing."""
@@ -290,11 +298,13 @@ class RemoteTokenResolver:
             self._cache.pop(token)
             return Failure(ACLNotFound()) if ACLNotFound.text in message else reason
         if ACLDisabled.text in message:
-            self._log.debug("ACLs disabled on servers, will retry: seconds={seconds}", seconds=DISABLED_SECONDS)
+            self._log.logger.debug("ACLs disabled on servers, will retry: seconds={seconds}", seconds=DISABLED_SECONDS)
             self._disabled_until = self._seconds() + DISABLED_SECONDS
             return None
-        self._log.error("Error resolving token: error={error}", error=message)
+        self._log.error(type(reason.value), "Error resolving token: error={error}", error=message)
         cached, authorizer = self._cache.get(token), self.without_servers(token)
+        if authorizer.accessor == UNKNOWN_ACCESSOR and isinstance(reason.value, TooManyRequests):
+            return reason  # the servers are not down, and a flood must not give permissions to invented tokens
         if cached is None or authorizer.accessor == UNKNOWN_ACCESSOR:  # briefly: the token works when a server is back
             self._cache_authorizer(token, authorizer, SECONDS_MIN)
         else:

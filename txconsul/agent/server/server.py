@@ -308,6 +308,7 @@ class Server(ReportingMultiService, Observer):
             initial=settings.initial_token,
             is_primary=not settings.primary,
             caught_up=lambda: self.context.status.caught_up,
+            is_leader=lambda: self.context.status.is_leader,
             arrival=lambda secret: self._new_tokens.arrival(secret),
             seconds=self._clock.seconds,
             metrics=metrics,

@@ -11,6 +11,7 @@ from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.tables import table
 from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, Flag
+from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX
 
 #: The most rows of a table.
@@ -22,7 +23,7 @@ _CLEAR = "\x1b[H\x1b[J"
 
 def tables(counts: Mapping[str, Any]) -> str:
     """
-    Requests by endpoint and by client, those with the most CPU time first.
+    Requests by endpoint and by client, those with the most CPU time first, and the tokens that exceed a rate limit.
 
     @param counts: the response of C{/v1/txconsul/requests}.
     """
@@ -34,7 +35,28 @@ def tables(counts: Mapping[str, Any]) -> str:
         f"{requests / seconds:.1f} requests/s, {blocking} blocking {'query' if blocking == 1 else 'queries'}, "
         f"{_percent(counts.get('CPUTime') or 0, seconds)} CPU of the whole agent"
     )
-    return "\n\n".join([head, _table("Endpoint", rows, seconds), _table("Client", rows, seconds)])
+    parts = [head, _table("Endpoint", rows, seconds), _table("Client", rows, seconds)]
+    if limited := [row for row in counts.get("Limited") or [] if isinstance(row, dict)]:
+        parts.append(_limited_table(limited, seconds))
+    return "\n\n".join(parts)
+
+
+def _limited_table(rows: Iterable[Mapping[str, Any]], seconds: float) -> str:
+    cells = [
+        [
+            _replace_unprintable(row["AccessorID"]) + (" (no valid token)" if row["AccessorID"] == ANONYMOUS else ""),
+            _replace_unprintable(row["Limit"]),
+            f"{row['Requests'] / seconds:.1f}",
+        ]
+        for row in rows
+    ]
+    return _first_rows(["Limited accessor ID", "Limit", "Requests/s above it"], cells)
+
+
+def _first_rows(head: list[str], cells: list[list[str]]) -> str:
+    text = table([head, *cells[:_ROWS_MAX]])
+    more = len(cells) - _ROWS_MAX
+    return f"{text}\n({more} more)" if more > 0 else text
 
 
 def _table(column: str, rows: Iterable[Mapping[str, Any]], seconds: float) -> str:
@@ -46,11 +68,9 @@ def _table(column: str, rows: Iterable[Mapping[str, Any]], seconds: float) -> st
     busiest = sorted(sums.items(), key=lambda item: ([-value for value in item[1]], item[0]))
     cells = [
         [name, f"{requests / seconds:.1f}", str(blocking), _percent(cpu, seconds)]
-        for name, (cpu, requests, blocking) in busiest[:_ROWS_MAX]
+        for name, (cpu, requests, blocking) in busiest
     ]
-    text = table([[column, "Requests/s", "Blocking", "CPU"], *cells])
-    more = len(busiest) - _ROWS_MAX
-    return f"{text}\n({more} more)" if more > 0 else text
+    return _first_rows([column, "Requests/s", "Blocking", "CPU"], cells)
 
 
 def _percent(nanoseconds: int, seconds: float) -> str:
@@ -85,8 +105,9 @@ def run(call: Call) -> None:
     Usage: txconsul top [options]
 
       Shows which endpoints and clients keep the agent busy: HTTP requests per
-      second, blocking queries that wait, and CPU time. The tables are renewed
-      until the command is interrupted. The token needs operator:read.
+      second, blocking queries that wait, and CPU time. It also names the tokens
+      that exceed a rate limit of the agent. The tables are renewed until the
+      command is interrupted. The token needs operator:read.
     """
     call.limit_arguments(0)
     interval, part = divmod(call.flags["interval"], SECOND)

@@ -238,7 +238,9 @@ def _distance_source(server: ServerContext, request: PreparedQueryExecuteRequest
         node = agent.node
     elif node == IP:
         if not source.ip:
-            _log.warn("Cannot sort the result of a prepared query by the client's address: it is unknown")
+            server.log.warn(
+                "source", "Cannot sort the result of a prepared query by the client's address: it is unknown"
+            )
         node = server.store.catalog.node_with_address(source.ip) if source.ip else ""
     return replace(source, datacenter=source.datacenter or agent.datacenter, node=node)
 
@@ -306,7 +308,8 @@ async def _execute_elsewhere(
             else:
                 response = await _call_datacenter(server, request, target_query, datacenter, authorizer.secret)
         except TxconsulError as error:
-            _log.warn(
+            server.log.warn(
+                (query.service.service, datacenter),
                 "asking for {service} in {datacenter} failed: {error}",
                 service=query.service.service,
                 datacenter=datacenter,

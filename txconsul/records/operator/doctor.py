@@ -356,6 +356,19 @@ class RequestCount(Record, frozen=True):
     cpu_time: Duration = 0
 
 
+class LimitedCount(Record, frozen=True):
+    """
+    The requests of one token that exceeded a rate limit of the agent, by any protocol.
+
+    @ivar accessor_id: that of the anonymous token for all requests without a valid token.
+    @ivar limit: such as C{global/write}, C{token/read} or C{rpc_rate}.
+    """
+
+    accessor_id: str = ""
+    limit: str = ""
+    requests: int = 0
+
+
 class RequestCounts(Record, frozen=True):
     """
     The HTTP requests to an agent.
@@ -367,3 +380,4 @@ class RequestCounts(Record, frozen=True):
     seconds: int = 0
     cpu_time: Duration = 0
     requests: tuple[RequestCount, ...] = ()
+    limited: tuple[LimitedCount, ...] = ()

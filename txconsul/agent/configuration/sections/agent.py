@@ -184,6 +184,18 @@ class Limits(Section, frozen=True, kw_only=True):
         key="limits.request_limits.write_rate",
         reload=True,
     )
+    token_read_rate: Rate = setting(
+        "Maximum number of reads per second of one token at a server; -1: no limit.",
+        default=-1.0,
+        key="limits.request_limits.token_read_rate",
+        reload=True,
+    )
+    token_write_rate: Rate = setting(
+        "Maximum number of writes per second of one token at a server; -1: no limit.",
+        default=-1.0,
+        key="limits.request_limits.token_write_rate",
+        reload=True,
+    )
 
     @staticmethod
     def derive_fields(values: Values) -> dict[str, object]:
