@@ -19,7 +19,7 @@ class RunningWatchTests(ClientTestCase):
 
     def test_strayKeys(self) -> None:
         """Each is named in the log once, and neither it nor its deletion hinders the next settings."""
-        names = ["hosts/0", "workers/a/b", "/a", " a ", "%zz?", "%" * 400_000]
+        names = ["hosts/0", "workers/a/b", "/a", " a ", "%zz?", "%" * 20_000]
         for kind in (Settings, Model):
             watch = self.client.kv.watch_config("web/", kind)
             self.result(watch.__anext__())

@@ -187,10 +187,13 @@ class PipelineTests(Case):
 
         protocol, transport = self.open(HTTPFactory(later, self.clock))
         protocol.dataReceived((put(400_000).replace(b"PUT", b"GET") + b"a" * 400_000) * 10)
+        self.assertEqual(len(waiting), 1)  # a long request uses up the turn
+        self.clock.advance(0)
         self.assertEqual(len(waiting), 3)
         self.assertTrue(transport.paused)  # the rest is ahead already
         for deferred in waiting:
             deferred.callback(Response(200))
+            self.clock.advance(0)
         self.assertEqual(len(waiting), 10)
         self.assertEqual(len(bodies(transport.value())), 10)
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from txconsul.language.bexpr_grammar import BadExpression
+from txconsul.language.bexpr_grammar import MATCHES_MAX, BadExpression
 from txconsul.language.regexp.matching import TooCostly
 from txconsul.records import filter
 from txconsul.records.agent import AgentProxy, AgentService, AgentUpstream
@@ -277,7 +277,7 @@ class RefusalTests(Refusals):
 
     def test_limits(self) -> None:
         """The length of the text, the number of matches and patterns, and the size of all patterns are limited."""
-        many = " or ".join(["Port == 1"] * filter.MATCHES_MAX)
+        many = " or ".join(["Port == 1"] * MATCHES_MAX)
         filter_for(many, Row)
         self.assertIn("exceeds the limit (512)", self.refusal(many + " or Port == 1"))
         self.assertIn("exceeds the limit (8192)", self.refusal("Name == " + "a" * filter.TEXT_MAX))
@@ -348,7 +348,7 @@ class SelectionTests(SynchronousTestCase):
         """A cached filter does not keep all states of its patterns."""
         found = filter_for('Name matches "q$"', Row)
         found.select([Row(name="".join(map(chr, range(0x400, 0x400 + 9000))))])
-        self.assertLess(sum(one.kept for one in found._patterns._all), 4000)
+        self.assertLess(sum(one.kept for one in found._patterns.all), 4000)
         self.assertEqual(found.select([Row(name="q")]), [Row(name="q")])
 
     def test_cheap(self) -> None:

@@ -16,9 +16,10 @@ from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
+from txconsul.api.large_bodies import UNCHECKED_BYTES_MAX, serve_with_limits
 from txconsul.api.request_log import without_tokens
 from txconsul.api.request_resolver import RequestResolver
-from txconsul.api.request_target import BadCacheControl, BadQuery, Misdirected, parse_query
+from txconsul.api.request_target import BadCacheControl, BadQuery, Misdirected, TooManyParameters, parse_query
 from txconsul.api.route_definition import Call, Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
@@ -36,6 +37,8 @@ from txconsul.records.query import Context
 from txconsul.sized_cache import Budget
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
+#: An error may quote a long part of its request.
+_LOGGED_CHARACTERS_MAX = 2000
 
 
 class _Headers(Struct, frozen=True, gc=False):
@@ -120,7 +123,10 @@ class API:
                     head.prepared, head.prepared_by = call, self._anonymous
             if self.settings.write_networks and request.method not in _READING:
                 self._check_writer(request)
-            result = call.action.serve(self, call, request)
+            if len(request.body) <= UNCHECKED_BYTES_MAX:
+                result = call.action.serve(self, call, request)
+            else:
+                result = serve_with_limits(self, call, request)
         except Exception as error:
             return self._fail(error, call, request, started)
         if type(result) is Deferred:
@@ -147,7 +153,7 @@ class API:
         query = request.target.partition(b"?")[2]
         try:
             token = parse_query(query).get("token", [""])[0] if query else ""
-        except BadQuery:
+        except (BadQuery, TooManyParameters):
             token = ""
         return token or (_read_headers(request).context or self._anonymous).token
 
@@ -163,11 +169,12 @@ class API:
     # ---- errors ----
 
     def _refuse(self, error: TxconsulError, call: Call | None, request: Request) -> Response:
+        text = str(error)[:_LOGGED_CHARACTERS_MAX]
         self.log.logger.debug(
             "Request error: method={method} from={source} error={error}",
             method=request.method.decode("ascii", "backslashreplace"),
             source=request.client,
-            error=without_tokens(str(error).encode("utf-8", "backslashreplace")).decode(),  # it may quote a path
+            error=without_tokens(text.encode("utf-8", "backslashreplace")).decode(),  # it may quote a path
         )
         error.__traceback__ = None  # its frames refer to the error, and only the garbage collector would free both
         if isinstance(error, Misdirected):
@@ -224,5 +231,5 @@ def _bearer_token(header: bytes | None) -> str:
     if not header:
         return ""
     scheme, _, rest = header.decode("latin-1").partition(" ")
-    words = rest.split()
+    words = rest.split(maxsplit=1)
     return words[0] if scheme.lower() == "bearer" and words else ""

@@ -73,6 +73,7 @@ class RequestResolver:
         self._prefixes: dict[bytes, Route] = {}
         for route in routes:
             (self._prefixes if route.path.endswith(b"/") and route.path != b"/" else self._exact)[route.path] = route
+        self._prefix_bytes_max = max(map(len, self._prefixes), default=0)
         self._errors: dict[tuple[bytes, str], Counter] = {
             (path, method): count_requests(metrics, settings.node_name, name, self._timer(method, path))
             for path, (method, name) in COUNTED.items()
@@ -201,7 +202,7 @@ class RequestResolver:
         route = self._exact.get(path)
         if route is not None and _has_literal_slashes(route, raw_path):
             return route, b""
-        end = path.rfind(b"/") + 1
+        end = path.rfind(b"/", 0, self._prefix_bytes_max) + 1
         while end > 1:
             route = self._prefixes.get(path[:end])
             if route is not None and _has_literal_slashes(route, raw_path):
@@ -250,4 +251,5 @@ def _has_literal_slashes(route: Route, raw_path: bytes) -> bool:
     if b"%" not in raw_path or raw_path[:1] != b"/":
         return True
     segments = route.path.rstrip(b"/").split(b"/")
-    return [unquote_to_bytes(part) for part in raw_path.split(b"/")[: len(segments)]] == segments
+    parts = raw_path[: 3 * len(route.path) + 3].split(b"/")  # an escape has three bytes
+    return [unquote_to_bytes(part) for part in parts[: len(segments)]] == segments

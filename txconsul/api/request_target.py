@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from typing import NamedTuple
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import quote
 
 import msgspec
 
@@ -18,7 +18,9 @@ from txconsul.language.go.quote import quote as quote_go
 from txconsul.language.go.strconv import parse_bool, parse_decimal_uint
 from txconsul.records.query import DEFAULT, QueryOptions
 
-_HEX = frozenset(b"0123456789abcdefABCDEF")
+#: Parameters of a query. Only tags and node metadata are repeated.
+PARAMETERS_MAX = 1024
+
 # Searching bytes for a number is several times faster than for bytes.
 _PERCENT, _SEMICOLON = b"%;"
 
@@ -52,6 +54,12 @@ class BadQuery(TxconsulError):
 
     status = 500
     text = ""
+
+
+class TooManyParameters(BadRequest):
+    """The query string exceeds L{PARAMETERS_MAX}."""
+
+    text = f"The query has more than {PARAMETERS_MAX} parameters"
 
 
 class Redirected(Misdirected):
@@ -157,12 +165,11 @@ def _absolute_form(raw: bytes) -> bytes:
 
 
 def _unquote(raw: bytes, error: type[TxconsulError]) -> bytes:
-    position = raw.find(b"%")
-    while position >= 0:
-        if len(raw) < position + 3 or raw[position + 1] not in _HEX or raw[position + 2] not in _HEX:
-            raise error()
-        position = raw.find(b"%", position + 1)
-    return unquote_to_bytes(raw)
+    """Decode percent escapes. As Python's own escapes, they are decoded many times faster than by C{urllib}."""
+    try:
+        return raw.replace(b"\\", b"\\\\").replace(b"%", b"\\x").decode("unicode_escape").encode("latin-1")
+    except UnicodeDecodeError:
+        raise error() from None
 
 
 def _clean(path: bytes) -> bytes:
@@ -186,11 +193,15 @@ def parse_query(raw: bytes) -> dict[str, list[str]]:
     The values of each parameter.
 
     @raise BadQuery: the query string is malformed.
+    @raise TooManyParameters: it has too many.
     """
     if _SEMICOLON in raw:
         raise BadQuery()
+    parts = raw.replace(b"+", b" ").split(b"&", PARAMETERS_MAX)
+    if len(parts) > PARAMETERS_MAX:
+        raise TooManyParameters()
     parameters: dict[str, list[str]] = {}
-    for part in raw.replace(b"+", b" ").split(b"&"):
+    for part in parts:
         if part:
             name, _, value = part.partition(b"=")
             if _PERCENT in part:
@@ -297,7 +308,7 @@ def cache_control(header: str) -> dict[str, int | bool]:
     @raise BadCacheControl: an age is not a number.
     """
     directives: dict[str, int | bool] = {}
-    for directive in header.lower().split(","):
+    for directive in filter(None, header.lower().split(",")):
         name, _, value = directive.strip().partition("=")
         if name == "must-revalidate":
             directives["must_revalidate"] = True

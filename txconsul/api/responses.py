@@ -266,7 +266,7 @@ def no_route_response(error: Misdirected, head: bytes, method: bytes) -> Respons
     return Response(error.status, head + PLAIN if text else head, text.encode("utf-8", "replace"))
 
 
-_GZIP_Q = re.compile(rb"(?:^|,)\s*(?:gzip|\*)\s*(?:;\s*q=([0-9.]+))?\s*(?:,|$)")
+_GZIP_Q = re.compile(rb"(?:^|,)\s*+(?:gzip|\*)\s*+(?:;\s*+q=([0-9.]++))?\s*+(?:,|$)")
 
 
 def accepts_gzip(header: bytes) -> bool:

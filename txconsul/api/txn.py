@@ -37,6 +37,8 @@ from txconsul.records.txn import TxnOp, TxnReadRequest, TxnRequest, TxnResponse
 
 #: The most operations in one transaction, as in Consul.
 OPS_MAX = 128
+#: The longest key that a transaction stores. With escapes, it still fits into the target of a request.
+KEY_BYTES_MAX = 20 << 10
 
 
 def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
@@ -58,6 +60,8 @@ def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
 def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
     """Validate an operation and convert it to its form in the Raft log; None for an empty one."""
     if op.kv is not None:
+        if len(op.kv.key) > KEY_BYTES_MAX and op.kv.verb in STORING_VERBS:
+            raise TooLarge(f"Key is too long ({len(op.kv.key)} > {KEY_BYTES_MAX} bytes)")
         size, limit = len(op.kv.value or b""), api.settings.kv_max_value_size
         if size > limit:
             raise TooLarge(f"Value for key {quote(op.kv.key)} is too large ({size} > {limit} bytes)")

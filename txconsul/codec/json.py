@@ -245,19 +245,28 @@ def _replace_invalid_utf8(value: object) -> object:
 #: The most values in a document. Each may take two bytes there, a hundred times that in memory, and some microseconds
 #: to check. This is enough for a config entry with a hundred thousand intentions.
 VALUES_MAX = 500_000
-_SIGNS = (b",", b"{", b"[")
+_NO_SIGNS = bytes(set(range(256)) - set(b',{["'))
 
 
-def _count_values(data: bytes) -> int:
-    """The approximate number of values in a document."""
-    strings = (data.count(b'"') - data.count(b'\\"')) // 2
-    if strings > VALUES_MAX:
-        return strings
-    count = sum(map(data.count, _SIGNS))
-    if count > VALUES_MAX:  # these characters may occur inside strings
-        without_strings = b"".join(data.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"')[::2])
-        count = sum(map(without_strings.count, _SIGNS))
-    return count
+class Size(NamedTuple):
+    """The numbers of all values in a document, and of the objects among them."""
+
+    values: int
+    objects: int
+
+    def __str__(self) -> str:
+        return f"{self.values} JSON values, {self.objects} objects"
+
+
+def fits(data: bytes, limit: Size) -> bool:
+    """Whether a document is within a limit, without parsing it. An empty list or object counts as two values."""
+    if b"\\" in data:
+        data = data.replace(b"\\\\", b"  ").replace(b'\\"', b"  ")
+    signs = data.translate(None, _NO_SIGNS).replace(b'""', b"")
+    if signs.count(b'"') > 4 * limit.values:  # a member has up to two strings
+        return False
+    signs = b"".join(signs.split(b'"')[::2])
+    return len(signs) <= limit.values and signs.count(b"{") <= limit.objects
 
 
 def parse(data: bytes) -> Any:
@@ -267,7 +276,7 @@ def parse(data: bytes) -> Any:
     @raise BadJSON: it is invalid, has more than L{VALUES_MAX} values, or is nested deeper than L{DEPTH_MAX}, because
         recursive functions process and log it.
     """
-    if len(data) > VALUES_MAX and _count_values(data) > VALUES_MAX:
+    if len(data) > VALUES_MAX and not fits(data, Size(VALUES_MAX, VALUES_MAX)):
         raise BadJSON(f"invalid JSON: more than {VALUES_MAX} values")
     value = _parse(data)
     if data.count(b"{") + data.count(b"[") > DEPTH_MAX and is_deep(value):
@@ -298,22 +307,18 @@ def _parse(data: bytes) -> object:
         raise BadJSON(f"invalid JSON: {error}") from None
 
 
-#: An escaped character: half of a surrogate pair, a whole one, or another.
-_ESCAPE = re.compile(
-    r"(?P<whole>\\u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2})|(?P<half>\\u[dD][89a-fA-F][0-9a-fA-F]{2})|\\.",
-    re.DOTALL,
-)
+_HIGH, _LOW = rb"\\u[dD][89abAB][0-9a-fA-F]{2}", rb"\\u[dD][c-fC-F][0-9a-fA-F]{2}"
+#: Half of a surrogate pair, in a text without escaped backslashes.
+_HALF = re.compile(rb"%b(?!%b)|%b(?<!%b%b)" % (_HIGH, _LOW, _LOW, _HIGH, _LOW))
+_REPLACEMENT = "\ufffd".encode()
 
 
 def _repair_unicode(data: bytes) -> bytes:
     """Replace bytes that are not UTF-8 and halves of surrogate pairs with U+FFFD, as Go does."""
-    text = _NO_UTF8.sub("\ufffd", data.decode("utf-8", "surrogateescape"))
-    if "\\u" in text:
-        text = _ESCAPE.sub(lambda match: r"\ufffd" if match["half"] else match[0], text)
-    return text.encode()
-
-
-_NO_UTF8 = re.compile("[\udc80-\udcff]")
+    # The encoder writes a question mark for each such byte. Real ones wait as zeros, which are invalid like b"\1".
+    text = data.replace(b"\0", b"\1").replace(b"?", b"\0").decode("utf-8", "surrogateescape")
+    data = text.encode("utf-8", "replace").replace(b"?", _REPLACEMENT).replace(b"\0", b"?")
+    return _HALF.sub(_REPLACEMENT, data.replace(b"\\\\", b"\0\0")).replace(b"\0", b"\\")
 
 
 def _first_value(data: bytes) -> tuple[object] | None:

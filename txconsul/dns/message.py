@@ -38,6 +38,12 @@ LABEL_MAX, NAME_MAX = 63, 255
 STRING_MAX = 255
 #: A pointer has 14 bits.
 _POINTER_MAX = 0x3FFF
+#: Pointers in one name: at most one for each label.
+POINTERS_MAX = 127
+#: Questions and records of a query. It has one question, and perhaps an OPT record and a signature.
+QUERY_RECORDS_MAX = 16
+#: Options of an OPT record. Resolvers send up to five.
+OPTIONS_MAX = 64
 #: Minimum sizes of a question and a record, to check the header's counts.
 _QUESTION_MIN, _RECORD_MIN = 5, 11
 
@@ -162,11 +168,13 @@ def read_options(data: bytes) -> tuple[tuple[int, bytes], ...]:
 
     @raise Malformed: they are invalid.
     """
-    options = []
+    options: list[tuple[int, bytes]] = []
     offset = 0
     while offset < len(data):
         if offset + 4 > len(data):
             raise Malformed("an EDNS option is cut off")
+        if len(options) == OPTIONS_MAX:
+            raise Malformed(f"more than {OPTIONS_MAX} EDNS options")
         code, size = _TWO.unpack_from(data, offset)
         offset += 4
         if offset + size > len(data):
@@ -236,6 +244,17 @@ def decode(packet: bytes) -> Message:
         raise Malformed("the message is cut off") from reason
 
 
+def decode_query(packet: bytes) -> Message:
+    """
+    Decode a message from a client.
+
+    @raise Malformed: it is invalid, or exceeds L{QUERY_RECORDS_MAX}.
+    """
+    if len(packet) >= _HEADER.size and sum(_HEADER.unpack_from(packet)[2:]) > QUERY_RECORDS_MAX:
+        raise Malformed(f"more than {QUERY_RECORDS_MAX} questions and records")
+    return decode(packet)
+
+
 def decode_question(encoded: bytes) -> Question | None:
     """Decode a question by itself; None if it is invalid, or compressed."""
     try:
@@ -287,7 +306,7 @@ def _read_name(packet: bytes, offset: int) -> tuple[Name, int]:
     """
     labels: list[bytes] = []
     size = 1
-    end = 0
+    end = pointers = 0
     low = offset
     while True:
         length = packet[offset]
@@ -298,6 +317,9 @@ def _read_name(packet: bytes, offset: int) -> tuple[Name, int]:
             end = end or offset + 2
             if target >= low:
                 raise Malformed("a name's pointer does not lead back")
+            pointers += 1
+            if pointers > POINTERS_MAX:
+                raise Malformed("a name has too many pointers")
             offset = low = target
             continue
         offset += 1

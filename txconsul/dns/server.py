@@ -33,7 +33,7 @@ from txconsul.dns.message import (
     SERVFAIL,
     Malformed,
     Message,
-    decode,
+    decode_query,
     decode_question,
     encode,
     encode_question,
@@ -56,6 +56,8 @@ from txconsul.sized_cache import Budget
 
 #: Open TCP connections: each needs a file descriptor.
 CONNECTIONS_MAX = 1024
+#: Queries of a TCP connection that are handled before other work has its turn.
+TURN_QUERIES_MAX = 32
 #: Seconds until an idle TCP connection is closed (RFC 7766 6.2.3 asks for "a few seconds").
 IDLE_SECONDS = 10.0
 #: With a smaller C{max_stale}, each query makes a read, since the age of cached responses is not checked.
@@ -173,7 +175,7 @@ class DNSServer:
         self, packet: bytes, udp: bool, client_address: str, started: float
     ) -> bytes | Deferred[bytes] | None:
         """Respond to a message that L{split_query} does not understand. Most of these are refused."""
-        message = decode(packet)
+        message = decode_query(packet)
         if message.response:
             return None
         if not is_supported(message):
@@ -354,6 +356,25 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         self._factory = factory
         self._is_open = False
         self._client_address = client_address
+        self._queries = 0  # of this turn
+        self._is_congested = False
+
+    def dataReceived(self, data: bytes) -> None:
+        self._queries = 0
+        super().dataReceived(data)
+
+    def pauseProducing(self) -> None:
+        """See L{IPushProducer}: the client does not read."""
+        self._is_congested = True
+        super().pauseProducing()
+
+    def resumeProducing(self) -> None:
+        self._is_congested = False
+        self._continue()
+
+    def _continue(self) -> None:
+        if self._is_open and self.paused and not self._is_congested:
+            super().resumeProducing()
 
     def callLater(self, period: float, func: Callable[[], object]) -> IDelayedCall:
         return self._factory.clock.callLater(period, func)
@@ -374,6 +395,10 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         if not self._is_open:
             return
         self.resetTimeout()
+        self._queries += 1
+        if self._queries == TURN_QUERIES_MAX:
+            super().pauseProducing()
+            self.callLater(0, self._continue)
         response = self._factory.server.respond(string, False, self._client_address)
         if isinstance(response, bytes):
             self.sendString(response)
@@ -392,7 +417,7 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         if self._is_open:
             self._is_open = False
             self.transport.unregisterProducer()
-            if self.paused:
+            if self._is_congested:
                 self.transport.abortConnection()
             else:
                 self.transport.loseConnection()

@@ -9,6 +9,7 @@ Source: RFC 9113; RFC 7541 for the headers, which the hpack library decodes.
 
 from __future__ import annotations
 
+import re
 import struct
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
@@ -25,8 +26,10 @@ from txconsul.net.interfaces import IStreamTransport
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 #: The longest payload of a frame, in both directions. Every implementation must accept it.
 FRAME_BYTES_MAX = 1 << 14
-#: The most bytes of the headers of one request or response.
+#: The most bytes of the headers of one response, which may have a long error.
 HEADER_BYTES_MAX = 64 << 10
+#: The same for a request, as in gRPC's own servers. Each byte takes a microsecond to decode.
+REQUEST_HEADER_BYTES_MAX = 16 << 10
 #: The size of each window until the receiver changes it.
 DEFAULT_WINDOW = 65_535
 #: The highest value of a window, and of a stream's number.
@@ -52,6 +55,8 @@ _GOAWAY_HEAD = Struct(">II")
 _PING_DATA = Struct("8s")
 #: Tells the other side's decoder that no table of headers is used. This satisfies any limit that it sets for the table.
 _NO_HEADER_TABLE = b"\x20"
+#: Headers may start with two changes of the table's size. The limit of their size does not count these.
+_match_many_table_sizes = re.compile(rb"(?:[\x20-\x3e]|\x3f[\x80-\xff]*+[\x00-\x7f]){9}").match
 _NO_HEADERS: tuple[bytes, Mapping[str, str]] = (b"", {})
 
 
@@ -115,7 +120,8 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         self._is_receiving = False
         self._is_closed = False
         self._frames: list[bytes] = []
-        self._decoder = Decoder(HEADER_BYTES_MAX)
+        self._header_bytes_max = HEADER_BYTES_MAX if is_client else REQUEST_HEADER_BYTES_MAX
+        self._decoder = Decoder(self._header_bytes_max)
         self._last_headers = _NO_HEADERS
         self._before_headers = _NO_HEADER_TABLE
         #: While headers continue in further frames: the stream's number, the first frame's flags, and the bytes.
@@ -151,13 +157,17 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
     def on_violation(self, error: PeerMisbehaved) -> None:
         """The other side has violated the protocol. The connection is closed after this call."""
 
+    def postpones_frames(self) -> bool:
+        """Whether the next received frames must wait. If so, the subclass calls L{dataReceived} again later."""
+        return False
+
     # ---- sending ----
 
     def send_greeting(self, settings: dict[int, int]) -> None:
         """Send the first bytes of the connection."""
         if self._is_client:
             self._frames.append(PREFACE)
-        settings = {**settings, INITIAL_WINDOW_SIZE: self._window, MAX_HEADER_LIST_SIZE: HEADER_BYTES_MAX}
+        settings = {**settings, INITIAL_WINDOW_SIZE: self._window, MAX_HEADER_LIST_SIZE: self._header_bytes_max}
         self._send_frame(_SETTINGS, 0, 0, b"".join([_SETTING.pack(*setting) for setting in settings.items()]))
         if self._window > DEFAULT_WINDOW:
             self._send_frame(_WINDOW_UPDATE, 0, 0, _NUMBER.pack(self._window - DEFAULT_WINDOW))
@@ -260,7 +270,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
                 raise PeerMisbehaved("the first frame has no settings; is it another protocol?")
             if length > FRAME_BYTES_MAX:
                 raise PeerMisbehaved(f"a frame has {length} bytes")
-            if len(data) < start + length:
+            if len(data) < start + length or (position and self.postpones_frames()):
                 return data[position:]
             position = start + length
             self._handle_frame(kind, flags, number & NUMBER_MAX, data[start:position])
@@ -308,8 +318,8 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
             raise PeerMisbehaved("the frames of headers are not consecutive")
         _, first_flags, headers = self._continued
         headers += payload
-        if len(headers) > HEADER_BYTES_MAX:
-            raise PeerMisbehaved(f"headers have more than {HEADER_BYTES_MAX} bytes")
+        if len(headers) > self._header_bytes_max:
+            raise PeerMisbehaved(f"headers have more than {self._header_bytes_max} bytes")
         if flags & _END_HEADERS:
             self._continued = None
             self._receive_headers(first_flags, number, bytes(headers))
@@ -317,6 +327,8 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
     def _receive_headers(self, flags: int, number: int, encoded: bytes) -> None:
         last, headers = self._last_headers
         if encoded != last or self._decoder.header_table_size:  # without a table, equal bytes are equal headers
+            if _match_many_table_sizes(encoded):
+                raise PeerMisbehaved("headers have more than 8 changes of the table's size")
             headers = dict(self._decoder.decode(encoded))  # type: ignore[arg-type]  # they are text
             self._last_headers = _NO_HEADERS if self._decoder.header_table_size else (encoded, headers)
         self.on_headers(number, headers)

@@ -71,6 +71,8 @@ class Keepalive(NamedTuple):
 
 DEFAULT_KEEPALIVE = Keepalive()
 
+#: An error may quote a long part of its request, but clients limit the size of trailers.
+_STATUS_CHARACTERS_MAX = 4096
 #: The characters that are not escaped in the text of a status.
 _PRINTABLE = " !\"#$&'()*+,/:;<=>?@[\\]^`{|}"
 _HEADERS = encode_headers([(":status", "200"), ("content-type", "application/grpc")])
@@ -270,6 +272,9 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         self._is_congested = False
         self._ping_sent = False
         self._is_going_away = False
+        self._received_at = 0.0
+        #: Received frames wait for the next turn.
+        self._is_postponed = False
         self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
 
     # ---- the connection ----
@@ -286,7 +291,25 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         self._ping_sent = False
         if not self._is_congested:
             self.setTimeout(self._server.keepalive.interval)
+        self._received_at = self._server.clock.seconds()
         super().dataReceived(data)
+
+    def postpones_frames(self) -> bool:
+        """One read may bring thousands of frames. After the time of a turn, reading is paused until they are done."""
+        if self._server.clock.seconds() - self._received_at <= TURN_SECONDS:
+            return False
+        if not self._is_postponed:
+            self._is_postponed = True
+            self.transport.pauseProducing()
+            self._server.jobs.run_later(self, self._handle_postponed, None)
+        return True
+
+    def _handle_postponed(self, _: None) -> None:
+        self._is_postponed = False
+        if self in self._server.connections:
+            self.dataReceived(b"")
+            if not (self._is_postponed or self._is_congested):
+                self.transport.resumeProducing()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._server.connections.pop(self, None)
@@ -306,7 +329,8 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
 
     def resumeProducing(self) -> None:
         self._is_congested = False
-        self.transport.resumeProducing()
+        if not self._is_postponed:
+            self.transport.resumeProducing()
         self.setTimeout(self._server.keepalive.interval)
         self.on_window(None)
 
@@ -497,7 +521,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
     def _send_trailers(self, stream: Stream, status: Status, text: str) -> None:
         trailers = [("grpc-status", str(int(status)))]
         if text:
-            trailers.append(("grpc-message", quote(text, safe=_PRINTABLE)))
+            trailers.append(("grpc-message", quote(text[:_STATUS_CHARACTERS_MAX], safe=_PRINTABLE)))
         self.send_headers(
             stream, (b"" if stream.has_sent_headers else _HEADERS) + encode_headers(trailers), is_last=True
         )

@@ -12,10 +12,11 @@ from txconsul.http.request import BodySink, BodyTooLarge, RequestUnreadable
 
 #: The line with the size of a chunk: sixteen hexadecimal digits, and some room for chunk extensions, which are rare.
 CHUNK_LINE_BYTES_MAX = 256
-#: Chunks of any size. A request with more chunks must have this many bytes in each on average. Parsing a chunk costs as
+#: Chunks of any size in a row. Longer runs must have this many bytes in each chunk on average. Parsing a chunk costs as
 #: much as a kilobyte of body, and no real client sends half a million one-byte chunks.
 TINY_CHUNKS_MAX = 4096
 CHUNK_BYTES_MIN = 32
+_CREDIT_MAX = TINY_CHUNKS_MAX * CHUNK_BYTES_MIN
 #: All trailers after a chunked body, which are skipped.
 TRAILER_BYTES_MAX = 4096
 
@@ -36,7 +37,7 @@ class BodyReader:
     C{left} is the number of missing bytes of the body or chunk, C{taken} that of received ones.
     """
 
-    __slots__ = ("_chunks", "_held", "_limit", "_phase", "_sink", "_trailers", "left", "taken")
+    __slots__ = ("_credit", "_held", "_limit", "_phase", "_sink", "_trailers", "left", "taken")
 
     LENGTH, SIZE, DATA, DATA_END, TRAILER, DONE = range(6)
 
@@ -48,7 +49,7 @@ class BodyReader:
         self._held: bytes | bytearray = b""
         self.taken = 0
         self._trailers = 0
-        self._chunks = 0
+        self._credit = _CREDIT_MAX
 
     def take(self, data: bytes | bytearray, at: int) -> tuple[int, bool, object]:
         """
@@ -91,8 +92,8 @@ class BodyReader:
             if match is None:
                 raise RequestUnreadable(400, _BAD_CHUNK)
             self.left = int(match[1], 16)
-            self._chunks += 1
-            if self._chunks > TINY_CHUNKS_MAX + self.taken // CHUNK_BYTES_MIN:
+            self._credit = min(self._credit + self.left - CHUNK_BYTES_MIN, _CREDIT_MAX)
+            if self._credit < 0:
                 raise RequestUnreadable(400, "too many chunks")
             if self.taken + self.left > self._limit:
                 raise BodyTooLarge(self.taken + self.left, self._limit)

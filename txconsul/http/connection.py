@@ -43,6 +43,8 @@ AHEAD_BYTES_MAX = 1 << 16
 TURN_REQUESTS_MAX = 32
 #: A response counts as one more request for each such number of bytes.
 REQUEST_BYTES = 1 << 13
+#: The same for a request's target and body, which take much longer to parse than a response to send.
+PARSED_BYTES = 1 << 7
 #: Bytes that are read and dropped after the last response. A client that sends its whole body first then sees the
 #: response, and no connection reset. A few times Consul's largest limit.
 LINGER_BYTES_MAX = 1 << 23
@@ -209,7 +211,8 @@ class HTTPConnection:
                         self._add_ready_responses(out)
                 if reader.empty or self._closing:
                     break
-                left -= 1 + (len(out[-1]) // REQUEST_BYTES if out else 0)
+                left -= 1 + (len(request.target) + len(request.body)) // PARSED_BYTES
+                left -= len(out[-1]) // REQUEST_BYTES if out else 0
                 if left <= 0 or self.paused or self._stream is not None or self._is_queue_full():
                     break
                 request = reader.next()

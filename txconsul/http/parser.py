@@ -35,6 +35,12 @@ HEADER_BYTES_SLACK = 4096
 #: Header lines of a request. Real clients send about ten. Without a limit, a MiB of tiny lines would become tens of MiB
 #: of objects.
 HEADERS_MAX = 1000
+#: The value of a header that is interpreted. Others, such as the cookies of a proxy, count only for the whole head.
+VALUE_BYTES_MAX = 32 << 10
+#: The name of a method. The longest registered one has 17 letters.
+METHOD_BYTES_MAX = 32
+#: Path and query together. Proxies pass on 8 to 60 KiB.
+TARGET_BYTES_MAX = 64 << 10
 #: Memory for all unfinished requests of a listener. Above it, a request that holds more than an equal share is refused
 #: when it grows. So a thousand slow clients with large bodies cannot fill the memory, and small requests still succeed.
 HELD_BYTES_MAX = 32 << 20
@@ -49,15 +55,17 @@ _BLOCK_BYTES, _HEAD_BYTES, _LINE_BYTES, _PARAMETER_BYTES = 500, 600, 100, 250
 
 _CLOSE, _KEEP_ALIVE, _EXPECT_CONTINUE, _EXPECT_OTHER, _HOST, _HOSTS = 1, 2, 4, 8, 16, 32
 _SPECIAL_HEADERS = frozenset({b"host", b"content-length", b"transfer-encoding", b"connection", b"expect"})
+_INTERPRETED_HEADERS = _SPECIAL_HEADERS | {b"x-consul-token", b"authorization", b"cache-control", b"accept-encoding"}
 
 #: Reasons for a refusal that are used in several places.
 _BAD_HEADERS = "malformed header line"
 _LONE_LINE_FEED = "a line ends without a carriage return"
 _BAD_TARGET = "the target is neither a path nor an address"
 
+_METHOD = rb"[!#$%%&'*+\-.^_`|~0-9A-Za-z]{1,%d}" % METHOD_BYTES_MAX
 #: The groups are the method, the target, and the block: the minor version with the header lines after it.
-_match_head = re.compile(rb"(?s)([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([^\x00-\x20\x7f]+) HTTP/1\.([01](?:\r\n.*|\Z))").match
-_match_other_version = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+ [^\x00-\x20\x7f]+ HTTP/\d+\.\d+(?:\r\n|\Z)").match
+_match_head = re.compile(rb"(?s)(%b) ([^\x00-\x20\x7f]+) HTTP/1\.([01](?:\r\n.*|\Z))" % _METHOD).match
+_match_other_version = re.compile(rb"%b [^\x00-\x20\x7f]+ HTTP/\d+\.\d+(?:\r\n|\Z)" % _METHOD).match
 _search_bare_line_feed = re.compile(rb"(?<!\r)\n").search
 
 
@@ -93,6 +101,8 @@ class HeaderBlock(Struct, gc=False):
         name = name.lower()
         value = value.strip(b" \t")
         self.headers.setdefault(name, value)
+        if len(value) > VALUE_BYTES_MAX and name in _INTERPRETED_HEADERS:
+            raise RequestUnreadable(431, f"{name.decode()} has more than {VALUE_BYTES_MAX} bytes")
         if name not in _SPECIAL_HEADERS:
             return
         if name == b"host":
@@ -104,12 +114,11 @@ class HeaderBlock(Struct, gc=False):
                 raise RequestUnreadable(501, "Unsupported transfer encoding")
             self.length = CHUNKED
         elif name == b"connection":
-            for option in value.lower().split(b","):
-                option = option.strip(b" \t")
-                if option == b"close":
-                    self.flags |= _CLOSE
-                elif option == b"keep-alive":
-                    self.flags |= _KEEP_ALIVE
+            options = b",%b," % value.lower().translate(None, b" \t")
+            if b",close," in options:
+                self.flags |= _CLOSE
+            if b",keep-alive," in options:
+                self.flags |= _KEEP_ALIVE
         elif name == b"expect" and value:
             self.flags |= _EXPECT_CONTINUE if value.lower() == b"100-continue" else _EXPECT_OTHER
 
@@ -147,6 +156,14 @@ def _request_line_error(head: bytes) -> RequestUnreadable:
     if _match_other_version(head) is not None:
         return RequestUnreadable(505, "unsupported protocol version")
     return RequestUnreadable(400, "malformed request line")
+
+
+def _check_target_size(data: bytes) -> None:
+    """@raise RequestUnreadable: the target of a long head exceeds its limit."""
+    start = data.find(b" ", 0, METHOD_BYTES_MAX + 1) + 1
+    end = start + TARGET_BYTES_MAX + 1
+    if start and len(data) >= end and data.find(b" ", start, end) < 0:
+        raise RequestUnreadable(414, f"path and query have more than {TARGET_BYTES_MAX} bytes")
 
 
 def _normalize_target(method: bytes, target: bytes) -> bytes:
@@ -210,6 +227,8 @@ class Rules:
         size = len(data)
         if size + 4 > self.head_bytes_max:
             raise RequestUnreadable(431)
+        if size > TARGET_BYTES_MAX:
+            _check_target_size(data)
         match = _match_head(data)
         if match is None:
             raise _request_line_error(data)
@@ -399,6 +418,8 @@ class RequestReader:
         start = max(self._scanned - 1, 0)
         if not self._line_seen and data.find(b"\n", start) >= 0:
             line = bytes(data)
+            if len(line) > TARGET_BYTES_MAX:
+                _check_target_size(line)
             if _match_head(line) is None:
                 raise _request_line_error(line)
             self._line_seen = True

@@ -11,16 +11,23 @@ Source: the grammar of hashicorp/go-bexpr 0.1.2, which Consul 1.21 uses, and Con
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from enum import Enum
 from typing import NamedTuple, TypeVar
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.go.quote import quote, unquote
+from txconsul.language.go.quote import unquote
 
 #: Maximum nesting of parentheses. Each level uses several Python stack frames. go-bexpr has no limit, but takes minutes
 #: before this depth.
 DEPTH_MAX = 50
+#: Match expressions in one filter. Each is evaluated for every record.
+MATCHES_MAX = 512
+#: Pairs of parentheses in one filter.
+GROUPS_MAX = 2 * MATCHES_MAX
+#: Parts of one selector, and C{not}s in a row.
+SELECTOR_PARTS_MAX = NEGATIONS_MAX = 32
 
 T = TypeVar("T")
 
@@ -81,24 +88,22 @@ def parse(text: str) -> Expression:
 
 
 class _Class(NamedTuple):
-    """A class of characters, with the name that errors use."""
+    """A class of characters: the pattern that errors show, and a function that matches one or more of them."""
 
     name: str
-    has: Callable[[str], bool]
+    match: Callable[[str, int], re.Match[str] | None]
 
 
-def _is_one_of(characters: str) -> Callable[[str], bool]:
-    return frozenset(characters).__contains__
+def _class(pattern: str) -> _Class:
+    return _Class(pattern, re.compile(f"{pattern}+").match)
 
 
-_DIGITS = "0123456789"
-_LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-_SPACE = _Class(r"[ \t\r\n]", _is_one_of(" \t\r\n"))
-_LETTER = _Class("[a-zA-Z]", _is_one_of(_LETTERS))
-_WORD = _Class("[a-zA-Z0-9_]", _is_one_of(_LETTERS + _DIGITS + "_"))
-_DIGIT = _Class("[0-9]", _is_one_of(_DIGITS))
-_FIRST_DIGIT = _Class("[1-9]", _is_one_of("123456789"))
-_ANY = _Class(".", lambda _: True)
+_SPACE = _class(r"[ \t\r\n]")
+_WORD = _class("[a-zA-Z0-9_]")
+_DIGIT = _class("[0-9]")
+_LETTER = _Class("[a-zA-Z]", re.compile("[a-zA-Z]").match)
+_FIRST_DIGIT = _Class("[1-9]", re.compile("[1-9]").match)
+_ANY = _Class(".", re.compile("(?s).").match)
 
 #: The operators between a selector and a value, with the words of each, in the order in which they are tried.
 _WORDED = (
@@ -127,6 +132,7 @@ class _Parser:
         self.expected: set[str] = set()
         self.errors: dict[str, None] = {}
         self.cache: dict[int, tuple[Expression | None, int]] = {}
+        self.matches: set[int] = set()  # their positions
 
     def parse(self) -> Expression:
         """Parse the whole text."""
@@ -156,13 +162,13 @@ class _Parser:
             words.append("EOF")
         return " or ".join([*([", ".join(words[:-1])] if words[1:] else []), *words[-1:]])
 
-    def _note_expected(self, matched: bool, at: int, expected: str) -> None:
-        if matched is not self.inverted or at < self.furthest:
-            return
-        if at > self.furthest:
-            self.furthest = at
-            self.expected.clear()
-        self.expected.add("!" + expected if self.inverted else expected)
+    def _note_expected(self, at: int, expected: str) -> None:
+        """Note a failure, or a match in a negative look-ahead."""
+        if at >= self.furthest:
+            if at > self.furthest:
+                self.furthest = at
+                self.expected.clear()
+            self.expected.add("!" + expected if self.inverted else expected)
 
     def _add_error(self, rule: str, text: str, at: int) -> None:
         """Add an error of the grammar itself. Parsing continues, and may add more errors."""
@@ -175,24 +181,31 @@ class _Parser:
         matched = self.text.startswith(word, at)
         if matched:
             self.at = at + len(word)
-        self._note_expected(matched, at, quote(word))
+        if matched is self.inverted and at >= self.furthest:
+            self._note_expected(at, '"\\""' if word == '"' else f'"{word}"')
         return matched
 
     def _match_one(self, kind: _Class) -> bool:
+        """Match one character of a class."""
         at = self.at
-        matched = at < len(self.text) and kind.has(self.text[at])
+        matched = kind.match(self.text, at) is not None
         if matched:
             self.at = at + 1
-        self._note_expected(matched, at, kind.name)
+        if matched is self.inverted:
+            self._note_expected(at, kind.name)
         return matched
 
     def _match_many(self, kind: _Class) -> bool:
         """Match one or more. The character after them is noted as expected, too."""
-        if not self._match_one(kind):
-            return False
-        while self._match_one(kind):
-            pass
-        return True
+        match = kind.match(self.text, self.at)
+        if match is not None:
+            self.at = match.end()
+        if not self.inverted:
+            if self.at >= self.furthest:
+                self._note_expected(self.at, kind.name)
+        elif match is not None:
+            self._note_expected(self.at - 1, kind.name)
+        return match is not None
 
     def _skip_space(self) -> bool:
         return self._match_many(_SPACE)
@@ -251,6 +264,8 @@ class _Parser:
     def _parse_or(self) -> Expression | None:
         at = self.at
         if at not in self.cache:
+            if len(self.cache) > GROUPS_MAX:
+                raise BadExpression(f"Number of parentheses exceeds the limit ({GROUPS_MAX})")
             self.depth += 1
             if self.depth > DEPTH_MAX:
                 raise BadExpression(f"{self._position(at)}: expression nests deeper than {DEPTH_MAX} parentheses")
@@ -283,6 +298,8 @@ class _Parser:
             if not (self._match_literal("not") and self._skip_space()):
                 break
             places.append(self.at)
+            if len(places) > NEGATIONS_MAX + 1:
+                raise BadExpression(f"Number of negations in a row exceeds the limit ({NEGATIONS_MAX})")
         while places:
             self.at = places.pop()
             expression = self._parse_group()
@@ -317,6 +334,9 @@ class _Parser:
         for rule in (self._selector_value, self._selector_alone, self._value_selector):
             result = rule()
             if result is not None:
+                self.matches.add(at)
+                if len(self.matches) > MATCHES_MAX:
+                    raise BadExpression(f"Number of match expressions exceeds the limit ({MATCHES_MAX})")
                 return result
             self.at = at
         return None
@@ -372,6 +392,8 @@ class _Parser:
         path = [name]
         while (part := self._parse_dot_name() or self._parse_index()) is not None:
             path.append(part)
+            if len(path) > SELECTOR_PARTS_MAX:
+                raise BadExpression(f"Number of parts of a selector exceeds the limit ({SELECTOR_PARTS_MAX})")
         return tuple(path)
 
     def _parse_identifier(self) -> str | None:
@@ -474,6 +496,8 @@ class _Parser:
         """Match a quote and everything up to the next one or the end."""
         if not self._match_literal(sign):
             return False
+        end = self.text.find(sign, self.at)
+        self.at = max(self.at, (len(self.text) if end < 0 else end) - 1)  # errors name only the furthest position
         while self._not_followed_by(lambda: self._match_literal(sign)) and self._match_one(_ANY):
             pass
         return True

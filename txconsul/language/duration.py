@@ -22,6 +22,14 @@ _NUMBER = re.compile(r"[0-9]{1,9}(?:\.[0-9]{1,9})?")
 _LOW, _HIGH = -(2**63), 2**63 - 1
 #: The number of digits of _HIGH. Longer numbers are not converted, because that would take quadratic time.
 _DIGITS_MAX = 19
+#: Numbers with a unit in one duration. There are only six units, but they may be repeated.
+PARTS_MAX = 16
+#: Of a duration in an error.
+_SHOWN_CHARACTERS_MAX = 8192
+_ESCAPES = [
+    f"\\{chr(byte)}" if byte in b'"\\' else chr(byte) if 0x20 <= byte < 0x80 else f"\\x{byte:02x}"
+    for byte in range(256)
+]
 
 
 class BadDuration(ValueError):
@@ -40,10 +48,11 @@ def parse_duration(text: str) -> int:
     body = text[1:] if text[:1] in ("-", "+") else text
     if body == "0":
         return 0
-    total, at = 0, 0
+    total = at = parts = 0
     while at < len(body) or not body:
         match = _PART.match(body, at)
-        if match is None:
+        parts += 1
+        if match is None or parts > PARTS_MAX:
             raise BadDuration(f"time: invalid duration {_quote(text)}")
         if not match[3]:
             hint = f': write "{text}s" for seconds' if _NUMBER.fullmatch(text) else ""
@@ -78,11 +87,8 @@ def check_nanoseconds(number: float) -> None:
 
 def _quote(text: str) -> str:
     """Quote a string like Go's time package: bytes that are not printable ASCII are escaped one by one."""
-    escaped = [
-        f"\\{chr(byte)}" if byte in b'"\\' else chr(byte) if 0x20 <= byte < 0x80 else f"\\x{byte:02x}"
-        for byte in text.encode("utf-8", "surrogateescape")
-    ]
-    return '"' + "".join(escaped) + '"'
+    shown = text if len(text) <= _SHOWN_CHARACTERS_MAX else f"{text[:_SHOWN_CHARACTERS_MAX]}..."
+    return '"' + shown.encode("utf-8", "surrogateescape").decode("latin-1").translate(_ESCAPES) + '"'
 
 
 def format_duration(nanoseconds: int) -> str:

@@ -33,8 +33,6 @@ from txconsul.sized_cache import Budget, SizedCache
 
 #: Characters of an expression. It is part of a URL, and proxies allow no longer ones.
 TEXT_MAX = 8 * 1024
-#: Match expressions in one filter. Each is evaluated for every record.
-MATCHES_MAX = 512
 #: Matches with a regular expression. The limit on their size applies to all of them together.
 PATTERNS_MAX = 32
 #: Memory for the compiled filters of the process. Clients repeat their filters.
@@ -43,6 +41,8 @@ CACHED_FILTERS_BYTES = 6 << 20
 _CACHED_STEPS_MAX = 4_000
 #: The memory of a filter: for each character, for each instruction of its patterns, and for their cached steps.
 _CHARACTER_BYTES, _INSTRUCTION_BYTES, _STEPS_BYTES = 60, 200, 100 * _CACHED_STEPS_MAX
+#: A group of rows is interrupted after this work of patterns: a few milliseconds.
+_PAUSE_WORK = 4_000
 
 R = TypeVar("R", bound=Record)
 T = TypeVar("T")
@@ -89,22 +89,33 @@ class Filter:
         """
         matches = self.matches
         with self._patterns:
+            self._patterns.allowance.limit_step()
             return {name: record for name, record in records.items() if matches(record)}
 
     def select_in_groups(self, groups: Iterable[list[T]], record: Callable[[T], object]) -> Iterator[list[T]]:
         """
-        Yield for each group of rows those whose records pass. All groups share the time limit of one L{select}.
+        Yield for each group of rows those whose records pass; in several parts, if its patterns take long. All groups
+        share the time limit of one L{select}.
 
         @param record: C{row -> record}.
         @raise TooCostly: as L{select}.
         """
         matches, allowance, spent = self.matches, self._patterns.allowance, 0
         for group in groups:
-            with self._patterns:
-                allowance.spent = spent
-                matching = [row for row in group if matches(record(row))]
-                spent = allowance.spent
-            yield matching
+            if not self._patterns.all:
+                yield [row for row in group if matches(record(row))]
+                continue
+            rest = group[::-1]
+            while rest:
+                matching = []
+                with self._patterns:
+                    allowance.spent = spent
+                    while rest and allowance.spent < spent + _PAUSE_WORK:
+                        allowance.limit_step()
+                        if matches(record(row := rest.pop())):
+                            matching.append(row)
+                    spent = allowance.spent
+                yield matching
 
 
 class _Patterns:
@@ -115,35 +126,36 @@ class _Patterns:
     caches at the end.
 
     @ivar allowance: the work that the patterns may do together.
+    @ivar all: the patterns.
     """
 
     def __init__(self) -> None:
         self.allowance = Allowance()
-        self._all: list[Pattern] = []
+        self.all: list[Pattern] = []
 
     def compile(self, text: str) -> Pattern:
         """@raise BadExpression: the text is not a valid pattern, or there are too many patterns."""
-        if len(self._all) >= PATTERNS_MAX:
+        if len(self.all) >= PATTERNS_MAX:
             raise BadExpression(f"Number of regular expressions exceeds the limit ({PATTERNS_MAX})")
-        room = PROGRAM_MAX - sum(pattern.size for pattern in self._all)
+        room = PROGRAM_MAX - sum(pattern.size for pattern in self.all)
         try:
             pattern = Pattern(text, self.allowance, room)
         except BadRegexp as error:
             raise BadExpression(f"Failed to compile regular expression {quote(text)}: {error}") from None
-        self._all.append(pattern)
+        self.all.append(pattern)
         return pattern
 
     @property
     def size(self) -> int:
         """About how many bytes they may take."""
-        return _STEPS_BYTES + _INSTRUCTION_BYTES * sum(pattern.size for pattern in self._all) if self._all else 0
+        return _STEPS_BYTES + _INSTRUCTION_BYTES * sum(pattern.size for pattern in self.all) if self.all else 0
 
     def __enter__(self) -> None:
         self.allowance.refill()
 
     def __exit__(self, *_: object) -> None:
-        if self._all and sum(pattern.kept for pattern in self._all) > _CACHED_STEPS_MAX:
-            for pattern in self._all:
+        if self.all and sum(pattern.kept for pattern in self.all) > _CACHED_STEPS_MAX:
+            for pattern in self.all:
                 pattern.forget()
 
 
@@ -191,22 +203,12 @@ def _evaluator_error(error: BadExpression) -> BadExpression:
 def _parse_with_limits(expression: str) -> Expression:
     if len(expression) > TEXT_MAX:
         raise BadExpression(f"Expression with length {len(expression)} exceeds the limit ({TEXT_MAX})")
-    tree = parse(expression)
-    match_count = _count_matches(tree)
-    if match_count > MATCHES_MAX:
-        raise BadExpression(f"Number of match expressions ({match_count}) exceeds the limit ({MATCHES_MAX})")
-    return tree
+    return parse(expression)
 
 
 def _compile_filter(tree: Expression, record: type[Record]) -> Filter:
     patterns = _Patterns()
     return Filter(_compile(tree, record, patterns), patterns)
-
-
-def _count_matches(tree: Expression) -> int:
-    if isinstance(tree, Match):
-        return 1
-    return _count_matches(tree.part) if isinstance(tree, Not) else sum(map(_count_matches, tree.parts))
 
 
 def _compile(tree: Expression, record: type[Record], patterns: _Patterns) -> Test:

@@ -12,8 +12,6 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import NamedTuple
 
-import msgpack
-
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, pack, unpack
 from txconsul.codec.msgpack_scanner import MessageScanner
 
@@ -28,11 +26,8 @@ HEADER_BYTES_MAX = 1 << 16
 METHOD_BYTES_MAX = 256
 #: The default maximum size of a request, so that a faulty client cannot fill the memory.
 REQUEST_BYTES_MAX = 8 << 20
-#: Lists and maps in a request. An empty one is a single byte there, but needs much more memory. The largest config
-#: entry or transaction has some ten thousand.
-CONTAINERS_MAX = 200_000
-#: Bodies up to this size are not checked for their number of lists and maps.
-_PLAIN_BYTES_MAX = 1 << 16
+#: The same for agents without a certificate. They send a certificate request and a JWT.
+INSECURE_REQUEST_BYTES_MAX = 256 << 10
 #: Cached encoded names of methods; there are about 130.
 _CACHED_NAMES = 512
 
@@ -43,7 +38,7 @@ class Request(NamedTuple):
 
     @ivar sequence: its response repeats this number.
     @ivar method: such as C{KVS.Get}.
-    @ivar body: msgpack.
+    @ivar body: msgpack; see L{Reply}.
     """
 
     sequence: int
@@ -87,8 +82,8 @@ class _Reader:
 
     __slots__ = ("_header", "_scanner")
 
-    def __init__(self, bytes_max: int, copies: bool = True) -> None:
-        self._scanner = MessageScanner(bytes_max, copies)
+    def __init__(self, bytes_max: int) -> None:
+        self._scanner = MessageScanner(bytes_max, copies=False)
         self._header: dict[bytes, object] | None = None
 
     @property
@@ -113,10 +108,10 @@ class _Reader:
         header = self._header
         if header is None:
             raw = self._scanner.next()
+            if (self._scanner.held if raw is None else len(raw)) > HEADER_BYTES_MAX:
+                raise BadMessage(f"a header of more than {HEADER_BYTES_MAX} bytes")
             if raw is None:
                 return None
-            if len(raw) > HEADER_BYTES_MAX:
-                raise BadMessage(f"a header of more than {HEADER_BYTES_MAX} bytes")
             header = unpack(raw)
             if type(header) is not dict:
                 raise BadMessage("a header that is not a map")
@@ -146,8 +141,6 @@ class RequestReader(_Reader):
         if message is None:
             return None
         header, body = message
-        if len(body) > _PLAIN_BYTES_MAX:
-            _check_containers(body)
         method = _string_field(header, b"ServiceMethod", "replace")  # it may be logged
         if len(method) > METHOD_BYTES_MAX:
             raise BadMessage(f"a method name of more than {METHOD_BYTES_MAX} bytes")
@@ -160,7 +153,7 @@ class ReplyReader(_Reader):
     __slots__ = ()
 
     def __init__(self, bytes_max: int = MESSAGE_BYTES_MAX) -> None:
-        super().__init__(bytes_max, copies=False)
+        super().__init__(bytes_max)
 
     def next(self) -> Reply | None:
         """
@@ -173,22 +166,6 @@ class ReplyReader(_Reader):
             return None
         header, body = message
         return Reply(_sequence(header), _string_field(header, b"ServiceMethod"), _string_field(header, b"Error"), body)
-
-
-def _check_containers(body: bytes) -> None:
-    """Count the lists and maps of a body, without keeping them in memory."""
-    left = CONTAINERS_MAX
-
-    def count(_: object) -> None:
-        nonlocal left
-        left -= 1
-        if left < 0:
-            raise BadMessage(f"more than {CONTAINERS_MAX} lists and maps")
-
-    try:
-        msgpack.unpackb(body, raw=True, strict_map_key=False, list_hook=count, object_hook=count)
-    except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-        raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
 
 
 def _sequence(header: dict[bytes, object]) -> int:

@@ -97,7 +97,7 @@ class CallServer:
         self.serve = serve
         self.warnings = warnings
         self.request_bytes_max = request_bytes_max
-        self.held = FairQuota(2 * request_bytes_max)
+        self.held = FairQuota(2 * max(request_bytes_max, call.REQUEST_BYTES_MAX))
         self.unread = FairQuota(UNREAD_BYTES_MAX)
         self.streams = FairQuota(STREAMS_MAX)
         self.queue = FairQueue(clock, TURN_SECONDS_MAX)

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.long_reads import Steps
+from txconsul.driver import finish
+from txconsul.endpoints.acl.large_requests import authorize_large
 from txconsul.errors import BadRequest, UnknownMethod, UnknownService
 from txconsul.interfaces import ICaller
+from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.base import Record
-from txconsul.records.query import Relayed
+from txconsul.records.query import Context, Relayed
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RawReply
 from txconsul.rpc_api.body_cache import BodyCache
+from txconsul.rpc_api.large_requests import UNCHECKED_BYTES_MAX, check_large, find_token, is_small
 from txconsul.rpc_api.methods import SERVED, Method
 from txconsul.rpc_api.result_chunks import encode_changes
 from txconsul.sized_cache import Budget
@@ -29,10 +34,18 @@ class RPCEndpoint:
 
     @param door: handles the requests.
     @param served: the methods, by their names in Consul's protocol.
+    @param do_long: runs steps, and returns their result or a Deferred; the default runs them all at once.
     """
 
-    def __init__(self, door: ICaller, served: Mapping[str, Method] = SERVED, budget: Budget | None = None) -> None:
+    def __init__(
+        self,
+        door: ICaller,
+        served: Mapping[str, Method] = SERVED,
+        budget: Budget | None = None,
+        do_long: Callable[[Steps[str]], str | Deferred[str]] = finish,
+    ) -> None:
         self._bodies = BodyCache(budget or Budget())
+        self._do_long = do_long
         self._door = door
         self._served = served
         self._services = frozenset(name.partition(".")[0] for name in served)
@@ -50,6 +63,23 @@ class RPCEndpoint:
         row = self._served.get(method)
         if row is None:
             raise (UnknownMethod if method.partition(".")[0] in self._services else UnknownService)(method)
+        if len(body) > UNCHECKED_BYTES_MAX and not is_small(method, row.request, body):
+            return Deferred.fromCoroutine(self._serve_large(row, method, body, source))
+        return self._call(row, method, body, source)
+
+    async def _serve_large(self, row: Method, method: str, body: bytes, source: str) -> Body:
+        """Check the token before the body is decoded."""
+        try:
+            token = self._do_long(find_token(row.request, body))
+            context = Context(token=await token if isinstance(token, Deferred) else token, source=source)
+            await maybeDeferred(self._door.call, authorize_large.name, LargeRequest(), context)
+            check_large(row.request, body)
+        except BadMessage as error:
+            raise BadRequest(str(error)) from None
+        reply = self._call(row, method, body, source)
+        return await reply if isinstance(reply, Deferred) else reply
+
+    def _call(self, row: Method, method: str, body: bytes, source: str) -> Body | Deferred[Body]:
         typed, validator = body[:1] == TYPED_MARK, b""
         try:
             if typed:

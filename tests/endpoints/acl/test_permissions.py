@@ -25,7 +25,7 @@ from txconsul.door.method_registry import AgentResponse, ReadResponse, Write
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
-from txconsul.records.acl.requests import BY_ACCESSOR, ACLTokenGetRequest
+from txconsul.records.acl.requests import BY_ACCESSOR, ACLTokenGetRequest, LargeRequest
 from txconsul.records.agent import (
     CheckDefinition,
     LocalRequest,
@@ -155,6 +155,7 @@ REQUESTS: dict[str, Any] = {
     "Agent.Service": _LOCAL,
     "Agent.ServiceHealth": _LOCAL,
     "Agent.ServicesHealth": LocalRequest(id="hush"),
+    "Agent.AuthorizeLarge": LargeRequest(),
     "Agent.Token": TokenRequest(name="default"),
     "Agent.UpdateCheck": UpdateCheckRequest(check_id="hush-check", status="passing"),
     "Catalog.Deregister": DeregisterRequest(datacenter="dc1", node="hush-node"),
@@ -427,7 +428,7 @@ class RightsTests(SynchronousTestCase):
 _WITHOUT_WORDS = (
     "ACL.",
     *("Agent.ConnectAuthorize", "Agent.D", "Agent.E", "Agent.F", "Agent.H", "Agent.J", "Agent.L", "Agent.Ma"),
-    *("Peering.Establish", "Peering.GenerateToken"),
+    *("Agent.AuthorizeLarge", "Peering.Establish", "Peering.GenerateToken"),
     *("Agent.Metrics", "Agent.Mo", "Agent.P", "Agent.R", "Agent.Self", "Agent.T", "Agent.U", "Catalog.GatewayServices"),
     *(
         "Catalog.NameWithSuffix",

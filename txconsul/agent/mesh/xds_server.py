@@ -13,6 +13,7 @@ from math import inf
 from typing import Any
 from weakref import WeakValueDictionary
 
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IAddress, IReactorTime
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import LogLevel
@@ -22,7 +23,8 @@ from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.mesh.xds_stream import StreamContext, XDSStream
-from txconsul.errors import BadRequest, TooManyRequests, TxconsulError
+from txconsul.door.authorizer import TokenUnresolved
+from txconsul.errors import BadRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, Stream
 from txconsul.metrics.metrics import Metrics
@@ -34,6 +36,10 @@ from txconsul.xds.output import Configuration
 _STREAM = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
 #: Maximum size of a request. It lists the resources that Envoy already has.
 _REQUEST_BYTES_MAX = 4 << 20
+#: Requests of a stream are handled up to this size, in all. More needs a token that may write a service.
+_UNAUTHORIZED_BYTES_MAX = 256 << 10
+#: What a request and each name in it count beside their bytes.
+_REQUEST_BYTES, _NAME_BYTES = 1024, 64
 #: Envoy's latest reasons for rejections are remembered, so that each is logged once.
 _REJECTIONS_MAX = 32
 #: Characters that are logged from each end of a long reason.
@@ -135,11 +141,37 @@ class _Envoy:
         self._deltas = Deltas()
         self._updates: XDSStream | None = None
         self._id = ""
+        self._allowance: float = _UNAUTHORIZED_BYTES_MAX
+        self._is_stopped = False
         self._rejections: deque[str] = deque(maxlen=_REJECTIONS_MAX)
 
-    def received(self, message: bytes) -> None:
+    def received(self, message: bytes) -> Deferred[None] | None:
         """Handle the next message."""
-        request = read_request(message)
+        try:
+            self._count(len(message) + _REQUEST_BYTES)
+            request = read_request(message)
+            names = (
+                request.resource_names_subscribe,
+                request.resource_names_unsubscribe,
+                request.initial_resource_versions,
+            )
+            self._count(sum(map(len, names)) * _NAME_BYTES)
+        except TokenUnresolved as unresolved:
+            return unresolved.known.addCallback(lambda _: None if self._is_stopped else self.received(message))
+        self._handle(request)
+        return None
+
+    def _count(self, size: int) -> None:
+        """@raise PermissionDenied: the stream has had too much for a token that may write no service."""
+        self._allowance -= size
+        if self._allowance >= 0:
+            return
+        decision = self._context.sources.authorizer(self._stream.metadata.get("x-consul-token", "")).decision
+        if decision is not None and not decision.writes_service:
+            raise PermissionDenied("Permission denied: a request of this size needs the permission 'service:write'")
+        self._allowance = inf
+
+    def _handle(self, request: Any) -> None:
         problem = _redact(self._deltas.handle_request(request))
         if problem and problem not in self._rejections:
             self._rejections.append(problem)
@@ -178,6 +210,7 @@ class _Envoy:
 
     def stop(self) -> None:
         """The connection was lost."""
+        self._is_stopped = True
         self._metrics.streams.value -= 1
         self._metrics.without_token.value -= not self._has_token
         if self._updates is not None:

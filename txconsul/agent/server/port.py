@@ -32,7 +32,7 @@ from txconsul.language.host_port import split_address
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.timing import Timing
-from txconsul.rpc.call import Body
+from txconsul.rpc.call import INSECURE_REQUEST_BYTES_MAX, Body
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_server import serve_frames
@@ -125,7 +125,7 @@ class OwnPort(Service):
         self.raft.consensus = server.consensus
         self._lan = pools.lan
         pools.listen(self._on_event)
-        endpoint = RPCEndpoint(door, budget=server.context.budget)
+        endpoint = RPCEndpoint(door, budget=server.context.budget, do_long=server.context.slices.result)
         limits = self._configuration.limits
         calls = CallServer(
             self._network.clock,
@@ -141,7 +141,13 @@ class OwnPort(Service):
         insecure = partial(
             self._serve_without_certificate, RPCEndpoint(door, WITHOUT_CERTIFICATE, server.context.budget)
         )
-        calls_without_certificate = CallServer(self._network.clock, insecure, self.port.warnings, metrics=self._metrics)
+        calls_without_certificate = CallServer(
+            self._network.clock,
+            insecure,
+            self.port.warnings,
+            metrics=self._metrics,
+            request_bytes_max=INSECURE_REQUEST_BYTES_MAX,
+        )
         self.port.protocols[FirstByte.TLS_INSECURE] = calls_without_certificate.single
         self._calls = [calls, calls_without_certificate]
         SnapshotServer(self._network.clock, door, self.port.warnings).register(self.port)

@@ -22,7 +22,7 @@ def quote(text: str | bytes) -> str:
         text = text.decode("utf-8", "surrogateescape")
     if text.isprintable() and '"' not in text and "\\" not in text:
         return f'"{text}"'
-    return '"' + "".join([_escape_char(letter) for letter in text]) + '"'
+    return '"' + text.translate({ord(letter): _escape_char(letter) for letter in set(text)}) + '"'
 
 
 def _escape_char(letter: str) -> str:

@@ -17,7 +17,7 @@ from typing import Never
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.regexp.program import PROGRAM_MAX, Program
-from txconsul.language.regexp.syntax import Chars, parse
+from txconsul.language.regexp.syntax import BadRegexp, Chars, parse
 
 #: Cached transitions, about 100 bytes each. When there are more, the cache is cleared, as in RE2.
 TRANSITIONS_MAX = 10_000
@@ -25,6 +25,10 @@ TRANSITIONS_MAX = 10_000
 _PLACES_A_STEP = 12
 #: Maximum number of instructions that are followed to make states: about half a second of CPU time.
 WORK_MAX = 500_000
+#: The part of it that may be done without a pause.
+STEP_WORK_MAX = 50_000
+#: Characters of a pattern. Longer ones are refused before they are parsed.
+PATTERN_MAX = 5000
 
 
 class TooCostly(InvalidRequest):
@@ -38,16 +42,21 @@ class Allowance:
     The work that several patterns may do together.
 
     @ivar spent: instructions that were followed since the last L{refill}.
+    @ivar limit: for C{spent}.
     """
 
-    __slots__ = ("spent",)
+    __slots__ = ("limit", "spent")
 
     def __init__(self) -> None:
-        self.spent = 0
+        self.refill()
 
     def refill(self) -> None:
         """Reset the count for a new request."""
-        self.spent = 0
+        self.spent, self.limit = 0, WORK_MAX
+
+    def limit_step(self) -> None:
+        """Allow L{STEP_WORK_MAX} from now on, if so much is left."""
+        self.limit = min(self.spent + STEP_WORK_MAX, WORK_MAX)
 
 
 class _State:
@@ -84,6 +93,8 @@ class Pattern(Program[Never]):
     """
 
     def __init__(self, pattern: str, allowance: Allowance, size_max: int = PROGRAM_MAX) -> None:
+        if len(pattern) > PATTERN_MAX:
+            raise BadRegexp("expression too large", pattern)
         super().__init__(pattern, size_max)
         self._allowance = allowance
         end = self._emit(None)
@@ -146,17 +157,21 @@ class Pattern(Program[Never]):
 
         @param letter: the next character; empty at the end of the text.
         """
-        if self._allowance.spent > WORK_MAX:
+        if self._allowance.spent > self._allowance.limit:
             raise TooCostly()
         tests, following = self._tests, self._next
         seen = set(state.places)
         waiting = list(seen)
         reached: set[int] = set()
+        has_letter: dict[int, bool] = {}  # a repetition has the same class in many instructions
         while waiting:
             place = waiting.pop()
             test = tests[place]
             if isinstance(test, Chars):
-                if letter and test.has(letter):
+                if letter and id(test) not in has_letter:
+                    has_letter[id(test)] = test.has(letter)
+                    self._allowance.spent += len(test.members)
+                if letter and has_letter[id(test)]:
                     reached.update(following[place])
                 continue
             if test is None:

@@ -13,6 +13,8 @@ from txconsul.language.regexp.syntax import Alternate, Anchor, BadRegexp, Chars,
 
 #: Instructions of a pattern. C{a{1000}} has a thousand. RE2 allows three million, which is too slow in Python.
 PROGRAM_MAX = 4000
+#: Nodes that are compiled for each allowed instruction. Empty groups have no instruction, but can be repeated.
+_NODES_PER_INSTRUCTION = 4
 
 #: Additional instructions of a subclass.
 T = TypeVar("T")
@@ -27,6 +29,7 @@ class Program(Generic[T]):
 
     def __init__(self, pattern: str, size_max: int = PROGRAM_MAX) -> None:
         self._pattern = pattern
+        self._nodes_left = _NODES_PER_INSTRUCTION * size_max
         self._size_max = size_max
         #: What each instruction tests: a character, an anchor, or (None) nothing.
         self._tests: list[Chars | Anchor | T | None] = []
@@ -44,6 +47,9 @@ class Program(Generic[T]):
         """Compile C{node}, with C{after} as the next instruction. Return the first instruction."""
         if isinstance(node, (Chars, Anchor)):
             return self._emit(node, after)
+        self._nodes_left -= 1
+        if self._nodes_left < 0:
+            raise BadRegexp("expression too large", self._pattern)
         if isinstance(node, Concat):
             for part in reversed(node.parts):
                 after = self._compile(part, after)

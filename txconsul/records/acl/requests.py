@@ -347,3 +347,10 @@ class ACLReplicationStatus(Record, frozen=True):
     replication_type: str = ""
     running: bool = False
     source_datacenter: str = ""
+
+
+class LargeRequest(Record, frozen=True):
+    """@ivar resources: the types of resources that a large request may change; empty if that is not known."""
+
+    datacenter: str = ""
+    resources: tuple[str, ...] = ()

@@ -1,0 +1,116 @@
+"""What users send is within the limits, and each limit has a clear refusal."""
+
+from __future__ import annotations
+
+import base64
+import json
+from urllib.parse import quote
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.request_sizes.measuring import ROOT, Agents
+from txconsul.codec.gomsgpack import BadMessage, pack
+from txconsul.driver import finish
+from txconsul.rpc_api.config_entry_bodies import CHANGE
+from txconsul.rpc_api.large_requests import LARGE, check_large, find_token, is_small
+from txconsul.rpc_api.methods import SERVED
+
+TOO_LARGE_FOR_TOKEN = "A request of this size needs a permission to write."
+
+
+def registration(checks: int) -> dict:
+    """A node with many checks."""
+    return {"Node": "many", "Address": "a", "Checks": [{"Name": f"c{number}"} for number in range(checks)]}
+
+
+class HTTPTests(SynchronousTestCase):
+    """Requests go to a client agent, so that they must be within the limits of RPC, too."""
+
+    def setUp(self) -> None:
+        self.agents = Agents(lambda: 0.0)
+        self.addCleanup(self.agents.close)
+
+    def check(self, status: int, text: str, method: str, target: str, body=b"", token=ROOT, **headers) -> None:
+        """A request has this status, and this text in its response."""
+        response = self.agents.client.ask(method, f"/v1/{target}", body, {"X-Consul-Token": token, **headers})
+        self.assertEqual(response.status, status, response.text[:300])
+        self.assertIn(text, response.text)
+
+    def test_largeRequests(self) -> None:
+        """Large requests of users work."""
+        limited = self.agents.tokens["limited"]
+        self.check(200, "true", "PUT", "kv/shop/large", bytes(range(256)) * 2048, limited)
+        value = base64.b64encode(bytes(2900)).decode()
+        ops = [{"KV": {"Verb": "set", "Key": f"shop/{number}", "Value": value}} for number in range(128)]
+        self.check(200, "shop/127", "PUT", "txn", ops, limited)
+        self.check(200, "true", "PUT", "catalog/register", registration(700), limited)
+        sources = [{"Name": f"s{number}", "Action": "allow"} for number in range(1000)]
+        entry = {"Kind": "service-intentions", "Name": "web-large", "Sources": sources}
+        self.check(200, "true", "PUT", "config", entry, limited)
+        self.check(200, "", "PUT", "acl/policy", {"Name": "long", "Rules": f"# {'a' * 500_000}\n"}, limited)
+        names = " or ".join(f'Node == "n{number}"' for number in range(450))
+        self.check(200, '"one"', "GET", f"catalog/nodes?filter={quote(names + ' or Node == one')}", token="")
+        self.check(200, "", "GET", "status/leader", token="", Cookie="a" * 500_000, Authorization="a" * 30_000)
+        self.check(500, "", "POST", "acl/login", {"AuthMethod": "method", "BearerToken": "a" * 100_000}, "")
+
+    def test_largeReads(self) -> None:
+        """The longest transaction of reads needs no permission to write, with all fields that a result has."""
+        for op in (
+            {"Service": {"Verb": "get", "Node": "one", "Service": {"ID": "web", "Service": "web"}}},
+            {"Check": {"Verb": "get", "Check": {"Node": "one", "CheckID": "web"}}},
+        ):
+            ((kind, fields),) = op.items()
+            (result,) = json.loads(self.agents.client.ask("PUT", "/v1/txn", [op]).body)["Results"]
+            shown = {name: value for name, value in result[kind].items() if not isinstance(value, dict)}
+            self.check(200, "web", "PUT", "txn", [{kind: {**fields, kind: shown}}] * 128, "")
+
+    def test_permissionFirst(self) -> None:
+        """A large body is not decoded for a token that cannot use it. A small one is, as in Consul."""
+        body = json.dumps({**registration(700), "Unknown": 1})
+        self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "catalog/register", body, "")
+        self.check(403, "ACL not found", "PUT", "catalog/register", body, "unknown")
+        self.check(400, "unknown field", "PUT", "catalog/register", body, self.agents.tokens["limited"])
+        self.check(400, "unknown field", "PUT", "catalog/register", {**registration(600), "Unknown": 1}, "")
+        self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "%63onfig", body, "")
+
+    def test_refusals(self) -> None:
+        """Each refusal names its limit."""
+        self.check(414, "65536 bytes", "GET", "kv/" + "a/" * 33_000)
+        self.check(400, "1024 parameters", "GET", "kv/a?" + "a&" * 1024)
+        self.check(431, "x-consul-token has more than 32768 bytes", "GET", "kv/a", token="a" * 33_000)
+        self.check(413, "131072 bytes", "POST", "acl/login", {"BearerToken": "a" * 140_000})
+        self.check(400, "5000 objects", "PUT", "catalog/register", registration(5001))
+        self.check(400, "50000 JSON values", "PUT", "session/create", {"Checks": [""] * 50_000})
+        self.check(413, "20480 bytes", "PUT", "txn", [{"KV": {"Verb": "set", "Key": "a" * 21_000}}])
+        self.check(400, "invalid duration", "PUT", "session/create", {"LockDelay": "1s" * 17})
+
+
+class RPCTests(SynchronousTestCase):
+    """Large bodies of RPC requests."""
+
+    form = SERVED["KVS.Get"].request
+
+    def test_findToken(self) -> None:
+        """The token is found behind long values, in each format."""
+        fields = {"A": [{"Token": "inner"}] * 20_000, "B": "b" * 200_000, "Token": "secret"}
+        typed = b"\xc1" + pack(["secret", "", fields])
+        for form, body in ((self.form, pack(fields)), (self.form, typed), (CHANGE, pack(pack("mesh") + pack(fields)))):
+            self.assertFalse(is_small("KVS.Get", form, body))
+            self.assertEqual(finish(find_token(form, body)), "secret")
+        self.assertEqual(finish(find_token(self.form, pack({"A": fields}))), "")
+        for body in (pack(fields)[:-20], pack([1]), pack(dict.fromkeys(range(300)))):
+            self.assertRaises(BadMessage, finish, find_token(self.form, body))
+
+    def test_encodedTwice(self) -> None:
+        """The maps in an entry that is a string count, too."""
+        for count, expected in ((2000, True), (3000, False)):
+            body = pack(pack("proxy-defaults") + pack({"Entry": pack({"EnvoyExtensions": [{}] * count})}))
+            self.assertEqual(is_small("ConfigEntry.Apply", CHANGE, body), expected)
+
+    def test_limit(self) -> None:
+        """Too many lists and maps are refused, since each is one byte but needs much memory. Bytes are accepted."""
+        for item in ([], {}, [None]):
+            self.assertRaises(BadMessage, check_large, self.form, pack([item] * LARGE.containers))
+        self.assertRaises(BadMessage, check_large, self.form, pack([1] * (LARGE.values + 1)))
+        for value in (b"\x90" * (4 << 20), [{"a": [1]}] * 50_000):
+            check_large(self.form, pack(value))

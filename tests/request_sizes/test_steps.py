@@ -1,0 +1,65 @@
+"""The quick version of C{benchmarks.request_sizes}: without a token, and in lines of Python instead of time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import tries
+from tests.request_sizes.cases import all_cases
+from tests.request_sizes.measuring import DNS, GROWTH_MAX, GRPC, HTTP, RPC, Agents, Case, StepCounter, growth
+
+#: Lines in one turn. They take about 25 ms.
+TURN_LINES_MAX = 500_000
+#: The timers of idle agents run up to this many during a request.
+NEGLIGIBLE_LINES = 5_000
+#: Larger requests only take longer to send.
+SIZE_MAX = 1_000_000
+
+
+def sample(cases: list[Case], number: int) -> list[Case]:
+    """Evenly spread cases."""
+    return cases[:: max(1, len(cases) // tries(number))]
+
+
+class StepTests(SynchronousTestCase):
+    """The work for a request without a token is small, and linear in the size of each part."""
+
+    def setUp(self) -> None:
+        self.counter = StepCounter()
+        self.agents = Agents(self.counter)
+        self.addCleanup(self.agents.close)
+        self.cases = all_cases()
+
+    def check(self, cases: Iterable[Case]) -> None:
+        """Fail with all cases that exceed a limit."""
+        problems, checked = [], 0
+        for case in cases:
+            self.agents.measure(case, case.sizes[0], "none")  # imports and compiles what it needs
+            sizes = [size for size in case.sizes if size <= SIZE_MAX]
+            measured = [self.agents.measure(case, size, "none", during=self.counter.counting) for size in sizes]
+            lines = round(max(one.turn for one in measured) * StepCounter.LINES_PER_SECOND)
+            factor = growth(measured, NEGLIGIBLE_LINES / StepCounter.LINES_PER_SECOND)
+            checked += lines > 0
+            if lines > TURN_LINES_MAX or factor > GROWTH_MAX:
+                problems.append(f"{case[:3]}: {lines} lines in a turn, growth {factor:.0f}")
+        self.assertEqual(len(problems), 0, "\n".join(problems))
+        self.assertGreater(checked, 0)
+
+    def test_anyRoute(self) -> None:
+        """Method, path, number of parameters, headers, chunks and pipelining."""
+        self.check(case for case in self.cases if case.request == "any route" and case.part != "headers")
+
+    def test_filters(self) -> None:
+        """All shapes of filters, at one route."""
+        self.check(case for case in self.cases if case[:2] == ("GET catalog/nodes?filter=Node==one", "filter"))
+
+    def test_routes(self) -> None:
+        """The names, parameters and bodies of the routes."""
+        self.check(sample([case for case in self.cases if case.port == HTTP and case.request != "any route"], 25))
+
+    def test_otherProtocols(self) -> None:
+        """DNS, gRPC and RPC."""
+        calls = sample([case for case in self.cases if case.port == RPC], 10)
+        self.check([*[case for case in self.cases if case.port in (DNS, GRPC)], *calls])

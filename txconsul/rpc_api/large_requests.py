@@ -1,0 +1,156 @@
+"""
+Limits the work for an RPC request before its permissions are checked.
+
+An empty map is one byte, but takes microseconds to become a record. A large request is therefore decoded only for a
+token that may write something. Its token is found in steps, without decoding the rest.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgpack
+
+from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, unpack, unpack_first
+from txconsul.door.long_reads import Steps
+from txconsul.rpc_api.bodies import TYPED_MARK, RequestForm
+from txconsul.rpc_api.config_entry_bodies import CHANGE
+
+
+class Size(NamedTuple):
+    """The numbers of all values in a body, and of the lists and maps among them."""
+
+    values: int
+    containers: int
+
+
+#: A body is large above one of these. Records have all their fields here, so they are higher than those for HTTP.
+SMALL = Size(values=16_000, containers=2500)
+SMALL_BYTES_MAX = 256 << 10
+#: The same for methods that store values of keys.
+SMALL_VALUES_BYTES_MAX = 1 << 20
+#: The limit of large bodies.
+LARGE = Size(values=2_000_000, containers=200_000)
+#: A body of up to this size cannot be large.
+UNCHECKED_BYTES_MAX = SMALL.containers
+#: Fields of a large request. Consul's have up to 30.
+FIELDS_MAX = 256
+
+#: Bytes that are skipped in one step.
+_STEP_BYTES = 1 << 16
+#: By the first byte of a string: the bytes before its content.
+_STRING_HEADS = {0xD9: 2, 0xDA: 3, 0xDB: 5, 0xC4: 2, 0xC5: 3, 0xC6: 5}
+_TOKEN_FIELD = b"\xa5Token"
+_TOKEN_BYTES_MAX = 32 << 10
+_MALFORMED = (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError)
+
+
+def _content(form: RequestForm, body: bytes) -> memoryview:
+    """The values of a body: without the mark of a typed one, or the string around a config entry."""
+    start = 1 if body[:1] == TYPED_MARK else _STRING_HEADS.get(body[0], 0) if form is CHANGE else 0
+    return memoryview(body)[start:]
+
+
+def _fits(data: bytes | memoryview, limit: Size) -> bool:
+    """Whether one value is well-formed and within a limit. Its parts are not kept in memory."""
+    values, containers = limit
+
+    def count(items: list[object]) -> None:
+        nonlocal values, containers
+        values, containers = values - len(items), containers - 1
+        if values < 0 or containers < 0:
+            raise OverflowError
+
+    most = min(values, len(data))
+    try:
+        msgpack.unpackb(
+            data,
+            raw=True,
+            strict_map_key=False,
+            list_hook=count,
+            object_pairs_hook=count,
+            max_array_len=most,
+            max_map_len=most,
+        )
+    except _MALFORMED:
+        return False
+    return True
+
+
+def is_small(method: str, form: RequestForm, body: bytes) -> bool:
+    """Whether a body may be decoded for any token."""
+    if len(body) > (SMALL_VALUES_BYTES_MAX if method.startswith(("KV", "Txn.")) else SMALL_BYTES_MAX):
+        return False
+    content = _content(form, body)
+    if form is not CHANGE:
+        return _fits(content, SMALL)
+    if not _fits(b"\x92" + content, SMALL):  # the kind and the request, as a list
+        return False
+    fields = unpack(unpack_first(bytes(content))[1])
+    entry = fields.get(b"Entry") if type(fields) is dict else None
+    return type(entry) is not bytes or _fits(entry, SMALL)  # one kind is encoded twice
+
+
+def check_large(form: RequestForm, body: bytes) -> None:
+    """@raise BadMessage: the body exceeds L{LARGE}. A config entry may have as many parts as its bytes allow."""
+    if form is not CHANGE and not _fits(_content(form, body), LARGE):
+        raise BadMessage(f"a request of more than {LARGE.values} values or {LARGE.containers} lists and maps")
+
+
+def find_token(form: RequestForm, body: bytes) -> Steps[str]:
+    """
+    The token of a long body; empty if it has none.
+
+    @raise BadMessage: the body is malformed, or has too many fields.
+    """
+    values = _Values(_content(form, body))
+    try:
+        if body[:1] == TYPED_MARK:
+            values.unpacker.read_array_header()
+            return _token((yield from values.next()))
+        if form is CHANGE:
+            yield from values.next()  # the kind
+        fields = values.unpacker.read_map_header()
+        if fields > FIELDS_MAX:
+            raise BadMessage(f"a request of more than {FIELDS_MAX} fields")
+        for _ in range(fields):
+            name, value = (yield from values.next()), (yield from values.next())
+            if name == _TOKEN_FIELD:
+                return _token(value)
+    except _MALFORMED as error:
+        raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+    return ""
+
+
+def _token(encoded: memoryview) -> str:
+    if len(encoded) > _TOKEN_BYTES_MAX:
+        raise BadMessage(f"a token of more than {_TOKEN_BYTES_MAX} bytes")
+    token = unpack(encoded)
+    return token.decode("utf-8", "surrogateescape") if type(token) is bytes else ""
+
+
+class _Values:
+    """Splits msgpack into its values."""
+
+    def __init__(self, data: memoryview) -> None:
+        self.unpacker = msgpack.Unpacker(raw=True, strict_map_key=False, max_buffer_size=MESSAGE_BYTES_MAX)
+        self._data = data
+        self._fed = 0
+        self._feed()
+
+    def next(self) -> Steps[memoryview]:
+        """The bytes of the next value. @raise msgpack.OutOfData: it is incomplete."""
+        start = self.unpacker.tell()
+        while True:
+            try:
+                self.unpacker.skip()
+                return self._data[start : self.unpacker.tell()]
+            except msgpack.OutOfData:
+                if self._fed >= len(self._data):
+                    raise
+            self._feed()
+            yield
+
+    def _feed(self) -> None:
+        self.unpacker.feed(self._data[self._fed : self._fed + _STEP_BYTES])
+        self._fed += _STEP_BYTES
