@@ -222,6 +222,27 @@ class EnvoyTests(SynchronousTestCase):
                 self.envoy("-proxy-id=p", "-envoy-binary=/opt/envoy", "--", *given, proxy=proxy)
             self.assertEqual(ran.pop(), ("/opt/envoy", "--config-path", "p", added + given))
 
+    def test_environment(self) -> None:
+        """Envoy gets no variable that has a token or names its file, whichever token the command uses."""
+        file = self.mktemp()
+        used, unused = "11111111-aaaa-4aaa-8aaa-111111111111", "22222222-aaaa-4aaa-8aaa-222222222222"
+        with open(file, "w", encoding="utf-8") as opened:
+            opened.write(f"{used}\n")
+        kept = {"HOME": "/root", "CONSUL_HTTP_ADDR": "127.0.0.1:8500", "API_TOKEN": "other", "EMPTY": ""}
+        secret = {"CONSUL_HTTP_TOKEN": unused, "CONSUL_HTTP_TOKEN_FILE": file, "CONSUL_TOKEN": "root"}
+        secret |= {"CONSUL_HTTP_AUTH": "a:b", "A": f"Bearer {used}", "B": unused, "C": file, "D": "root"}
+        gateway = {"Kind": "mesh-gateway", "Service": "x"}
+        for flags, proxy in (
+            ((f"-token-file={file}",), gateway),
+            ((f"-token={used}", "--", "--restart-epoch", "1"), self.PROXY),
+        ):
+            with patch("os.execvpe") as execute:
+                self.envoy("-proxy-id=p", *flags, proxy=proxy, environment=kept | secret)
+            self.assertEqual(execute.call_args.args[2], kept)
+        proxy = {**gateway, "Proxy": {"Config": {"envoy_statsd_url": "$CONSUL_HTTP_TOKEN"}}}
+        outcome = self.envoy("-proxy-id=p", "-bootstrap", proxy=proxy, environment=secret)
+        self.assertEqual(("envoy_statsd_url" in outcome.err, unused in outcome.err), (True, False))
+
     def test_runWithoutLogFile(self) -> None:
         """Envoy would not start with an access log that it cannot open."""
         has_log = []

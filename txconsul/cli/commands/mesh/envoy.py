@@ -19,6 +19,7 @@ from txconsul.cli.commands.mesh.envoy_addresses import (
     resolve,
     warn,
 )
+from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
 from txconsul.cli.commands.mesh.gateway_registration import GATEWAY_FLAGS, GATEWAYS, gateway_id, ingress_ready_address
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
 from txconsul.cli.go_error_messages import go_quoted
@@ -213,7 +214,7 @@ def _exec_envoy(call: Call, text: str) -> None:
         os.set_inheritable(file.fileno(), True)
         try:
             os.execvpe(
-                program, [program, "--config-path", f"/dev/fd/{file.fileno()}", *options], dict(call.environment)
+                program, [program, "--config-path", f"/dev/fd/{file.fileno()}", *options], envoy_environment(call)
             )
         except OSError as error:
             raise Failed(f"Cannot run {program}: {system_error(error)}") from None

@@ -7,6 +7,7 @@ import socket
 from collections.abc import Mapping
 
 from txconsul.cli.command_call import Call, Failed, failing
+from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
 from txconsul.language.go.flags import INT, STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
 from txconsul.language.pem import certificate_blocks
@@ -154,7 +155,7 @@ def metric_addresses(call: Call, config: Mapping[str, object]) -> dict[str, Sock
 def _expand_address(call: Call, address: str) -> str:
     """The address of a metrics receiver, which may be a variable of the environment, or have HOST_IP as its host."""
     if address.startswith("$") and not address.startswith("${"):
-        address = call.environment.get(address[1:], "")
+        address = envoy_environment(call).get(address[1:], "")
     return address.replace("${HOST_IP}", call.environment.get("HOST_IP", "")).removeprefix("udp://")
 
 
