@@ -1,4 +1,4 @@
-"""Extensions and Envoy JSON need C{mesh:write}, on every way in."""
+"""Extensions, Envoy JSON and values that reach the machine of a proxy need C{mesh:write}, on every way in."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from tests.agent.test_proxy_failures import ACL, SECRET, MeshTestCase
 
 LUA = {"Name": "builtin/lua", "Arguments": {"Listener": "inbound", "Script": "a"}, "EnvoyVersion": "> 1.0"}
 OTHER = {"Name": "builtin/lua", "Arguments": {"Listener": "inbound", "Script": "b"}}
+VARIABLE = "%ENVIRONMENT(A)%"
 KEYS = ("envoy_public_listener_json", "ENVOY_Tracing_JSON", "envoylocalclusterjson", "envoy_bootstrap_json_tpl")
 
 
@@ -69,6 +70,36 @@ class MeshWriteTests(MeshTestCase):
         service = {**proxy(EnvoyExtensions=[LUA]), "Service": "p"}
         self.assertFalse(self.allowed("catalog/register", {"Node": "n", "Address": "10.0.0.1", "Service": service}))
 
+    def test_environmentAndFiles(self) -> None:
+        """Likewise for access logs and addresses, if they name a file or a variable of the environment."""
+        harmless = {"AccessLogs": {"TextFormat": "%PROTOCOL%"}, "Config": {"envoy_statsd_url": "${HOST_IP}:8125"}}
+        for fields in (
+            {"AccessLogs": {"Path": "/a"}},
+            {"AccessLogs": {"TextFormat": VARIABLE}},
+            {"AccessLogs": {"JSONFormat": f'{{"a": "{VARIABLE}"}}'}},
+            {"Config": {"Envoy_StatsD_URL": "$A"}},
+        ):
+            self.assertEqual(self.register(**fields), [False] * 4, fields)
+            self.assertEqual(self.register(SECRET, **fields), [True] * 4)
+            self.assertEqual(self.register(**fields, LocalServicePort=5), [True] * 4)
+        self.assertEqual(self.register(**harmless), [True] * 4)
+
+    def test_headers(self) -> None:
+        """A stored header can stay, but cannot go to another service or into the response."""
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        for kind, wrap in (
+            ("service-router", lambda to: {"Routes": [{"Destination": to}]}),
+            ("service-splitter", lambda to: {"Splits": [{"Weight": 100, **to}]}),
+        ):
+            entry, headers = {"Kind": kind, "Name": "web"}, {"Set": {"x-key": VARIABLE}}
+            stored = {"Service": "db", "RequestHeaders": headers}
+            self.assertFalse(self.allowed("config", entry | wrap(stored)))
+            self.assertTrue(self.allowed("config", entry | wrap(stored), SECRET))
+            self.assertTrue(self.allowed("config", entry | wrap({**stored, "ResponseHeaders": {"Add": {"a": "%%"}}})))
+            for change in ({"Service": "web"}, {"ResponseHeaders": headers}):
+                self.assertFalse(self.allowed("config", entry | wrap(stored | change)), change)
+            self.assertTrue(self.allowed("config", entry | wrap({"RequestHeaders": {"Set": {"a": "%REQ(b)%"}}})))
+
     def test_entries(self) -> None:
         """Likewise in C{service-defaults}. Another order of extensions is a change."""
         entry = {"Kind": "service-defaults", "Name": "web"}
@@ -87,10 +118,13 @@ class MeshWriteTests(MeshTestCase):
     def test_merged(self) -> None:
         """The agent puts the values of config entries into the catalog with the service's token."""
         self.register(Upstreams=upstream())
-        self.write("proxy-defaults", "global", Config={KEYS[1]: "{}"}, EnvoyExtensions=[OTHER])
+        logs = {"Enabled": True, "Type": "file", "Path": "/a", "TextFormat": VARIABLE}
+        config = {KEYS[1]: "{}", "envoy_statsd_url": "$A"}
+        self.write("proxy-defaults", "global", Config=config, EnvoyExtensions=[OTHER], AccessLogs=logs)
         defaults = {"Defaults": {"EnvoyClusterJSON": "{}"}}
         self.write("service-defaults", "web", EnvoyExtensions=[LUA], UpstreamConfig=defaults)
         merged = self.in_catalog()
+        self.assertEqual((merged["AccessLogs"], merged["Config"]), (logs, config))
         self.assertEqual([one["Arguments"]["Script"] for one in merged["EnvoyExtensions"]], ["b", "a"])
         self.assertEqual(
             (merged["Config"][KEYS[1]], merged["Upstreams"][0]["Config"]["envoy_cluster_json"]), ("{}",) * 2

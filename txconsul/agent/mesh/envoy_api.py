@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.mesh.queries import Queries
 from txconsul.door.method_registry import ReadResponse
-from txconsul.endpoints.mesh.envoy_customizations import of_service
+from txconsul.endpoints.mesh.envoy_customizations import is_json_setting, of_service
 from txconsul.records.catalog.services import NodeService
 from txconsul.storage.disk_thread import Worker
 from txconsul.xds.envoy_json import LOADING, NOT_INSTALLED, EnvoyAPI, Place, describe
@@ -26,7 +26,7 @@ def envoy_api_for(queries: Queries, service: NodeService) -> EnvoyAPI:
     """Return the definitions, as far as a proxy needs them and they are loaded."""
     extensions, settings = of_service(service)
     if any(extension.name == "builtin/property-override" for extension in extensions) or any(
-        name.lower() not in BOOTSTRAP_JSON for name, _, _ in settings
+        is_json_setting(name) and name.lower() not in BOOTSTRAP_JSON for name, _, _ in settings
     ):
         return queries.result("Envoy's API", partial(_load_once, queries.sources.worker)) or LOADING
     return NOT_INSTALLED

@@ -1,8 +1,11 @@
 """
-Envoy extensions and the C{envoy_..._json} settings can run code in a proxy, read its files, and remove its intentions.
-So new and changed ones need C{mesh:write}. Keeping or removing them does not.
+The customizations of Envoy: values that can run code in a proxy, remove its intentions, or reach its environment, files
+or secrets. New and changed ones need C{mesh:write}. Keeping or removing them does not.
 
-Source: Consul's changelog, 2.0.4.
+They are extensions, the C{envoy_..._json} settings, the file of access logs, addresses from the environment, and the
+headers and log formats that have other variables than harmless ones.
+
+Source: Consul's changelog, 2.0.4, for the first two.
 """
 
 from __future__ import annotations
@@ -12,26 +15,28 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from txconsul.connect.envoy_variables import is_harmless, is_harmless_json
 from txconsul.door.authorizer import Authorizer
 from txconsul.endpoints.mesh.central_config import merge_service
 from txconsul.errors import PermissionDenied
-from txconsul.records.catalog.services import EnvoyExtension, NodeService
+from txconsul.records.catalog.services import AccessLogsConfig, EnvoyExtension, NodeService
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouterConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitterConfigEntry
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
+#: The name of a setting, what it applies to, and its value.
+_Setting = tuple[str, object, object]
+
 
 class Customizations(NamedTuple):
-    """
-    The customizations in a registration or a config entry.
-
-    @ivar settings: the name of each, what it applies to, and its value.
-    """
+    """The customizations in a registration or a config entry."""
 
     extensions: Sequence[EnvoyExtension] = ()
-    settings: Sequence[tuple[str, object, object]] = ()
+    settings: Sequence[_Setting] = ()
 
 
 def is_json_setting(name: str) -> bool:
@@ -40,22 +45,56 @@ def is_json_setting(name: str) -> bool:
     return letters.startswith("envoy") and letters.endswith(("json", "jsontpl"))
 
 
-def _json_settings(config: Mapping[str, object] | None, owner: object) -> list[tuple[str, object, object]]:
-    items = (config or {}).items()
-    return [(name, owner, value) for name, value in items if value not in (None, "") and is_json_setting(name)]
+def _is_customization(name: str, value: object) -> bool:
+    """Whether an item of C{Config} has Envoy's JSON, or is an address in a variable of the environment."""
+    if isinstance(value, str) and value.startswith("$") and not value.startswith("${HOST_IP}"):
+        letters = name.casefold()
+        if letters.startswith("envoy") and letters.endswith(("addr", "url")):
+            return True
+    return value not in (None, "") and is_json_setting(name)
+
+
+def _config_settings(config: Mapping[str, object] | None, owner: object) -> list[_Setting]:
+    return [(name, owner, value) for name, value in (config or {}).items() if _is_customization(name, value)]
+
+
+def _harmless_logs(logs: AccessLogsConfig) -> AccessLogsConfig:
+    """The settings without a file and without other formats than harmless ones."""
+    return replace(
+        logs,
+        path="",
+        json_format=logs.json_format if is_harmless_json(logs.json_format) else "",
+        text_format=logs.text_format if is_harmless(logs.text_format) else "",
+    )
+
+
+def _log_settings(logs: AccessLogsConfig) -> list[_Setting]:
+    """They count also while the logs are disabled, since C{proxy-defaults} can enable them."""
+    if not (logs.path or logs.json_format or logs.text_format):
+        return []
+    harmless = _harmless_logs(logs)
+    return [
+        (f"AccessLogs.{name}", None, getattr(logs, field))
+        for name, field in (("Path", "path"), ("JSONFormat", "json_format"), ("TextFormat", "text_format"))
+        if getattr(logs, field) != getattr(harmless, field)
+    ]
 
 
 def of_service(service: NodeService) -> Customizations:
     """Those of a proxy and of its upstreams."""
     proxy = service.proxy
-    settings = _json_settings(proxy.config, None)
+    settings = _config_settings(proxy.config, None) + _log_settings(proxy.access_logs)
     for upstream in proxy.upstreams or ():
-        settings += _json_settings(upstream.config, (upstream.destination_peer, upstream.destination_name))
+        settings += _config_settings(upstream.config, (upstream.destination_peer, upstream.destination_name))
     return Customizations(proxy.envoy_extensions or (), settings)
 
 
 def of_entry(entry: ConfigEntry | None) -> Customizations:
-    """Those of a C{service-defaults} entry. C{proxy-defaults} need C{mesh:write} anyway."""
+    """Those of an entry that a service's token can write. Other kinds need C{mesh:write} anyway."""
+    if isinstance(entry, ServiceRouterConfigEntry):
+        return _of_headers(entry.name, [route.destination for route in entry.routes or () if route.destination])
+    if isinstance(entry, ServiceSplitterConfigEntry):
+        return _of_headers(entry.name, entry.splits or ())
     if not isinstance(entry, ServiceConfigEntry):
         return Customizations()
     settings = []
@@ -65,19 +104,39 @@ def of_entry(entry: ConfigEntry | None) -> Customizations:
                 "EnvoyListenerJSON": upstream.envoy_listener_json,
                 "EnvoyClusterJSON": upstream.envoy_cluster_json,
             }
-            settings += _json_settings(config, (upstream.peer, upstream.name))
+            settings += _config_settings(config, (upstream.peer, upstream.name))
     return Customizations(entry.envoy_extensions or (), settings)
 
 
+def _of_headers(service: str, destinations: Iterable[ServiceRouteDestination | ServiceSplit]) -> Customizations:
+    """Sending a stored header to another service is a change, since that service gets the value."""
+    settings: list[_Setting] = []
+    for to in destinations:
+        for field, changes in (("RequestHeaders", to.request_headers), ("ResponseHeaders", to.response_headers)):
+            for headers in (changes.add, changes.set) if changes else ():
+                settings += [
+                    (f"the variables of the header {name} in {field}", (to.service or service, to.service_subset), text)
+                    for name, text in (headers or {}).items()
+                    if not is_harmless(text)
+                ]
+    return Customizations((), settings)
+
+
 def without_customizations(service: NodeService) -> NodeService:
-    """The service without extensions and JSON settings."""
+    """The service without any of them."""
 
     def others(config: Mapping[str, object] | None) -> dict[str, object] | None:
-        return {name: value for name, value in (config or {}).items() if not is_json_setting(name)} or None
+        return {name: value for name, value in (config or {}).items() if not _is_customization(name, value)} or None
 
     proxy = service.proxy
     upstreams = tuple([replace(upstream, config=others(upstream.config)) for upstream in proxy.upstreams or ()])
-    proxy = replace(proxy, config=others(proxy.config), upstreams=upstreams or None, envoy_extensions=None)
+    proxy = replace(
+        proxy,
+        access_logs=_harmless_logs(proxy.access_logs),
+        config=others(proxy.config),
+        upstreams=upstreams or None,
+        envoy_extensions=None,
+    )
     return replace(service, proxy=proxy)
 
 
