@@ -73,6 +73,15 @@ class GatewayTests(SynchronousTestCase):
         identities = [found(there[CLUSTER][share["name"]], "exact") for share in shares]
         self.assertEqual(identities, [[service("t", "db")], [service("t", "new")]])
 
+    def test_paths(self) -> None:
+        """A peer's request cannot leave a route by dot segments, also not by those that a rewrite would make."""
+        route = {"Match": {"HTTP": {"PathPrefix": "/a"}}, "Destination": {"PrefixRewrite": "/b/"}}
+        router = {"Kind": "service-router", "Name": "db", "Routes": [route]}
+        there = generated(gateway(exported=exported(HTTP, router), leaf=LEAF))
+        (chain,) = filter_chains(there).values()
+        self.assertEqual((found(chain, "normalize_path"), "dot_segments" in found(chain, "name")), ([True], True))
+        self.assertIn("/a..", found(found(there[ROUTE]["db"], "headers"), "prefix"))
+
     def test_httpUnprotected(self) -> None:
         """Without its certificate or the peer's roots, the gateway does not serve the service."""
         without_leaf = gateway(exported=exported(HTTP))

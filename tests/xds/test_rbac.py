@@ -20,6 +20,7 @@ from txconsul.records.config_entry.intentions import (
     IntentionPermission,
 )
 from txconsul.records.mesh.intentions import ANY, Intention
+from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids
 from txconsul.xds.builders.rbac import rbac_rules
 from txconsul.xds.envoy_protobuf import encode_message
 
@@ -43,6 +44,11 @@ def lets_in(found: dict[str, Any], source: str, request: Request) -> bool:
         for policy in found["policies"].values()
     )
     return matches is (found["action"] == "ALLOW")
+
+
+def shakes_hands(ids: list[Any] | None, uri: str) -> bool:
+    """Return whether a certificate is accepted."""
+    return not ids or any(_matches(matcher, uri) for matcher in ids)
 
 
 def _is(principal: dict[str, Any], uri: str, request: Request) -> bool:
@@ -210,6 +216,36 @@ class RulesTests(SynchronousTestCase):
                 for (client, header), request in product(routes, REQUESTS[::5]):
                     allowed = lets_in(found, client, {**request, "x-forwarded-client-cert": header})
                     self.assertEqual(allowed, is_allowed(own, source, request, default), (uri, client, request))
+
+    @settings(derandomize=True)
+    @given(INTENTIONS, st.lists(st.sampled_from(("", "east", "gone")), min_size=4, max_size=4), st.booleans())
+    def test_handshake(self, intentions: list[Intention], peers: list[str], default: bool) -> None:
+        """For TCP, the handshake accepts the same services as the rules, and nothing that they deny."""
+        intentions = [replace(one, source_peer=peer) for one, peer in zip(intentions, peers, strict=False)]
+        rules = rbac_rules(intentions, TRUST, default_allow=default, is_http=False, peers={"east": "2.consul"})
+        ids, accepted = allowed_ids(intentions, {"": TRUST, "east": "2.consul"}, default_allow=default)
+        self.assertEqual((accepted, ids == []), ([], False))
+        for trust, name in product((TRUST, "2.consul"), (*NAMES, "w", "we", "we-b", "web2", "d", "other")):
+            uri = str(ServiceID(trust, "dc2", name))
+            self.assertEqual(shakes_hands(ids, uri), lets_in(rules, uri, {}), uri)
+        for path in ("gateway/mesh/dc/dc1", "agent/client/dc/dc1/id/web"):
+            uri = f"spiffe://{TRUST}/{path}"
+            self.assertLessEqual(shakes_hands(ids, uri), lets_in(rules, uri, {}), uri)
+
+    def test_otherNamespaces(self) -> None:
+        """The default still allows a peer's services that no intention can name."""
+        denial = Intention(source_name="web", source_peer="east", action="deny")
+        ids, _ = allowed_ids([denial], {"": TRUST, "east": "2.consul"}, default_allow=True)
+        uris = [f"spiffe://2.consul/{one}/dc/dc1/svc/web" for one in ("ns/default", "ns/shop", "ap/a/ns/default")]
+        self.assertEqual([shakes_hands(ids, uri) for uri in uris], [False, True, True])
+
+    def test_manyDenials(self) -> None:
+        """Beyond the limit, denied sources pass the handshake, and are returned for the log."""
+        names = [f"name-{number:05}" for number in range(DENIED_LENGTH_MAX // 10 + 1)]
+        denials = [Intention(source_name=name, action="deny") for name in names]
+        ids, accepted = allowed_ids(denials, {"": TRUST}, default_allow=True)
+        passing = [name for name in names if shakes_hands(ids, str(ServiceID(TRUST, "dc1", name)))]
+        self.assertEqual((accepted, passing), (names[-1:], names[-1:]))
 
     def test_missingHeader(self) -> None:
         """It does not evade an inverted denial."""

@@ -69,7 +69,8 @@ class ResourcesTests(SynchronousTestCase):
         (chain,) = generated(known(intentions=(allowed,)))[LISTENER]["public_listener:0.0.0.0:20000"]["filter_chains"]
         context = chain["transport_socket"]["typed_config"]
         self.assertTrue(context["require_client_certificate"])
-        self.assertEqual(context["common_tls_context"]["validation_context_sds_secret_config"]["name"], "roots")
+        validation = context["common_tls_context"]["combined_validation_context"]
+        self.assertEqual(validation["validation_context_sds_secret_config"]["name"], "roots")
         rules, proxy = [one["typed_config"] for one in chain["filters"]]
         self.assertEqual([*rules["rules"]["policies"]], ["consul-intentions-layer4"])
         self.assertEqual(proxy["cluster"], "local_app")

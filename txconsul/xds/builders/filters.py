@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
 from txconsul.xds.access_logs import filter_access_logs
 from txconsul.xds.builders.config_source import config_source
+from txconsul.xds.builders.path_normalization import dot_segment_filters, mesh_normalization
 from txconsul.xds.envoy_protobuf import Message, typed
 from txconsul.xds.output import Output
 
@@ -78,6 +81,34 @@ def http_connection_manager(
     if normalization is not None:
         fields |= _normalization_fields(normalization)
     return envoy_filter("network.http_connection_manager", "HttpConnectionManager", **fields)
+
+
+def gateway_connection_manager(
+    out: Output,
+    stat_prefix: str,
+    protocol: str,
+    routes: str,
+    *,
+    client_certificate: str = "",
+    merges_slashes: bool = False,
+) -> Message:
+    """
+    An HTTP proxy for clients outside the cluster, which must reach only what its routes publish.
+
+    @param merges_slashes: also if the C{mesh} entry does not ask for that, unless it disables normalization.
+    """
+    rules = mesh_normalization(out)
+    if merges_slashes and not rules.insecure_disable_path_normalization:
+        rules = replace(rules, merge_slashes=True)
+    return http_connection_manager(
+        out,
+        stat_prefix,
+        protocol,
+        routes,
+        http_filters=dot_segment_filters(rules),
+        client_certificate=client_certificate,
+        normalization=rules,
+    )
 
 
 def _stat_prefix(prefix: str) -> str:

@@ -10,12 +10,14 @@ from collections import Counter
 from collections.abc import Sequence
 
 from txconsul.records.base import Record
-from txconsul.records.config_entry.mesh import MeshHTTPConfig, RequestNormalizationMeshConfig
+from txconsul.records.config_entry.mesh import MeshHTTPConfig
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
+from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids
 from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
 from txconsul.xds.builders.jwt_providers import JWTProviders, add_jwt_providers, jwt_filters
+from txconsul.xds.builders.path_normalization import dot_segment_filters, mesh_normalization
 from txconsul.xds.builders.rbac import denial_reason, rbac_rules
 from txconsul.xds.builders.secrets import downstream_tls
 from txconsul.xds.envoy_protobuf import Message
@@ -88,8 +90,20 @@ def inbound_filter_chain(
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
         filters = [rbac, tcp_proxy(out, stat_prefix, cluster)]
-    tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots)
+    ids = None if is_http else _allowed_ids(out, inbound)
+    tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
     return {"filters": [*first, *filters], "transport_socket": tls}
+
+
+def _allowed_ids(out: Output, inbound: Inbound) -> list[Message] | None:
+    domains = {"": out.options.trust_domain, **inbound.peers}
+    ids, accepted = allowed_ids(inbound.intentions, domains, default_allow=out.options.default_allow)
+    if accepted:
+        out.missing(
+            f"{len(accepted)} denied sources, such as {accepted[0]}, are refused only when they send data: "
+            f"the names of denied sources have more than {DENIED_LENGTH_MAX} characters"
+        )
+    return ids
 
 
 def _http_filter(
@@ -98,7 +112,11 @@ def _http_filter(
     """The service gets the client's certificate in a header; as in Consul, not with gRPC."""
     mesh = out.options.mesh.http or MeshHTTPConfig()
     forwards = inbound.protocol != "grpc" and not mesh.sanitize_x_forwarded_client_cert
-    filters = [*authorization, *inbound.rate_limit]
+    has_permissions = any(intention.permissions for intention in inbound.intentions)
+    # A terminating gateway leaves requests as they are, unless they could evade an intention with permissions.
+    normalization = mesh_normalization(out) if inbound.is_sidecar or has_permissions else None
+    guard = dot_segment_filters(normalization) if has_permissions else []
+    filters = [*authorization, *guard, *inbound.rate_limit]
     if forwards and inbound.is_sidecar:
         filters.append(_identity_metadata_filter())
     if inbound.peers and not forwards:  # the intentions need the header, which names the callers from peers
@@ -110,15 +128,8 @@ def _http_filter(
         routes,
         http_filters=filters,
         client_certificate="APPEND_FORWARD" if forwards or inbound.peers else "",
-        normalization=_normalization(inbound, mesh),
+        normalization=normalization,
     )
-
-
-def _normalization(inbound: Inbound, mesh: MeshHTTPConfig) -> RequestNormalizationMeshConfig | None:
-    """A terminating gateway leaves requests as they are, unless they could evade an intention with permissions."""
-    if not inbound.is_sidecar and not any(intention.permissions for intention in inbound.intentions):
-        return None
-    return (mesh.incoming and mesh.incoming.request_normalization) or RequestNormalizationMeshConfig()
 
 
 def _identity_metadata_filter() -> Message:

@@ -81,12 +81,21 @@ def rbac_rules(
         if permissions:
             number = len(policies)
             policies[f"consul-intentions-layer7-{number}"] = {"permissions": permissions, "principals": [principal]}
-    if default_allow and any(_is_restriction(one) for one in intentions if peers or one.source_peer):
-        # A gateway's certificate matches no intention, so it would hide a caller that is denied.
+    if default_allow and denies_gateways(intentions, has_peers=bool(peers)):
         layer4_principals.append(unknown_callers(trust, [caller(None) for caller in forwarded.values()]))
     if layer4_principals:
         policies["consul-intentions-layer4"] = {"permissions": [{"any": True}], "principals": layer4_principals}
     return {"action": exception_action.upper(), "policies": policies}
+
+
+def denies_gateways(intentions: Sequence[Intention], *, has_peers: bool) -> bool:
+    """Whether a mesh gateway could hide a caller that is denied. Its own certificate matches no intention."""
+    return any(_is_restriction(one) for one in intentions if has_peers or one.source_peer)
+
+
+def allows_tcp(intention: Intention) -> bool:
+    """Whether an intention allows connections without HTTP. With permissions or a JWT, it does not."""
+    return all(permission is None for permission in intention.permissions or ()) and not _is_restriction(intention)
 
 
 def denial_reason(intention: Intention, *, is_http: bool = True) -> str:

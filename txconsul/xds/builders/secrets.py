@@ -126,33 +126,38 @@ def upstream_tls(out: Output, tls: UpstreamTLS) -> Message:
     if not tls.identities:
         raise ValueError("the identity of the upstream is unknown")
     limits = out.options.mesh.tls
-    names = [{"san_type": "URI", "matcher": {"exact": identity}} for identity in tls.identities]
     context = {
         "tls_params": tls_parameters(limits.outgoing if limits else None),
         "tls_certificate_sds_secret_configs": [secret_config(LEAF)],
-        "combined_validation_context": {
-            "default_validation_context": {"match_typed_subject_alt_names": names},
-            "validation_context_sds_secret_config": secret_config(tls.roots),
-        },
+        **_validation(tls.roots, [{"exact": identity} for identity in tls.identities]),
     }
     return {"name": "tls", "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=tls.sni)}
 
 
-def downstream_tls(out: Output, protocol: str, leaf: str, roots: str) -> Message:
+def downstream_tls(out: Output, protocol: str, leaf: str, roots: str, ids: Sequence[Message] | None = None) -> Message:
     """
     Envoy's C{TransportSocket} for connections from other proxies.
 
     @param leaf: the name of a secret; likewise C{roots}.
+    @param ids: Envoy's C{StringMatcher}s for the SPIFFE IDs that it accepts, at least one; None for all.
     """
     limits = out.options.mesh.tls
     context = {
         "tls_params": tls_parameters(limits.incoming if limits else None),
         "tls_certificate_sds_secret_configs": [secret_config(leaf)],
-        "validation_context_sds_secret_config": secret_config(roots),
+        **_validation(roots, ids),
         "alpn_protocols": alpn_protocols(protocol),
     }
     config = typed("DownstreamTlsContext", common_tls_context=context, require_client_certificate=True)
     return {"name": "tls", "typed_config": config}
+
+
+def _validation(roots: str, ids: Sequence[Message] | None) -> Message:
+    secret = {"validation_context_sds_secret_config": secret_config(roots)}
+    if ids is None:
+        return secret
+    names = {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": matcher} for matcher in ids]}
+    return {"combined_validation_context": {"default_validation_context": names, **secret}}
 
 
 def alpn_protocols(protocol: str) -> list[str]:

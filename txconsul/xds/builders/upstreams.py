@@ -32,7 +32,8 @@ from txconsul.xds.builders.clusters import (
 )
 from txconsul.xds.builders.custom_resources import add_custom_cluster, add_custom_listener, parse_setting
 from txconsul.xds.builders.endpoints import Instances, add_endpoints
-from txconsul.xds.builders.filters import http_connection_manager, tcp_proxy
+from txconsul.xds.builders.filters import gateway_connection_manager, http_connection_manager, tcp_proxy
+from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import Routing, add_route_configuration, any_host, routes_to
 from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
 from txconsul.xds.envoy_protobuf import Message
@@ -244,26 +245,28 @@ def _add_custom_cluster(out: Output, upstream: ResolvedUpstream) -> Steps[bool]:
     return True
 
 
-def upstream_filter(out: Output, routing: Routing, client_certificate: str = "") -> Message:
+def upstream_filter(out: Output, routing: Routing, *, is_for_peers: bool = False) -> Message:
     """
     The last filter of a filter chain to an upstream. For HTTP, this adds its routes. They are never part of the
     listener: while it drains, its connections would keep a route to a cluster that is gone.
 
-    @param client_certificate: see L{http_connection_manager}.
+    @param is_for_peers: whether the callers are services of peers, whose certificates a header then passes on.
     @raise ValueError: the chain has a router or splitter, but its protocol has no requests.
     """
     chain = routing.chain
     if chain.protocol in HTTP_LIKE:
-        out.part(add_upstream_routes, f"routes {routing.name}", routing)
-        return http_connection_manager(
-            out, routing.stat_prefix, chain.protocol, routing.name, client_certificate=client_certificate
-        )
+        out.part(_add_upstream_routes, f"routes {routing.name}", routing, is_for_peers)
+        arguments = (out, routing.stat_prefix, chain.protocol, routing.name)
+        if is_for_peers:
+            return gateway_connection_manager(*arguments, client_certificate="SANITIZE_SET")
+        return http_connection_manager(*arguments)
     resolver = (chain.nodes or {})[chain.start_node].resolver
     if resolver is None:
         raise ValueError(f"the protocol {chain.protocol} cannot be routed or split")
     return tcp_proxy(out, routing.stat_prefix, routing.clusters[resolver.target])
 
 
-def add_upstream_routes(out: Output, routing: Routing) -> None:
+def _add_upstream_routes(out: Output, routing: Routing, is_for_peers: bool) -> None:
     """Add the routes to an HTTP upstream, by its name."""
-    add_route_configuration(out, routing.name, [any_host(routing.name, routes_to(out, routing))])
+    routes = [confined(route) if is_for_peers else route for route in routes_to(out, routing)]
+    add_route_configuration(out, routing.name, [any_host(routing.name, routes)])

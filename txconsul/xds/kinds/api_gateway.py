@@ -20,7 +20,7 @@ from txconsul.records.config_entry.gateway_status import ResourceReference
 from txconsul.records.config_entry.mesh import MeshDirectionalTLSConfig
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.xds.builders.addresses import address, gateway_addresses
-from txconsul.xds.builders.filters import http_connection_manager
+from txconsul.xds.builders.filters import gateway_connection_manager
 from txconsul.xds.builders.gateway_tls import gateway_tls
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.builders.routes import Routing
@@ -120,7 +120,7 @@ def _add_port(
     if first.protocol == "http":
         routes = [route for route in port.routes if isinstance(route, HTTPRouteConfigEntry)]
         yield from add_http_routes(out, f"{gateway}-{first.name}", first.port, first.hostname, routes, services)
-        filters = {"http": http_connection_manager(out, stat_prefix, "http", str(first.port))}
+        filters = {"http": gateway_connection_manager(out, stat_prefix, "http", str(first.port), merges_slashes=True)}
     else:
         filters = {
             name: upstream_filter(out, replace(routing, stat_prefix=stat_prefix) if certificates else routing)

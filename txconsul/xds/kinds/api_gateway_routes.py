@@ -24,6 +24,7 @@ from txconsul.connect.api_gateway_rules import (
 )
 from txconsul.connect.envoy_validation import header_filters_problem, header_problem, http_rule_problem
 from txconsul.records.config_entry.api_gateway_routes import HTTPMatch, HTTPRouteConfigEntry, HTTPRouteRule, HTTPService
+from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import (
     Routing,
     add_route_configuration,
@@ -114,7 +115,7 @@ def _rule_routes(out: Output, where: str, rule: HTTPRouteRule, routings: dict[st
             yield
         routes: list[Message] = []
         for route in _split(choices, weights) if choices else [_unavailable(match)]:
-            routes.append(prebuilt("Route", route))
+            routes.append(prebuilt("Route", confined(route)))
             yield
         ranked.append((precedence(match), routes))
     return ranked

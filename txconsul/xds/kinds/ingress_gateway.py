@@ -13,8 +13,9 @@ from txconsul.records.base import Record
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressListener, IngressService
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.xds.builders.addresses import address, gateway_addresses
-from txconsul.xds.builders.filters import http_connection_manager
+from txconsul.xds.builders.filters import gateway_connection_manager
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
+from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import Routing, add_route_configuration, header_fields, routes_to
 from txconsul.xds.builders.secrets import add_leaf, add_roots
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
@@ -114,7 +115,7 @@ def _http_chains(
 
     def chain(name: str, members: list[tuple[IngressService, Routing]], tls: Message | None) -> Steps[Message]:
         yield from out.part_in_steps(_add_routes, f"routes {name}", name, port, members)
-        last_filter = http_connection_manager(out, f"ingress_upstream_{name}", listener.protocol, name)
+        last_filter = gateway_connection_manager(out, f"ingress_upstream_{name}", listener.protocol, name)
         return {"filters": [last_filter], "transport_socket": tls}
 
     shared = [(service, routing) for service, routing in services if service.name not in own_sockets]
@@ -162,6 +163,5 @@ def _virtual_host(out: Output, service: IngressService, routing: Routing, domain
     if problem := modifiers_problem(service):
         out.problem(f"service {service.name}: a header is not changed: {problem}")
     headers = header_fields(service.request_headers, service.response_headers)
-    return prebuilt(
-        "VirtualHost", {"name": service.name, "domains": domains, "routes": routes_to(out, routing), **headers}
-    )
+    routes = [*map(confined, routes_to(out, routing))]
+    return prebuilt("VirtualHost", {"name": service.name, "domains": domains, "routes": routes, **headers})

@@ -125,7 +125,7 @@ def _filter_chain(out: Output, routing: Routing, peers: Sequence[str], callers: 
     names = usable_server_names([exported_name(out.options.trust_domain, peer, routing.name) for peer in peers])
     chain = {
         "filter_chain_match": {"server_names": names},
-        "filters": [upstream_filter(out, routing, client_certificate="SANITIZE_SET")],
+        "filters": [upstream_filter(out, routing, is_for_peers=True)],
     }
     if routing.chain.protocol in HTTP_LIKE:
         chain["transport_socket"] = downstream_tls(out, routing.chain.protocol, LEAF, add_caller_roots(out, callers))

@@ -1,0 +1,57 @@
+"""
+Keeps a request within the path by which it was routed or authorized.
+
+Envoy resolves C{..}, also with encoded dots and with backslashes. It keeps encoded slashes, which many APIs need in
+names. But a service may resolve C{..%2F} or C{..;} itself, so such requests are denied.
+
+Source: Envoy's documentation of path normalization, and of configuring it as an edge proxy; RFC 3986, 5.2.4.
+"""
+
+from __future__ import annotations
+
+from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
+from txconsul.xds.envoy_protobuf import Message, declare, typed
+from txconsul.xds.output import Output
+
+declare("HttpRBAC: 6 rules_stat_prefix")
+
+_SEPARATOR = "/|%2f|%5c"
+_DOT_SEGMENT = rf"(?is).*(?:{_SEPARATOR})(?:\.|%2e){{2}}(?:(?:{_SEPARATOR}|;|%3b).*)?"
+_POLICY = {
+    "permissions": [{"url_path": {"path": {"safe_regex": {"regex": _DOT_SEGMENT}}}}],
+    "principals": [{"any": True}],
+}
+#: Its name differs from that of the intentions' filter, next to which extensions insert theirs.
+_DENY_DOT_SEGMENTS = {
+    "name": "dot_segments",
+    "typed_config": typed(
+        "HttpRBAC", rules={"action": "DENY", "policies": {"dot-segments": _POLICY}}, rules_stat_prefix="dot_segments_"
+    ),
+}
+
+
+def mesh_normalization(out: Output) -> RequestNormalizationMeshConfig:
+    """The rules of the C{mesh} entry for incoming requests."""
+    http = out.options.mesh.http
+    return (http and http.incoming and http.incoming.request_normalization) or RequestNormalizationMeshConfig()
+
+
+def dot_segment_filters(rules: RequestNormalizationMeshConfig | None) -> list[Message]:
+    """The HTTP filter that denies a path with a C{..} that Envoy has not resolved; none without normalization."""
+    return [] if rules is None or rules.insecure_disable_path_normalization else [_DENY_DOT_SEGMENTS]
+
+
+def confined(route: Message) -> Message:
+    """
+    Envoy's C{Route}, without the requests of which its rewrite would make a dot segment: replacing C{/public} by
+    C{/files/} turns C{/public../admin} into C{/files/../admin}.
+    """
+    match = route["match"]
+    prefix, rewrite = match.get("prefix"), route.get("route", {}).get("prefix_rewrite") or ""
+    if prefix is None or prefix.endswith("/") or not rewrite.endswith("/"):
+        return route
+    others = [
+        {"name": ":path", "string_match": {"prefix": prefix + dots, "ignore_case": True}, "invert_match": True}
+        for dots in ("..", ".%2e", "%2e")
+    ]
+    return {**route, "match": {**match, "headers": [*match.get("headers", ()), *others]}}
