@@ -33,6 +33,7 @@ class LocalService(msgspec.Struct, eq=False):
     @ivar in_sync: the catalog has it in this form, as far as is known.
     @ivar deleted: it was removed here, but not yet from the catalog.
     @ivar only_in_catalog: it is deleted because a comparison found it in the catalog, and not here.
+    @ivar withdrawn: it was removed from the catalog, because it fails and its token may not report that.
     """
 
     service: NodeService
@@ -41,6 +42,7 @@ class LocalService(msgspec.Struct, eq=False):
     deleted: bool = False
     in_sync: bool = False
     only_in_catalog: bool = False
+    withdrawn: bool = False
 
 
 class LocalCheck(msgspec.Struct, eq=False):
@@ -51,6 +53,10 @@ class LocalCheck(msgspec.Struct, eq=False):
     @ivar deferred_until: the time when a new output is sent to the catalog, if only the output has changed; None if the
         catalog has it.
     @ivar registered: the check as it was registered, which is sent to the catalog first; None after that.
+    @ivar has_result: its status is not the initial one any more.
+    @ivar awaits_result: its initial status was denied, so its first result is sent even if the status is the same.
+    @ivar uses_owners_token: its own token could not report a failure. It is sent with that of its service, or with the
+        agent's if it belongs to the node.
     """
 
     check: HealthCheck
@@ -62,6 +68,9 @@ class LocalCheck(msgspec.Struct, eq=False):
     deferred_until: float | None = None
     registered: HealthCheck | None = None
     only_in_catalog: bool = False
+    has_result: bool = False
+    awaits_result: bool = False
+    uses_owners_token: bool = False
 
 
 def with_servers_addresses(service: NodeService, known: NodeService) -> NodeService:
@@ -197,6 +206,8 @@ class LocalState:
             same = with_servers_addresses(service, before.service)
             if before.service == same:
                 entry.service, entry.in_sync = same, before.in_sync
+        if before is not None and before.withdrawn:
+            entry.withdrawn, entry.in_sync = True, False
         self._notify(service.id)
 
     def remove_service(self, id: str) -> None:
@@ -214,6 +225,8 @@ class LocalState:
         entry = self.checks[check.check_id] = LocalCheck(check, token, configured)
         if before is not None and not before.deleted and before.token == token and before.check == check:
             entry.in_sync, entry.deferred_until = before.in_sync, before.deferred_until
+            entry.has_result, entry.awaits_result = before.has_result, before.awaits_result
+            entry.uses_owners_token = before.uses_owners_token
         # An alias of a local service has its result immediately.
         if self._sends_at_once and not entry.in_sync and check.type != "alias":
             entry.registered = check
@@ -244,6 +257,10 @@ class LocalState:
             entry.critical_since = now
         if entry.in_sync:
             entry.registered = None
+        entry.has_result = True
+        if entry.awaits_result:
+            entry.awaits_result = entry.in_sync = False
+            self._notify(entry.check.service_id)
         self._set_result(entry, status, output, now)
 
     def _set_result(self, entry: LocalCheck, status: str, output: str, now: float) -> None:

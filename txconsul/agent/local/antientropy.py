@@ -31,8 +31,9 @@ from txconsul.agent.local.catalog_diff import (
     kind_of,
     repairs,
     same_node,
+    unreported_failures,
 )
-from txconsul.agent.local_state import EVERYTHING, LocalState
+from txconsul.agent.local_state import EVERYTHING, LocalService, LocalState
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.door_context import SLICE_SECONDS
@@ -43,7 +44,7 @@ from txconsul.errors import PermissionDenied, RequestRefused
 from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
@@ -66,6 +67,8 @@ RETRY_SECONDS_MAX = 15.0
 #: Seconds to the next full comparisons while the catalog does not have this node yet. The leader registers a renamed
 #: or rebuilt node when gossip has reported it.
 NODE_RETRY_SECONDS = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
+#: Withdrawn services are registered again after a quarter of the time since the last withdrawal, but not sooner.
+WITHDRAWN_RETRY_SECONDS = 2.0
 #: The longest pause is reached before this number of doublings.
 DOUBLINGS_MAX = 10
 
@@ -127,6 +130,8 @@ class AntiEntropy(Service):
         self._name_is_taken = False
         self._node_retries = iter(NODE_RETRY_SECONDS)
         self._compare_again = False
+        #: When a service was last withdrawn, and when the withdrawn ones are registered again.
+        self._withdrawn_at, self._withdrawn_retry_at = 0.0, math.inf
         #: What the last full comparison and the changes since could not write for lack of permissions, with the errors.
         self.refused: dict[str, str] = {}
         self._local.set_sending(at_once=True)
@@ -195,7 +200,7 @@ class AntiEntropy(Service):
             due = now
         else:
             output_due = self._local.next_deadline()
-            due = due if output_due is None else min(due, output_due)
+            due = min(due, self._withdrawn_retry_at, math.inf if output_due is None else output_due)
         cancel(self._call)
         self._call = self._clock.callLater(max(due - now, 0.0), self._start_round)
 
@@ -205,6 +210,8 @@ class AntiEntropy(Service):
         self._changed = False
         self._waiters, self._next_waiters = self._next_waiters, []
         self._local.wake(now)
+        if now >= self._withdrawn_retry_at:
+            self._retry_withdrawn(now)
         is_full = now >= self._full_sync_at or self._name_is_taken
         self._job.started()
         self._round = sync_round = Deferred.fromCoroutine(self._sync(is_full))
@@ -265,12 +272,16 @@ class AntiEntropy(Service):
             # With concurrent requests, the leader needs only one disk sync.
             responses = DeferredList([self._send_repair(repair) for repair in batch], consumeErrors=True)
             failed: Failure | None = None
+            failing: dict[str, PermissionDenied] = {}
             for repair, (succeeded, response) in zip(batch, await responses, strict=True):
                 if succeeded:
                     self._mark_done(repair)
                 elif isinstance(response.value, PermissionDenied):
                     self._handle_denial(repair, response.value)
-                    if isinstance(repair.request, RegisterRequest):
+                    failing |= dict.fromkeys(self._failures_of(repair), response.value)
+                    if isinstance(repair.request, RegisterRequest) and (
+                        is_full or self._withdrawn_service(repair) is None
+                    ):
                         denied.append(repair.request)
                 elif isinstance(response.value, RequestRefused):
                     refused = response.value  # the other changes must still be sent
@@ -278,6 +289,8 @@ class AntiEntropy(Service):
                     failed = response
             if failed is not None:
                 failed.raiseException()
+            if failing and not self._name_is_taken:
+                await self._withdraw(failing)
         if node is not self._node:  # the node has changed in the meantime, so the data that was sent is outdated
             self._local.node_in_sync = False
         if denied:
@@ -324,9 +337,60 @@ class AntiEntropy(Service):
                 self._log.info("{text}", text=describe(removal))
                 self._compare_again = True
 
+    def _failures_of(self, denied: Repair) -> list[str]:
+        """Return the services whose failure a denied request should have reported."""
+        failing = unreported_failures(self._local, denied, self._tokens or AgentTokens())
+        checks = denied.request.checks if isinstance(denied.request, RegisterRequest) else None
+        entries = [self._local.checks.get(check.check_id) for check in checks or ()]
+        self._changed |= any(entry is not None and not entry.in_sync and not entry.deleted for entry in entries)
+        return sorted(failing)
+
+    async def _withdraw(self, failing: dict[str, PermissionDenied]) -> None:
+        """Remove failing instances with the agent's token, or they would stay in the catalog as passing."""
+        node = DeregisterRequest(datacenter=self._node.datacenter, node=self._node.node)
+        removals = [self._send("Catalog.Deregister", replace(node, service_id=id), self._agent_token) for id in failing]
+        failed: Failure | None = None
+        for id, (succeeded, response) in zip(failing, await DeferredList(removals, consumeErrors=True), strict=True):
+            if succeeded:
+                self._mark_withdrawn(id, failing[id])
+            elif response.check(PermissionDenied):
+                text = "A failing service may look healthy: no token may update or remove it service={id}: {error}"
+                self._log.error(text, id=id, error=response.value)
+            else:
+                failed = response
+        if failed is not None:
+            failed.raiseException()
+
+    def _mark_withdrawn(self, id: str, error: PermissionDenied) -> None:
+        if (entry := self._local.services.get(id)) is not None:
+            entry.withdrawn = True
+        self._withdrawn_at = self._clock.seconds()
+        self._withdrawn_retry_at = min(self._withdrawn_retry_at, self._withdrawn_at + WITHDRAWN_RETRY_SECONDS)
+        self._log.warn(
+            "Removed a failing service from the catalog, because its token may not report the critical status."
+            " It is registered again when its token works service={id}: {error}",
+            id=id,
+            error=error,
+        )
+
+    def _retry_withdrawn(self, now: float) -> None:
+        withdrawn = [entry for entry in self._local.services.values() if entry.withdrawn]
+        for entry in withdrawn:
+            entry.in_sync = False
+        pause = max((now - self._withdrawn_at) / 4, WITHDRAWN_RETRY_SECONDS)
+        self._withdrawn_retry_at = now + pause if withdrawn else math.inf
+
+    def _withdrawn_service(self, repair: Repair) -> LocalService | None:
+        """Return the service that a request registers, if it is withdrawn."""
+        service = repair.request.service if isinstance(repair.request, RegisterRequest) else None
+        entry = None if service is None else self._local.services.get(service.id)
+        return entry if entry is not None and entry.withdrawn else None
+
     def _mark_done(self, repair: Repair) -> None:
         repair.done(self._clock.seconds())
         request = repair.request
+        if (entry := self._withdrawn_service(repair)) is not None:
+            entry.withdrawn, self._compare_again = False, True  # the comparison clears what is listed as refused
         self._log.info("{text}", text=describe(request))
         if isinstance(request, RegisterRequest) and request.service is not None and awaits_address(request.service):
             self._addresses_due = True
@@ -341,8 +405,9 @@ class AntiEntropy(Service):
             repair.done(self._clock.seconds())
         self._refusals[kind_of(repair.request)].add()
         about = describe(repair.request).partition(": ")[2] or f"node={repair.request.node}"
+        if about not in self.refused or self._withdrawn_service(repair) is None:
+            self._log.warn("{method} blocked by ACLs: {about}: {error}", method=repair.method, about=about, error=error)
         self.refused[about] = str(error)
-        self._log.warn("{method} blocked by ACLs: {about}: {error}", method=repair.method, about=about, error=error)
 
     @property
     def _agent_token(self) -> str:

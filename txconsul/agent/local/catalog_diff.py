@@ -25,7 +25,7 @@ from txconsul.codec import json
 from txconsul.door.long_reads import in_steps
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.services import NodeService, with_default_port
-from txconsul.records.health import SERF_HEALTH, HealthCheck
+from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
 
 E = TypeVar("E", LocalService, LocalCheck)
 
@@ -129,7 +129,7 @@ def _compare_service(local: LocalState, id: str, in_catalog: NodeService | None)
     entry = _entry_to_compare(local.services, id, in_catalog)
     if entry is not None and in_catalog is not None:
         entry.service = _with_catalog_values(entry.service, in_catalog)
-        entry.in_sync = same_service(entry.service, in_catalog)
+        entry.in_sync, entry.withdrawn = same_service(entry.service, in_catalog), False
 
 
 def _compare_check(local: LocalState, id: str, in_catalog: HealthCheck | None) -> None:
@@ -210,6 +210,13 @@ def _token_of(entry: LocalService | LocalCheck, tokens: AgentTokens) -> str:
     return entry.token or (tokens.registration if entry.configured else "") or tokens.default
 
 
+def _token_of_check(local: LocalState, check: LocalCheck, tokens: AgentTokens) -> str:
+    if not check.uses_owners_token:
+        return _token_of(check, tokens)
+    owner = local.services.get(check.check.service_id)
+    return tokens.agent if owner is None else _token_of(owner, tokens)
+
+
 def _current_entry(entries: Entries[E], id: str) -> E | None:
     """Return the entry that a deregistration of this ID would remove too, since the catalog ignores letter case."""
     return next((entry for entry in entries.in_any_case(id) if not entry.deleted), None)
@@ -231,6 +238,8 @@ def _remove_former_spellings(local: LocalState, node: RegisterRequest, token: st
 def _service_repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens) -> Iterator[Repair]:
     checks: dict[str, list[str]] | None = None
     for id, entry in list(local.services.items()):
+        if entry.withdrawn and not all(check.in_sync or check.deleted for check in local.checks.owned_by(id)):
+            entry.in_sync = False  # its checks can only be sent together with it
         if local.services.get(id) is not entry or (entry.in_sync and not entry.deleted):
             continue
         if checks is None:  # computed once, since there may be many services
@@ -269,11 +278,11 @@ def _check_repairs(
         if check.deleted and (other := _current_entry(local.checks, id)) is not None:
             del local.checks[id]  # the other one replaces it in the catalog
             other.in_sync = False
-            yield _register(local, node, None, [other], _token_of(other, tokens))
+            yield _register(local, node, None, [other], _token_of_check(local, other, tokens))
         elif check.deleted:
             yield _remove_check(local, node, id, check, tokens.agent)
-        elif not check.in_sync:
-            yield _register(local, node, None, [check], _token_of(check, tokens))
+        elif not check.in_sync and not (owner is not None and owner.withdrawn):
+            yield _register(local, node, None, [check], _token_of_check(local, check, tokens))
 
 
 def _register_service(
@@ -283,8 +292,12 @@ def _register_service(
     checks = [
         check
         for check in _checks_of(local, entry.service.id, check_ids)
-        if not check.deleted and not check.in_sync and _token_of(check, tokens) == token
+        if not check.deleted
+        and (entry.withdrawn or (not check.in_sync and _token_of_check(local, check, tokens) == token))
     ]
+    if entry.withdrawn:  # it must not look healthy for a moment
+        for check in checks:
+            check.registered = None
     return _register(local, node, entry, checks, token)
 
 
@@ -337,6 +350,29 @@ def _remove_check(local: LocalState, node: RegisterRequest, id: str, entry: Loca
 
     request = DeregisterRequest(datacenter=node.datacenter, node=node.node, check_id=id)
     return Repair("Catalog.Deregister", request, token, done)
+
+
+def unreported_failures(local: LocalState, denied: Repair, tokens: AgentTokens) -> set[str]:
+    """
+    Handle the critical checks of a denied registration. Return the IDs of the services that must leave the catalog.
+
+    A check that has a token of its own is first sent again with that of its service, or of the agent. The initial
+    status of a check is no failure: after a restart, it would remove healthy instances.
+    """
+    failing = set()
+    for sent in denied.request.checks or () if isinstance(denied.request, RegisterRequest) else ():
+        entry = local.checks.get(sent.check_id)
+        if entry is None or entry.deleted or entry.check.status != CRITICAL:
+            continue
+        if not (entry.has_result or entry.check.output or entry.check.type == "maintenance"):
+            entry.awaits_result = True
+            continue
+        owner = local.services.get(entry.check.service_id)
+        if denied.token != (tokens.agent if owner is None else _token_of(owner, tokens)):
+            entry.uses_owners_token, entry.in_sync = True, False
+        elif owner is not None and not owner.withdrawn:
+            failing.add(owner.service.id)
+    return failing
 
 
 def conflicting_rows(
