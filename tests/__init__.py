@@ -13,6 +13,8 @@ from hypothesis import HealthCheck, settings
 from hypothesis.configuration import set_hypothesis_home_dir
 from twisted.trial import util
 
+from txconsul.testing.read_check import check_reads
+
 ROOT = Path(__file__).resolve().parents[1]
 _FACTOR = float(os.environ.get("TXCONSUL_TRIES", "0.3"))
 Test = TypeVar("Test")
@@ -38,6 +40,9 @@ settings.register_profile(
     "txconsul", max_examples=tries(30), deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("txconsul")
+
+# In this process, a read fails if it uses a part of the state that its watch keys do not cover.
+check_reads()
 
 if sys.dont_write_bytecode:
     # Hundreds of programs are started, and each would compile all modules anew: all, and later runs, share a folder.

@@ -110,14 +110,14 @@ class Model:
 
     def ask_services(self, _: None) -> tuple[int, Any, Any]:
         names = sorted({row[0] for row in self.services.values()})
-        return self.index("services"), names, self.rows(self.services)
+        return self.index("services"), names, (self.rows(self.services), self.rows(self.nodes))
 
     def ask_node(self, name: str) -> tuple[int, Any, Any]:
         node = self.named(name)
         if node is None:  # for the prefix of an id, any new or removed node may match
             return self.index("node gone"), None, None if name in ALL_NAMED else self.rows(self.nodes)
         found = ((node, *self.nodes[node]), [row for row in self.rows(self.services) if row[0] == node])
-        return self.index(("node", node)), found, found
+        return self.index(("node", node), *([] if name == node else ["node gone"])), found, found
 
     def named(self, name: str) -> str | None:
         return next((node for node in self.nodes if name == node or name == IDS.get(node, "")[:8]), None)

@@ -75,7 +75,7 @@ class _DistanceCache:
         return from_node
 
 
-#: By the store's coordinates: a restore replaces them, and drops their distances.
+#: By the store's coordinates: a restore replaces them, and drops their distances, which must not refer to them.
 _CACHES: WeakKeyDictionary[Coordinates, _DistanceCache] = WeakKeyDictionary()
 
 
@@ -92,7 +92,7 @@ def distance_of(store: Store, source: QuerySource, datacenter: str) -> Callable[
     cache = _CACHES.get(coordinates)
     if cache is None:
         cache = _CACHES[coordinates] = _DistanceCache()
-    distances = cache.distances(coordinates, source.node.lower())
+    distances = cache.distances(Coordinates(store.tables), source.node.lower())
     return None if distances is None else lambda node: distances[node.lower()]
 
 

@@ -35,7 +35,7 @@ from txconsul.records.peering import (
 from txconsul.records.query import ITSELF
 from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.db.watches import Key, table
-from txconsul.state.mesh.exported_chains import CHAIN_ENTRIES, exported_to, is_in_mesh, peers_reaching
+from txconsul.state.mesh.exported_chains import exported_to, is_in_mesh, peers_reaching, reaching_keys
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
 from txconsul.state.peerings import BUNDLES
 
@@ -170,9 +170,9 @@ def trust_bundle(store: Store, request: PeeringQuery, authorizer: Authorizer) ->
     return store.tables.index(BUNDLES) or 1, store.peerings.trust_bundle(request.name)
 
 
-def _chain_keys_with_peers(store: Store, request: TrustBundleListByServiceRequest) -> tuple[Key, ...]:
+def _chain_keys_with_peers(store: Store, request: TrustBundleListByServiceRequest) -> list[Key]:
     """Every sidecar has this query. Without peers, config entries do not wake it."""
-    return CHAIN_ENTRIES if store.tables.trust_bundles.rows else ()
+    return reaching_keys(store, request.service_name) if store.tables.trust_bundles.rows else []
 
 
 @read(

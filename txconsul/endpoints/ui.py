@@ -60,12 +60,22 @@ def _catalog_and_entry_keys(request: object) -> tuple[Key, ...]:
     return _CATALOG_AND_ENTRY_KEYS
 
 
-def _view_index(store: Store, request: DCSpecificRequest) -> int:
+def _topology_keys(request: object) -> tuple[Key, ...]:
+    return (*_CATALOG_AND_ENTRY_KEYS, table("service-virtual-ips"))
+
+
+def _catalog_and_entry_index(store: Store, request: object = None) -> int:
+    """The index of the catalog and the config entries. Services get and lose virtual IPs only when these change."""
+    return max(store.catalog.everything_index(), store.config_entries.index)
+
+
+def _view_index(index: int, request: DCSpecificRequest) -> int:
     """
     The index of a view. Rows are cached one by one anyway; only lists that a filter or a token has reduced are cached
     whole.
     """
-    index = store.catalog.everything_index() if request.node_meta_filters is None else 0
+    if request.node_meta_filters is not None:
+        return 0
     return index if request.options.filter else -index
 
 
@@ -117,7 +127,13 @@ def _readable_gateway_services(store: Store, authorizer: Authorizer) -> list[Gat
     return authorizer.filter_readable(store.tables.gateways.all_rows(), acl_filters.gateway_service)
 
 
-@read("UI.Nodes", DCSpecificRequest, _catalog_keys, view_index=_view_index, of_peer=True)
+@read(
+    "UI.Nodes",
+    DCSpecificRequest,
+    _catalog_keys,
+    view_index=lambda store, request: _view_index(store.catalog.everything_index(), request),
+    of_peer=True,
+)
 def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
     """Rows of all nodes, each with its services and checks."""
     row_filter = long_reads.filter_of(request, NodeInfo)
@@ -138,8 +154,8 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
 @read("UI.Node", NodeSpecificRequest, lambda request: (node_key(request.node),), of_peer=True)
 def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[NodeInfo | None]:
     """One node with its services and checks; None if there is none."""
-    info = yield from store.listings.node(request.node)
     index = store.catalog.everything_index()
+    info = yield from store.listings.node(request.node)
     if info is not None and not authorizer.reads_catalog:
         info = (
             (yield from _visible_part(authorizer, info))
@@ -149,23 +165,25 @@ def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> 
     return index, info
 
 
-@read("UI.Services", DCSpecificRequest, _catalog_keys, view_index=_view_index, of_peer=True)
+@read(
+    "UI.Services",
+    DCSpecificRequest,
+    _catalog_and_entry_keys,
+    view_index=lambda store, request: _view_index(_catalog_and_entry_index(store), request),
+    of_peer=True,
+)
 def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
     """Rows of all services, each a summary; a filter selects their instances."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
     if row_filter is None and authorizer.reads_catalog:
         yield from store.listings.services.build_in_steps()
-        return store.catalog.everything_index(), store.listings.services.rows()
+        return _catalog_and_entry_index(store), store.listings.services.rows()
     instances = yield from store.listings.instances()
-    index, behind = store.catalog.everything_index(), _readable_gateway_services(store, authorizer)
+    index, behind = _catalog_and_entry_index(store), _readable_gateway_services(store, authorizer)
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
     yield from summaries.add_in_steps((yield from long_reads.apply_filter(row_filter, readable)))
     return index, (yield from summaries.rows(behind))
-
-
-def _topology_index(store: Store, request: ServiceSpecificRequest) -> int:
-    return max(store.catalog.everything_index(), store.config_entries.index)
 
 
 def _readable_neighbours(
@@ -187,24 +205,24 @@ def topologies(neighbours: ServiceNeighbours) -> long_reads.Steps[list[ServiceTo
     return [(yield from service_topology(neighbours))]
 
 
-@read("UI.Topology", ServiceSpecificRequest, _catalog_and_entry_keys, view_index=_topology_index)
+@read("UI.Topology", ServiceSpecificRequest, _topology_keys, view_index=_catalog_and_entry_index)
 def topology(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> long_reads.Rows[list[ServiceTopology]]:
     """A summary of a service's upstreams and downstreams, in a list, so that it can be cached."""
-    index = _topology_index(store, request)
+    index = _catalog_and_entry_index(store)
     readable = yield from _readable_neighbours(store, request, authorizer)
     return index, (yield from topologies(readable))
 
 
-@read("Internal.ServiceTopology", ServiceSpecificRequest, _catalog_and_entry_keys)
+@read("Internal.ServiceTopology", ServiceSpecificRequest, _topology_keys)
 def neighbours(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> long_reads.Rows[ServiceNeighbours]:
     """The neighbours of a service in the mesh, with their instances."""
     if not request.service_name:
         raise InvalidRequest("Must provide a service name")
-    index = _topology_index(store, request)
+    index = _catalog_and_entry_index(store)
     return index, (yield from _readable_neighbours(store, request, authorizer))
 
 
@@ -291,9 +309,7 @@ def gateway_intentions(
         for name in names
         for intention in store.intentions.for_destination(name)
     }
-    return max(store.catalog.everything_index(), store.config_entries.index), readable_intentions(
-        intentions.values(), authorizer
-    )
+    return _catalog_and_entry_index(store), readable_intentions(intentions.values(), authorizer)
 
 
 @read("Internal.ExportedServicesForPeer", DCSpecificRequest, lambda request: (table("peering"), *EXPORTED))

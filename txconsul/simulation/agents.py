@@ -27,6 +27,7 @@ from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.linearizability import History, Undecided, check
 from txconsul.testing.memory_agent import MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
+from txconsul.testing.read_check import check_reads
 
 #: How long the recovery after the faults may take.
 HEALING_SECONDS = 180.0
@@ -99,6 +100,7 @@ class AgentsWorld:
         self.size = servers or (1 if is_wide else random_size)
         datacenters = ("dc1", "dc2") if is_wide else ("dc1",)
         configuration = _configuration(seed, datacenters)
+        check_reads()
         self.cluster = MemoryCluster(
             self.size, client_agents, datacenters=datacenters, seed=seed, configuration=configuration
         )

@@ -20,6 +20,7 @@ from txconsul.simulation.failure_report import Transcript, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
+from txconsul.testing.read_check import check_reads
 
 #: How long the catalog may differ after the last change: a check by the leader, then one by anti-entropy.
 HEALING_SECONDS = 300.0
@@ -57,6 +58,7 @@ class NodesWorld:
         if self._has_acls:
             tokens = {"initial_management": TOKEN, "agent": TOKEN, "config_file_service_registration": TOKEN}
             configuration["acl"] = {"enabled": True, "default_policy": "deny", "tokens": tokens}
+        check_reads()
         self.cluster = MemoryCluster(self.size, 2, seed=seed, configuration=configuration)
         self.clock = self.cluster.clock
         self.transcript = Transcript()

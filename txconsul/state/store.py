@@ -91,7 +91,7 @@ class Store:
             return self
         store = self._peers.get(key)
         if store is None:
-            store = self._peers[key] = self._with_tables(self.tables.imported.setdefault(key, Tables(self.tables, key)))
+            store = self._peers[key] = self.with_tables(self.tables.imported.setdefault(key, Tables(self.tables, key)))
         return store
 
     def of_peer_for_reading(self, name: str) -> Store:
@@ -99,10 +99,10 @@ class Store:
         key = name.lower()
         if not key or key in self.tables.imported:
             return self.of_peer(name)
-        return self._with_tables(Tables(self.tables, key))
+        return self.with_tables(Tables(self.tables, key))
 
-    def _with_tables(self, tables: Tables) -> Store:
-        """A store for imported data."""
+    def with_tables(self, tables: Tables) -> Store:
+        """A store with the same watches and other tables, such as those of imported data."""
         store = Store.__new__(Store)
         store.watches, store.derived = self.watches, self.derived
         store._use_tables(tables, self.virtual_ips)

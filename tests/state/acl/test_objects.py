@@ -285,9 +285,9 @@ class RoleTests(ACLTestCase):
         self.it.policy(1, "uno")
         index, role = self.it.store.acl_policies.role_by_name("two")
         assert role is not None
-        self.assertEqual((index, role.policies), (2, (ACLLink(id=uuid(1), name="uno"),)))
-        self.assertEqual(self.it.store.acl_policies.role(uuid(2)), (2, role))
-        self.assertEqual(self.it.store.acl_policies.role_by_name("three"), (2, None))
+        self.assertEqual((index, role.policies), (3, (ACLLink(id=uuid(1), name="uno"),)))
+        self.assertEqual(self.it.store.acl_policies.role(uuid(2)), (3, role))
+        self.assertEqual(self.it.store.acl_policies.role_by_name("three"), (3, None))
         self.refused(self.it.role(3, "two"), 'A role with name "two" already exists')
         self.refused(self.it.role(3, policies=(ACLLink(id=uuid(4)),)), f"No such policy with ID: {uuid(4)}")
         self.done(self.it.role(3, policies=(ACLLink(id=uuid(4)),), allow_missing_links=True))

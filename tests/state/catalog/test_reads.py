@@ -165,7 +165,7 @@ class IdentityTests(SynchronousTestCase):
         assert found is not None
         self.assertEqual(found[0].node, "n1")
         self.it.register("n3", id="40ffffff-2192-161a-0510-9bf59fe950b5")
-        self.assertEqual(self.catalog.node_services("40"), (1, None))
+        self.assertEqual(self.catalog.node_services("40"), (3, None))
         self.assertEqual(self.catalog.node_services("x"), (1, None))
 
 

@@ -224,7 +224,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
             """Read several ACL objects by their IDs; those that do not exist are left out."""
             records = [kind.find(store, id)[1] for id in getattr(request, f"{kind.key}s") or ()]
             readable = [record for record in records if record is not None and authorizer.may("read", "acl")]
-            return store.tables.index(kind.tables[0]) or 1, readable
+            return store.tables.index(*kind.tables) or 1, readable
 
         reads["BatchRead"] = read_several
     return reads

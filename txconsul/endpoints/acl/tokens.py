@@ -205,7 +205,7 @@ def tokens(store: Store, request: ACLTokenBatchGetRequest, authorizer: Authorize
         removed=len(visible) < len(existing),
         redacted=any(token.secret_id == HIDDEN for token in visible),
     )
-    return store.tables.index("acl-tokens") or 1, response
+    return store.acl_tokens.index, response
 
 
 def _redirect_list(request: ACLTokenListRequest, server: ServerContext) -> ACLTokenListRequest:

@@ -87,7 +87,7 @@ class _Counts(Struct, gc=False):
     """
     The instances of a service by their status. Only those services that are listed get a record.
 
-    @ivar example: any instance.
+    @ivar example: its first instance.
     @ivar cause: the oldest of the worst; C{pause}: the oldest maintenance.
     """
 
@@ -263,7 +263,7 @@ class _Search:
         (instances, sidecars), shown = members, self.shown.get
         if not instances:
             return []
-        counts = _Counts(name, next(iter(instances.values())), len(instances))
+        counts = _Counts(name, instances[min(instances)], len(instances))
         for position, key in enumerate(instances, 1):
             own, of_node = shown(key), shown((key[0], ""))
             cause = own = min(own, of_node) if own and of_node else own or of_node

@@ -19,6 +19,7 @@ from txconsul.door.method_registry import Rows, read, server
 from txconsul.door.rtt_sort import instance_node, node_name, order
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.mesh.central_config import entry_keys, with_central_config
+from txconsul.endpoints.mesh.gateways import ingress_keys
 from txconsul.errors import PermissionDenied
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode, with_node
 from txconsul.records.catalog.requests import (
@@ -32,9 +33,11 @@ from txconsul.records.filter import Filter
 from txconsul.records.health import ANY, CRITICAL, PASSING, HealthCheck
 from txconsul.state.db import watches
 from txconsul.state.db.watches import Key, table
+from txconsul.state.schema.gateways import INGRESS
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
+    from txconsul.state.catalog.reads import Placed
     from txconsul.state.store import Store
 
 #: How long agents cache a service's instances after the last request. Consul has these from a stream rather than by
@@ -51,7 +54,7 @@ def _nodes_view_index(store: Store, request: DCSpecificRequest) -> int:
 
 
 def _services_view_index(store: Store, request: DCSpecificRequest) -> int:
-    return 0 if request.node_meta_filters is not None else store.catalog.services_index()
+    return 0 if request.node_meta_filters is not None else _services_index(store, request)
 
 
 def _instances_view_index(store: Store, request: ServiceSpecificRequest) -> int:
@@ -72,15 +75,21 @@ def _checks_view_index(store: Store, request: DCSpecificRequest) -> int:
     return 0 if request.node_meta_filters is not None else store.catalog.checks_index()
 
 
+def _services_index(store: Store, request: DCSpecificRequest) -> int:
+    """The index of the list of services. Nodes count only if the request can select by them."""
+    by_nodes = request.options.filter or request.node_meta_filters
+    return store.catalog.placed_services_index() if by_nodes else store.catalog.services_index()
+
+
 def _is_for_ingress(request: ServiceSpecificRequest) -> bool:
-    """Whether the request is for the ingress gateways of a service. As in Consul, tags take precedence."""
-    return request.ingress and not request.service_tags
+    """Whether the request is for the ingress gateways of a service. As in Consul, the others take precedence."""
+    return request.ingress and not (request.service_tags or request.connect)
 
 
 def _health_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
     name = request.service_name
     if _is_for_ingress(request):
-        return (table("config-entries"), watches.instances_of_kind("ingress-gateway"), watches.mesh(name))
+        return (watches.config_entries(INGRESS), watches.mesh(name))
     return (watches.mesh(name) if request.connect else watches.service(name),)
 
 
@@ -89,12 +98,6 @@ def _instances_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
         return (table("services"), table("nodes"))
     name = request.service_name
     return (watches.mesh_instances(name) if request.connect else watches.instances(name),)
-
-
-def _services_watch_keys(request: DCSpecificRequest) -> tuple[Key, ...]:
-    """The watch keys of the list of services. Nodes count only if the request filters by them."""
-    services = (table("services"),)
-    return (*services, table("nodes")) if request.options.filter or request.node_meta_filters else services
 
 
 #: A name that could also be the prefix of a node's ID.
@@ -111,9 +114,15 @@ def _entry_keys_of_service(store: Store, request: ServiceSpecificRequest) -> Ite
     """The config entries that are merged into the response."""
     if not request.merge_central_config:
         return ()
-    catalog, name = store.catalog, request.service_name
-    _, instances = catalog.mesh_instances(name) if request.connect else catalog.check_service_nodes(name)
-    return entry_keys(store, [instance.service for instance in instances])
+    return entry_keys(store, [service for _, service in _placed_instances(store, request)[1]])
+
+
+def _health_state_keys(store: Store, request: ServiceSpecificRequest) -> Iterable[Key]:
+    """The ingress gateways of the service, and the config entries that are merged into the response."""
+    keys = ingress_keys(store, request.service_name) if _is_for_ingress(request) else []
+    if request.merge_central_config:
+        keys += entry_keys(store, [instance.service for instance in _health_instances(store, request)[1]])
+    return keys
 
 
 def _entry_keys_of_node(store: Store, request: NodeSpecificRequest) -> Iterable[Key]:
@@ -121,8 +130,13 @@ def _entry_keys_of_node(store: Store, request: NodeSpecificRequest) -> Iterable[
     return () if node_and_services is None else entry_keys(store, node_and_services[1].values())
 
 
-def _status_watch_keys(request: ChecksInStateRequest) -> tuple[Key]:
-    return (table("checks") if request.state == ANY else watches.checks_in_state(request.state),)
+def _checks_watch_keys(request: DCSpecificRequest, checks: Key) -> tuple[Key, ...]:
+    return (checks, table("nodes")) if request.node_meta_filters else (checks,)
+
+
+def _status_watch_keys(request: ChecksInStateRequest) -> tuple[Key, ...]:
+    checks = table("checks") if request.state == ANY else watches.checks_in_state(request.state)
+    return _checks_watch_keys(request, checks)
 
 
 @server(
@@ -163,7 +177,7 @@ def _has_meta(meta: dict[str, str] | None, node_meta: dict[str, str]) -> bool:
 @read(
     "Catalog.ListServices",
     DCSpecificRequest,
-    _services_watch_keys,
+    lambda request: (table("services"), table("nodes")),  # a token may see only the services of some nodes
     view_index=_services_view_index,
     of_peer=True,
     cached_as=CachedType("catalog-list-services"),
@@ -172,10 +186,8 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     """The names of all services, with the tags of all instances; with a filter, of the instances that it selects."""
     row_filter = long_reads.filter_of(request, ServiceNode)
     yield from store.catalog.prepare_services()
-    index, rows = store.catalog.services()
+    index, (_, rows) = _services_index(store, request), store.catalog.services()
     node_meta = request.node_meta_filters
-    if node_meta:
-        index = max(index, store.catalog.nodes_index())
     if row_filter is not None or not authorizer.reads_every("node"):
         return index, (yield from _filter_services(store, request, authorizer, row_filter))
     if node_meta:
@@ -215,13 +227,14 @@ def _services_of_nodes(store: Store, node_meta: dict[str, str]) -> dict[str, lis
 
 
 def _checks_on_nodes(
-    store: Store, checks: Iterable[HealthCheck], node_meta: dict[str, str] | None
-) -> Iterable[HealthCheck]:
-    """The checks of nodes with certain metadata."""
+    store: Store, index: int, checks: Iterable[HealthCheck], node_meta: dict[str, str] | None
+) -> tuple[int, Iterable[HealthCheck]]:
+    """The checks of nodes with certain metadata, and their index."""
     if not node_meta:
-        return checks
-    nodes = {node.node for node in store.catalog.nodes()[1] if _has_meta(node.meta, node_meta)}
-    return [row for row in checks if row.node in nodes]
+        return index, checks
+    nodes_index, nodes = store.catalog.nodes()
+    names = {node.node.lower() for node in nodes if _has_meta(node.meta, node_meta)}
+    return max(index, nodes_index), [row for row in checks if row.node.lower() in names]
 
 
 @read(
@@ -244,16 +257,15 @@ def _node_with_services(
 ) -> long_reads.Rows[tuple[Node, dict[str, NodeService]] | None]:
     row_filter = long_reads.filter_of(request, NodeService)
     index, node_and_services = store.catalog.services_on(request.node)
-    result = (
-        None
-        if node_and_services is None
-        else (node_and_services[0], (yield from long_reads.by_id(node_and_services[1])))
-    )
-    if result is not None and request.merge_central_config:
-        index, services = with_central_config(store, index, list(result[1].values()))
-        result = (result[0], dict(zip(result[1], services, strict=True)))
-    if result is not None and not authorizer.reads_catalog:
-        result = yield from _readable_node(result, authorizer)
+    if node_and_services is None:
+        return index, None
+    node, stored = node_and_services
+    if request.merge_central_config:
+        index, merged = yield from with_central_config(store, index, stored)
+        services = {service.id: service for service in merged}
+    else:
+        services = yield from long_reads.by_id(stored)
+    result = (node, services) if authorizer.reads_catalog else (yield from _readable_node((node, services), authorizer))
     if row_filter is None or result is None:
         return index, result
     return index, (result[0], (yield from long_reads.apply_filter_to_values(row_filter, result[1])))
@@ -302,23 +314,26 @@ def service_nodes(
     row_filter = long_reads.filter_of(request, ServiceNode)
     if request.connect and not authorizer.may("read", "service", request.service_name):
         return 0, []
-    if request.connect:  # tags do not count: a proxy need not have those of its service
-        index, rows = store.catalog.mesh_rows(request.service_name)
-        instances = yield from long_reads.map_rows(with_node, rows)
-    elif request.service_address:
-        # there is no index for these, as in Consul
-        index, instances = 0, store.catalog.with_address(request.service_address)
-    else:
-        index, rows = store.catalog.service_rows(request.service_name, request.service_tags)
-        instances = yield from long_reads.map_rows(with_node, rows)
+    index, rows = _placed_instances(store, request)
     if request.merge_central_config:
-        index, instances = with_central_config(store, index, instances)
+        index, instances = yield from with_central_config(store, index, map(with_node, rows))
+    else:
+        instances = yield from long_reads.map_rows(with_node, rows)
     node_meta = request.node_meta_filters
     if node_meta:
         instances = [row for row in instances if _has_meta(row.node_meta, node_meta)]
     if not authorizer.reads_catalog:
         instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.service_node)
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, instances, node_name))
+
+
+def _placed_instances(store: Store, request: ServiceSpecificRequest) -> tuple[int, Iterable[Placed]]:
+    """The instances that a request names, each after its node."""
+    if request.connect:  # tags do not count: a proxy need not have those of its service
+        return store.catalog.mesh_rows(request.service_name)
+    if request.service_address:
+        return store.catalog.address_rows(request.service_address)
+    return store.catalog.service_rows(request.service_name, request.service_tags)
 
 
 @read(
@@ -341,7 +356,7 @@ def node_checks(
 @read(
     "Health.ServiceChecks",
     ServiceSpecificRequest,
-    lambda request: (watches.service_checks(request.service_name),),
+    lambda request: _checks_watch_keys(request, watches.service_checks(request.service_name)),
     view_index=_checks_view_index,
     order_keys=order,
     of_peer=True,
@@ -353,7 +368,7 @@ def service_checks(
     """The checks of a service's instances."""
     row_filter = long_reads.filter_of(request, HealthCheck)
     index, checks = store.catalog.service_checks(request.service_name)
-    on_nodes = _checks_on_nodes(store, checks, request.node_meta_filters)
+    index, on_nodes = _checks_on_nodes(store, index, checks, request.node_meta_filters)
     readable = yield from long_reads.filter_readable(authorizer, on_nodes, acl_filters.check)
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, readable, node_name))
 
@@ -373,7 +388,7 @@ def checks_in_state(
     """All checks of one status, or of any."""
     row_filter = long_reads.filter_of(request, HealthCheck)
     index, checks = store.catalog.checks_in_state(request.state)
-    on_nodes = _checks_on_nodes(store, checks, request.node_meta_filters)
+    index, on_nodes = _checks_on_nodes(store, index, checks, request.node_meta_filters)
     readable = yield from long_reads.filter_readable(authorizer, on_nodes, acl_filters.check)
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, readable, node_name))
 
@@ -385,7 +400,7 @@ def checks_in_state(
     view_index=_health_view_index,
     order_keys=order,
     counted_as="health",
-    watch_state=_entry_keys_of_service,
+    watch_state=_health_state_keys,
     of_peer=True,
     cached_as=CachedType("health-services", retention_seconds=VIEW_SECONDS),
     reply=Rows("Nodes", CheckServiceNode, True),
@@ -397,15 +412,11 @@ def health_service_nodes(
     if (request.connect or request.ingress) and not authorizer.may("read", "service", request.service_name):
         raise PermissionDenied()
     row_filter = long_reads.filter_of(request, CheckServiceNode)
-    yield from store.catalog.prepare_service(request.service_name, request.connect)
-    if request.connect:
-        index, instances = store.catalog.mesh_instances(request.service_name)
-    elif _is_for_ingress(request):
-        index, instances = store.catalog.gateway_instances("ingress-gateway", request.service_name)
-    else:
-        index, instances = store.catalog.check_service_nodes(request.service_name, request.service_tags)
+    if not _is_for_ingress(request):
+        yield from store.catalog.prepare_service(request.service_name, request.connect)
+    index, instances = _health_instances(store, request)
     if request.merge_central_config:
-        index, instances = with_central_config(store, index, instances)
+        index, instances = yield from with_central_config(store, index, instances)
     if node_meta := request.node_meta_filters:
         instances = [row for row in instances if row.node is not None and _has_meta(row.node.meta, node_meta)]
     if not authorizer.reads_catalog:
@@ -415,6 +426,15 @@ def health_service_nodes(
     elif request.exclude_critical:
         instances = [row for row in instances if all(check.status != CRITICAL for check in row.checks or ())]
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, instances, instance_node))
+
+
+def _health_instances(store: Store, request: ServiceSpecificRequest) -> tuple[int, list[CheckServiceNode]]:
+    """The instances that a request names, with their nodes and checks."""
+    if request.connect:
+        return store.catalog.mesh_instances(request.service_name)
+    if _is_for_ingress(request):
+        return store.catalog.gateway_instances(INGRESS, request.service_name)
+    return store.catalog.check_service_nodes(request.service_name, request.service_tags)
 
 
 def _is_passing(instance: CheckServiceNode) -> bool:

@@ -7,12 +7,14 @@ Source: Consul's documentation of C{?merge-central-config}, of proxy defaults an
 from __future__ import annotations
 
 from collections.abc import Iterable
+from operator import is_not
 from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
 from txconsul.connect.chain_config_entries import Read
 from txconsul.connect.service_config import resolve
+from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import read
 from txconsul.endpoints.mesh.service_validation import GATEWAYS
@@ -156,17 +158,23 @@ def _fill_empty_fields(own: Settings, defaults: Record) -> Settings:
 # ---- registrations in the catalog ----
 
 
-def with_central_config(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
+def with_central_config(store: Store, index: int, rows: Iterable[R]) -> long_reads.Rows[list[R]]:
     """
     Rows of the catalog with the central configuration of their proxies and gateways.
 
     @param index: that of the rows.
     @return: the higher one of that and the config entries that were used, and the rows.
     """
-    read = store.config_entries.get
-    results = [_merge_row(row, read) for row in rows]
-    changed = any(new is not old for new, old in zip(results, rows, strict=True))
-    return max(index, store.config_entries.index) if changed else index, results
+    read, merged_index = store.config_entries.get, max(index, store.config_entries.index)
+    results: list[R] = []
+    for batch in long_reads.in_steps(rows):
+        merged = [_merge_row(row, read) for row in batch]
+        if any(map(is_not, merged, batch)):
+            index = merged_index
+        results += merged
+        if len(batch) == long_reads.STEP_ROWS:
+            yield
+    return index, results
 
 
 def merge_service(service: NodeService, entry: Read) -> NodeService:

@@ -27,7 +27,9 @@ if TYPE_CHECKING:
 
 
 def _chain_index(store: Store, request: DiscoveryChainRequest) -> int:
-    return store.tables.index("config-entries", "service-virtual-ips", "peering") or 1
+    authority = store.tables.ca_config.rows.get("")  # it has the trust domain
+    index = store.tables.index("config-entries", "service-virtual-ips", "peering")
+    return max(index, 1 if authority is None else authority.modify_index)
 
 
 def _entry_keys(store: Store, request: DiscoveryChainRequest) -> list[Key]:
@@ -35,11 +37,6 @@ def _entry_keys(store: Store, request: DiscoveryChainRequest) -> list[Key]:
     keys = [config_entry(kind, name) for kind, name in entries]
     may_name_peers = any(isinstance(entry, ServiceResolverConfigEntry) for entry in entries.values())
     return [*keys, table("peering")] if may_name_peers else keys
-
-
-def _unindexed_keys(request: DiscoveryChainRequest) -> tuple[Key, ...]:
-    """The watch keys of what changes a discovery chain but, as in Consul, not its index."""
-    return (table("connect-ca-config"),)
 
 
 def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryChain:
@@ -78,10 +75,9 @@ def _with_locality(store: Store, target: DiscoveryTarget) -> DiscoveryTarget:
 @read(
     "DiscoveryChain.Get",
     DiscoveryChainRequest,
-    lambda request: (virtual_ip(request.name),),
+    lambda request: (virtual_ip(request.name), table("connect-ca-config")),
     watch_state=_entry_keys,
     view_index=_chain_index,
-    order_keys=_unindexed_keys,
     cached_as=CachedType("compiled-discovery-chain"),
 )
 def get(

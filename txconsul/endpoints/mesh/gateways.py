@@ -29,12 +29,14 @@ from txconsul.state.db.watches import (
     Key,
     config_entries,
     config_entry,
-    instances_of_kind,
+    instances,
     mesh,
-    service_names,
+    mesh_instances,
+    service,
     table,
     virtual_ip,
 )
+from txconsul.state.schema.gateways import ANY, INGRESS, TERMINATING, linked_services
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -56,10 +58,18 @@ def virtual_ip_for_service(store: Store, request: ServiceSpecificRequest, author
     return index, store.virtual_ips.of_service(request.service_name, request.peer_name)
 
 
+def _linked_service_keys(store: Store, request: ServiceSpecificRequest) -> list[Key]:
+    """The row of a service has its kind and an index, which depend on its instances."""
+    entries = [store.config_entries.get(kind, request.service_name) for kind in (INGRESS, TERMINATING)]
+    names = [name for entry in entries if entry is not None for _, name in linked_services(entry)]
+    return [table("services")] if ANY in names else [*map(instances, names), *map(mesh_instances, names)]
+
+
 @read(
     "Catalog.GatewayServices",
     ServiceSpecificRequest,
-    lambda request: (table("config-entries"), service_names()),
+    lambda request: (table("config-entries"),),
+    watch_state=_linked_service_keys,
     reply=Rows("Services", GatewayService),
 )
 def gateway_services(
@@ -74,13 +84,24 @@ def gateway_services(
 def _gateway_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
     """A wildcard includes a service because of its instances, or of the destination in its defaults."""
     kind, name = request.service_kind, request.service_name
-    return config_entries(kind), instances_of_kind(kind), mesh(name), config_entry("service-defaults", name)
+    return config_entries(kind), mesh(name), config_entry("service-defaults", name)
+
+
+def ingress_keys(store: Store, name: str) -> list[Key]:
+    """The watch keys of the instances of a service's ingress gateways. Any service with a gateway's name counts."""
+    return [*map(service, store.tables.gateways.names(INGRESS, name.lower()))]
+
+
+def _gateway_instance_keys(store: Store, request: ServiceSpecificRequest) -> list[Key]:
+    """The mesh key of the service covers the instances of its terminating gateways."""
+    return ingress_keys(store, request.service_name) if request.service_kind == INGRESS else []
 
 
 @read(
     "Internal.ServiceGateways",
     ServiceSpecificRequest,
     _gateway_watch_keys,
+    watch_state=_gateway_instance_keys,
     cached_as=CachedType("service-gateways"),
     reply=Rows("Nodes", CheckServiceNode, True),
 )
@@ -91,8 +112,8 @@ def service_gateways(
     if not request.service_name:
         raise InvalidRequest("Must provide gateway name")
     authorizer.require("read", "service", request.service_name)
-    index, instances = store.catalog.gateway_instances(request.service_kind, request.service_name)
-    return index, authorizer.filter_readable(instances, acl_filters.instance)
+    index, gateways = store.catalog.gateway_instances(request.service_kind, request.service_name)
+    return index, authorizer.filter_readable(gateways, acl_filters.instance)
 
 
 @write(

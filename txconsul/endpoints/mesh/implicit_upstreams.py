@@ -116,7 +116,7 @@ def intention_upstreams(
     names = tables.upstream_names
 
     def is_service(name: str) -> bool:
-        return not names.destinations.has(name) or name.lower() in tables.services_by_name
+        return not names.destinations.has(name) or ("typical", name.lower()) in tables.services_by_kind_and_name
 
     return _allowed(store, request, authorizer, names.services, is_service)
 

@@ -250,7 +250,7 @@ def _require_default_namespace(field: str, namespace: str) -> None:
 
 def _intention_watch_key(request: IntentionQueryRequest) -> Key:
     exact = request.exact
-    return config_entries(KIND) if exact is None else config_entry(KIND, exact.destination_name)
+    return config_entries(KIND) if exact is None or request.intention_id else config_entry(KIND, exact.destination_name)
 
 
 @read("Intention.Get", IntentionQueryRequest, lambda request: (_intention_watch_key(request),))

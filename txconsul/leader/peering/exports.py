@@ -69,12 +69,13 @@ def keys(store: Store, resource: ExportedResource, datacenter: str) -> tuple[Key
     if resource.way_to:
         chain = exported_chain(store, resource.way_to, datacenter)
         services = {resource.way_to, *([] if chain is None else [target.service for target in chain.targets.values()])}
-        return instances_of_kind(MESH_GATEWAY), table("config-entries"), *map(mesh, sorted(services))
+        whole_tables = table("config-entries"), table("connect-ca-config")
+        return instances_of_kind(MESH_GATEWAY), *whole_tables, *map(mesh, sorted(services))
     if resource.kind == SERVICE:
         return (service(resource.id),)
     if resource.kind == SERVICES:
         return *EXPORTED, *CHAIN_ENTRIES
-    return (table(ROOTS),) if resource.kind == BUNDLE else ADVERTISED_KEYS
+    return (table(ROOTS), table("connect-ca-config")) if resource.kind == BUNDLE else ADVERTISED_KEYS
 
 
 def present_state(store: Store, peer: str, resource: ExportedResource, datacenter: str) -> Record:

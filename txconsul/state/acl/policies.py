@@ -64,7 +64,7 @@ class ACLPolicies:
         rows = self._acl.roles.rows
         keys = self._acl.roles_by_policy.keys(uuid_key(policy, "failed acl role lookup")) if policy else rows
         roles, policies = sorted([rows[key] for key in keys], key=_name), self._acl.policies.rows.copy()
-        return self._tables.index("acl-roles") or 1, (_with_names(role, policies) for role in roles)
+        return self._roles_index(), (_with_names(role, policies) for role in roles)
 
     def role(self, id: str) -> tuple[int, ACLRole | None]:
         """
@@ -80,7 +80,11 @@ class ACLPolicies:
     def _role(self, key: str) -> tuple[int, ACLRole | None]:
         role = self._acl.roles.rows.get(key)
         named_role = None if role is None else _with_names(role, self._acl.policies.rows)
-        return self._tables.index("acl-roles") or 1, named_role
+        return self._roles_index(), named_role
+
+    def _roles_index(self) -> int:
+        """Roles are returned with the present names of their policies."""
+        return self._tables.index("acl-roles", "acl-policies") or 1
 
     # ---- writing ----
 

@@ -45,6 +45,11 @@ class ACLTokens:
     # ---- reading ----
 
     @property
+    def index(self) -> int:
+        """The index of a list of tokens, which has the present names of their policies and roles; never 0."""
+        return self._tables.index("acl-tokens", "acl-policies", "acl-roles") or 1
+
+    @property
     def bootstrap_index(self) -> int:
         """The index of the ACL bootstrap; 0 before it."""
         return self._tables.index(_BOOTSTRAP)
@@ -89,7 +94,7 @@ class ACLTokens:
         if request.include_global != request.include_local:
             tokens = [token for token in tokens if token.local == request.include_local]
         policies, roles = acl.policies.rows.copy(), acl.roles.rows.copy()
-        return self._tables.index("acl-tokens") or 1, (_with_names(token, policies, roles) for token in tokens)
+        return self.index, (_with_names(token, policies, roles) for token in tokens)
 
     def _find_by_accessor(self, accessor: str, trying: str) -> ACLToken | None:
         keys = self._acl.tokens_by_accessor.keys(uuid_key(accessor, trying))

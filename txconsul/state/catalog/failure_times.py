@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from txconsul.records.health import PASSING
+from txconsul.state.db import watches
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Pair, Tables
@@ -43,6 +44,7 @@ class FailureTimes:
         if self._first_entry is None:  # after a restart, one batch may have the entries of days
             written = (after for table, key, _, after in tables.journal if table is indexes and key in _BUSY)
             self._first_entry = time_of(next(filter(None, written), index))[0], True
+            tables.note(watches.table("checks"))  # cached responses lack this time
         session_index = 0  # a check that follows a session keeps its own index
         for table, key, before, after in tables.journal:
             if table is checks:

@@ -25,6 +25,7 @@ from txconsul.state.catalog.registrations import (
     service_index,
 )
 from txconsul.state.db.sorted_rows import Range
+from txconsul.state.schema.gateways import INGRESS
 from txconsul.state.schema.names import PEER
 from txconsul.state.schema.tables import Pair, Tables
 
@@ -35,8 +36,7 @@ Placed = tuple[Node, NodeService]
 FEW_ROWS = 500
 #: This many instances are sorted and built in one step.
 _FEW_INSTANCES = 10
-#: A node can be found by the first characters of its id, with this minimum length.
-_ID_CHARACTERS_MIN = 2
+#: A node can be found by the first characters of its id.
 _ID_CHARACTERS_MAX = 36
 _ID_DASHES_MAX = 4
 #: The names of the tables' indexes.
@@ -90,22 +90,26 @@ class Catalog:
         """
         tables = self._tables
         node = tables.nodes.rows.get(name_or_id.lower())
+        index = self._index(node_index(name_or_id))
         if node is None:
-            if len(name_or_id) < _ID_CHARACTERS_MIN:
-                return 1, None
             digits = _digits_of_id(name_or_id)
             nodes = tables.nodes.rows.values() if digits else ()
             named = [node for node in nodes if node.id.lower().replace("-", "").startswith(digits)]
             if len(named) != 1:
-                return (1 if named else tables.index(NODE_EXTINCTION) or 1), None
+                return self._index(_NODES if named else NODE_EXTINCTION), None
             node = named[0]
-        return tables.index(node_index(node.node)) or 1, (node, tables.services_in_order.of_node(node.node.lower()))
+            index = self._index(node_index(node.node), NODE_EXTINCTION)  # the prefix may have been ambiguous before
+        return index, (node, tables.services_in_order.of_node(node.node.lower()))
 
     # ---- services ----
 
     def services_index(self) -> int:
         """The index of a response about all services."""
         return self._index(_SERVICES)
+
+    def placed_services_index(self) -> int:
+        """The index of a response about all services and their nodes."""
+        return self._index(_SERVICES, _NODES)
 
     def prepare_services(self) -> Iterator[None]:
         """Compute the list of all services and their tags in small steps, so that L{services} returns at once."""
@@ -164,10 +168,11 @@ class Catalog:
         nodes = nodes.copy()
         return ((nodes[key[0]], service) for key, service in services)
 
-    def with_address(self, address: str) -> list[ServiceNode]:
-        """The instances with this address, compared as text."""
+    def address_rows(self, address: str) -> tuple[int, Iterable[Placed]]:
+        """The instances with this address, compared as text, as rows for L{with_node}."""
         nodes, services = self._tables.nodes.rows, self._tables.services.rows
-        return [with_node((nodes[key[0]], services[key])) for key in self._tables.services_by_address.keys(address)]
+        keys = self._tables.services_by_address.keys(address)
+        return self.placed_services_index(), [(nodes[key[0]], services[key]) for key in keys]
 
     def health_index(self, name: str) -> int:
         """The index of a response about the instances of a service and their checks."""
@@ -252,15 +257,13 @@ class Catalog:
         tables = self._tables
         index = tables.index("config-entries", *(kind_indexes(kind) if kind else ()))
         keys = tables.gateways.instances(kind, name.lower())
-        return max(index, self.mesh_index(name)), self._instances.all(keys)
+        # Any service with the name of a gateway counts. The mesh index covers that only for terminating gateways.
+        gateways = tables.gateways.names(kind, name.lower()) if kind == INGRESS else ()
+        return max(index, self.mesh_index(name), *map(self.health_index, gateways)), self._instances.all(keys)
 
     def gateway_services(self, name: str) -> tuple[int, list[GatewayService]]:
         """The services of a gateway."""
-        tables = self._tables
-        index = tables.index(
-            "config-entries", *["kind_service_names." + kind for kind in ("typical", "connect-enabled")]
-        )
-        return index or 1, tables.gateways.rows(name)
+        return self._index("config-entries", _SERVICES), self._tables.gateways.rows(name)
 
     # ---- checks ----
 

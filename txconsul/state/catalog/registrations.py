@@ -183,6 +183,10 @@ class Registrations:
         tables.nodes.put(node.node.lower(), node)
         tables.raise_index(node.modify_index, *_NODES, node_index(node.node))
         self._raise_services_of(node.modify_index, node.node)
+        if present is not None and present.node != node.node:  # a token's rules are for one spelling
+            tables.raise_index(index, *_SERVICES)
+        if present is not None and present.id not in ("", node.id):  # it is no longer found by that id
+            tables.raise_index(index, NODE_EXTINCTION)
 
     def _check_name(self, node: Node, what: str, *, nameless_may_clash: bool) -> None:
         """@raise InvalidRequest: another node has this name, and its gossip check is not critical."""
@@ -245,18 +249,27 @@ class Registrations:
         service = replace(service, create_index=created, modify_index=index)
         listed = tables.services_by_kind_and_name
         new = [name for name in kinds_and_names(service) if name not in listed]
+        spellings = tables.upstream_names.services.version
         tables.services.put(key, service)
         gone = [name for name in kinds_and_names(present) if name not in listed] if present is not None else []
-        self._raise_kinds(index, new + gone)
+        self._raise_kinds(index, new + gone, spellings)
         tables.raise_index(index, *_SERVICES, *_affected_indexes(tables, service), *_NODES, node_index(node))
         if present is not None:
             if present.service.lower() != service.service.lower():
                 self._on_instance_removed(index, present)
             self._on_mesh_instance_removed(index, present)
 
-    def _raise_kinds(self, index: int, kinds: Iterable[Pair]) -> None:
-        """Update the indexes after names were added to or removed from the lists of names by kind."""
-        self._tables.raise_index(index, *["kind_service_names." + kind.lower() for kind, _ in kinds])
+    def _raise_kinds(self, index: int, names: list[Pair], spellings: int) -> None:
+        """
+        Update the indexes after names were added to or removed from the lists of names by kind.
+
+        @param spellings: the earlier version of the list of upstreams, which has each spelling of a name.
+        """
+        tables = self._tables
+        kinds = [kind.lower() for kind, _ in names]
+        if tables.upstream_names.services.version != spellings:
+            kinds.append("typical")
+        tables.raise_index(index, *["kind_service_names." + kind for kind in kinds])
 
     def _with_virtual_ips(self, index: int, service: NodeService) -> NodeService:
         """Add the virtual addresses of the services that an instance makes reachable in the mesh."""
@@ -313,6 +326,7 @@ class Registrations:
         # a service of a gateway keeps its address
         reach = self._virtual_ips.reach_gateways
         behind = {name for name in names if tables.gateways.names(TERMINATING, name)} if reach else ()
+        spellings = tables.upstream_names.services.version
         tables.services.remove_all(keys)
         tables.raise_index(index, *_CHECKS, *_SERVICES, *_NODES, node_index(node))
         for kind in dict.fromkeys([service.kind for service in gone]):
@@ -325,9 +339,7 @@ class Registrations:
         )
         listed = tables.services_by_kind_and_name
         listings = dict.fromkeys([name for service in gone for name in kinds_and_names(service)])
-        unlisted = [name for name in listings if name not in listed]
-        if unlisted:
-            self._raise_kinds(index, unlisted)
+        self._raise_kinds(index, [name for name in listings if name not in listed], spellings)
 
     def _on_instance_removed(self, index: int, service: NodeService) -> bool:
         """

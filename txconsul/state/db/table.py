@@ -173,6 +173,10 @@ class Table(Generic[K, R]):
         """Add a follower, which receives each change after the indexes."""
         self._indexes = (*self._indexes, follower)
 
+    def has_index(self, index: Index[K, R]) -> bool:
+        """Whether this is one of its secondary indexes."""
+        return index in self._indexes
+
     def __len__(self) -> int:
         return len(self.rows)
 

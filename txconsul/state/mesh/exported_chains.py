@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from txconsul.connect.chain_config_entries import CHAIN_KINDS
+from txconsul.connect.chain_config_entries import CHAIN_KINDS, entries_of_chain
 from txconsul.connect.chain_targets import ANYWHERE, Setting
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.exported_services import ExportedService, ExportedServicesConfigEntry
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
-from txconsul.state.db.watches import Key, config_entries
+from txconsul.state.db.watches import Key, config_entries, config_entry
 from txconsul.state.mesh.exported_services import services_of_peer
 from txconsul.state.schema.chain_summaries import has_chain_entries
 
@@ -79,12 +79,18 @@ def peers_reaching(store: Store, service: str) -> set[str]:
     return peers
 
 
+def reaching_keys(store: Store, service: str) -> list[Key]:
+    """The watch keys of L{peers_reaching}. Whether a chain is valid also depends on the protocols of its services."""
+    chains = [entries_of_chain(source, store.config_entries.get) for source in _services_routing_to(store, service)]
+    return [*CHAIN_ENTRIES, *[config_entry(kind, name) for entries in chains for kind, name in entries]]
+
+
 def _services_routing_to(store: Store, service: str) -> list[str]:
     """The other services whose entries name this one, directly or not."""
     tables, names, seen = store.tables, [service], {service}
     for name in names:
-        entries = [tables.config_entries.rows[key] for key in tables.config_entries_by_service.keys(name)]
-        new = {entry.entry_name for entry in entries if entry.KIND in CHAIN_KINDS} - seen
+        keys = [key for key in tables.config_entries_by_service.keys(name) if key[0] in CHAIN_KINDS]
+        new = {tables.config_entries.rows[key].entry_name for key in keys} - seen
         seen |= new
         names += sorted(new)
     return names[1:]

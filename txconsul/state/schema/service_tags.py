@@ -31,7 +31,8 @@ class ServiceTags:
         self._names: list[str] = []
         #: Name in lower case -> the spellings of its instances.
         self._spellings: dict[str, list[str]] = {}
-        self._changed: set[str] = set()
+        #: The names whose tags are outdated, each with a mark that is replaced at each change.
+        self._changed: dict[str, object] = {}
 
     def move(self, key: Pair, before: NodeService | None, after: NodeService | None) -> None:
         """A service changed."""
@@ -39,7 +40,7 @@ class ServiceTags:
             return
         for service in (before, after):
             if service is not None:
-                self._changed.add(service.service.lower())
+                self._changed[service.service.lower()] = object()
 
     def build_in_steps(self) -> Iterator[None]:
         """Prepare L{all} in small steps, so that it returns at once unless the services change again."""
@@ -59,12 +60,12 @@ class ServiceTags:
 
     def _renew_in_steps(self, name: str) -> Iterator[None]:
         """
-        Compute the tags of a name again if it has changed, in steps. If it changes meanwhile, it stays marked as
-        changed.
+        Compute the tags of a name again if it has changed, in steps. It stays marked as changed until the last step,
+        since others may read between two steps. The result is dropped if the name changes or is renewed meanwhile.
         """
-        if name not in self._changed:
+        mark = self._changed.get(name)
+        if mark is None:
             return
-        self._changed.remove(name)
         tags: dict[str, dict[str, None]] = {}
         for place, (_, service) in enumerate(self._services.of_name(name), 1):
             service_tags = tags.get(service.service)
@@ -74,6 +75,9 @@ class ServiceTags:
                 service_tags.update(dict.fromkeys(service.tags))
             if place % STEP_ROWS == 0:
                 yield
+                if self._changed.get(name) is not mark:
+                    return
+        del self._changed[name]
         before, tags_by_name = self._spellings.pop(name, []), self._tags_by_name
         for spelling in before:
             del tags_by_name[spelling]

@@ -36,9 +36,13 @@ def decisions_for(source: str) -> Key:
 
 
 class NameList(Generic[N]):
-    """Sorted names, each as long as any row has it."""
+    """
+    Sorted names, each as long as any row has it.
 
-    __slots__ = ("_counts", "_note", "_ordered", "_record", "_watch_key")
+    @ivar version: grows whenever a name is added or removed.
+    """
+
+    __slots__ = ("_counts", "_note", "_ordered", "_record", "_watch_key", "version")
 
     def __init__(self, watch_key: Key, record: Callable[[str, str], N], note: Callable[[Key], object]) -> None:
         """@param record: C{(peer, name) -> row of the list}."""
@@ -47,6 +51,7 @@ class NameList(Generic[N]):
         self._note = note
         self._counts: dict[Pair, int] = {}
         self._ordered: OrderedRows[N] = OrderedRows()
+        self.version = 0
 
     def all(self) -> list[N]:
         """A copy of the list."""
@@ -63,10 +68,12 @@ class NameList(Generic[N]):
             self._counts[name] = before + change
         if not before:
             self._ordered.put(name, self._record(*name))
-            self._note(self._watch_key)
         elif not before + change:
             self._ordered.discard(name)
-            self._note(self._watch_key)
+        else:
+            return
+        self.version += 1
+        self._note(self._watch_key)
 
 
 class _Counter(NamedTuple, Generic[N, R]):

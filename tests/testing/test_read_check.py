@@ -1,0 +1,97 @@
+"""The check of the declarations of reads."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from dataclasses import replace
+from inspect import unwrap
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.following import Server
+from tests.endpoints.read_samples import requests
+from tests.endpoints.serving import evaluated
+from txconsul.door.method_registry import Read
+from txconsul.endpoints.methods import METHODS
+from txconsul.errors import TxconsulError
+from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.kv.keys import KeyRequest
+from txconsul.state.db import watches
+from txconsul.state.db.watches import table
+from txconsul.testing.read_check import WITHOUT_INDEX, UndeclaredDependency, checked
+
+
+class ReadCheckTests(SynchronousTestCase):
+    """A read fails if it uses something that it does not declare."""
+
+    def setUp(self):
+        server = Server(Random(1))
+        server.write(100)
+        self.store = server.store
+
+    def undeclared(self, method, request, **changes):
+        """The complaint about a read with another declaration; empty for none."""
+        read = METHODS[method]
+        changed = checked(replace(read, **{"function": unwrap(read.function), **changes}))
+        try:
+            evaluated(changed, changed.source(self.store, request), request)
+        except UndeclaredDependency as error:
+            return str(error)
+        except TxconsulError:
+            pass
+        return ""
+
+    def test_everyReadIsChecked(self):
+        """In the tests, each read fails without its watch keys."""
+        for method, request in requests():
+            complaint = self.undeclared(method, request, watch=lambda request: (), watch_state=None)
+            self.assertIn(f"{method} does not declare", complaint)
+        unchecked = {name for name, m in METHODS.items() if type(m) is Read and not hasattr(m.function, "is_checked")}
+        self.assertEqual(unchecked, WITHOUT_INDEX)
+
+    def test_missingTable(self):
+        """The UI's list of services reads the entries of gateways."""
+        catalog = (table("nodes"), table("services"), table("checks"))
+        self.assertEqual(self.undeclared("UI.Services", DCSpecificRequest()), "")
+        self.assertIn(
+            "gateways_by_service", self.undeclared("UI.Services", DCSpecificRequest(), watch=lambda _: catalog)
+        )
+
+    def test_narrowKey(self):
+        """The key of another service is not enough, nor the one that ignores checks."""
+        request = ServiceSpecificRequest(service_name="web")
+        for key, part in ((watches.service("db"), "services_by_name['web']"), (watches.instances("web"), "checks")):
+            self.assertIn(part, self.undeclared("Health.ServiceNodes", request, watch=lambda _, key=key: (key,)))
+
+    def test_prefix(self):
+        """A prefix covers the keys below it, and no others."""
+        for prefix, is_covered in ((b"", True), (b"a/", True), (b"a/b", False), (b"b", False)):
+            keys = (watches.kv_prefix(prefix),)
+            complaint = self.undeclared("KVS.List", KeyRequest(key=b"a/"), watch=lambda _, k=keys: k, watch_state=None)
+            self.assertEqual(not complaint, is_covered, prefix)
+
+    def test_partWithoutWatchKeys(self):
+        """Nothing covers a table without watch keys, or an unknown part of the state."""
+        for name, function in (
+            ("system-metadata", lambda store, *_: (1, [store.virtual_ips.enabled])),
+            ("expiring_keys", lambda store, *_: (1, [store.tables.expiring_keys])),
+        ):
+            self.assertIn(name, self.undeclared("Catalog.ListNodes", DCSpecificRequest(), function=function))
+
+    def test_token(self):
+        """A cached read may use the permissions of a token, but not its identity."""
+
+        def own_accessor(store, request, authorizer):
+            return 1, [authorizer.may("read", "acl"), authorizer.accessor]
+
+        request = DCSpecificRequest()
+        complaint = self.undeclared("Catalog.ListNodes", request, function=own_accessor)
+        self.assertEqual(complaint, "Catalog.ListNodes does not declare that it depends on authorizer.accessor")
+        self.assertEqual(self.undeclared("Catalog.ListNodes", request, function=own_accessor, view_index=None), "")
+
+    def test_notForUsers(self):
+        """The clusters in the tests of users do not even load it, and so neither do their agents."""
+        script = "import sys, txconsul.testing.memory_cluster; sys.exit('txconsul.state.recording' in sys.modules)"
+        self.assertEqual(subprocess.run([sys.executable, "-c", script], check=False).returncode, 0)
