@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 from tests.request_sizes.cases import all_cases
-from tests.request_sizes.measuring import DNS, GROWTH_MAX, HTTP, Agents, Case, Measurement, growth
+from tests.request_sizes.measuring import DNS, GROWTH_MAX, HTTP, TOO_LARGE, Agents, Case, Measurement, growth
 
 TURN_SECONDS_MAX = 0.025
 #: A case gets no larger after such a turn, and is not tried again.
@@ -31,6 +31,8 @@ HOPELESS_SECONDS = 0.1
 NEGLIGIBLE_SECONDS = 0.001
 #: The agents are replaced after they have accepted a write with this cost, since it would slow down later cases.
 LARGE_WRITE_SECONDS = 0.1
+#: One of so many cases runs by default. With a token, large requests are carried out, which takes long.
+EVERY = {"none": 1, "limited": 13}
 #: Larger sizes have the same outcome.
 REFUSALS = ("413", "414", "431", "closed")
 
@@ -70,7 +72,7 @@ class Runner:
         """Measure a case. If it seems to exceed a limit, the lowest figures of several attempts count."""
         result = Result(case, self._climb(case))
         for _ in range(2):
-            if result.is_above and result.worst.turn < 4 * HOPELESS_SECONDS:
+            if result.is_above and result.worst.turn < HOPELESS_SECONDS:
                 pairs = zip(result.measurements, self._climb(case), strict=False)
                 lowest = [a._replace(cost=min(a.cost, b.cost), turn=min(a.turn, b.turn)) for a, b in pairs]
                 result = Result(case, lowest)
@@ -90,6 +92,8 @@ class Runner:
                 self._written += last.cost
             if last.turn > HOPELESS_SECONDS or last.outcome in REFUSALS:
                 break
+            if last.outcome == TOO_LARGE and case.shape != "spaces":  # one shape shows the cost of receiving it
+                break
         return measurements
 
 
@@ -107,7 +111,7 @@ def main() -> None:
     parser.add_argument("--only", action="append", help="only cases with this text in their request, part or shape")
     parser.add_argument("--token", choices=("none", "limited"), help="only with this token")
     parser.add_argument("--client", action="store_true", help="send HTTP and DNS to the client agent")
-    parser.add_argument("--every", type=int, default=1, help="only one of so many cases")
+    parser.add_argument("--every", type=int, help=f"only one of so many cases; by default {EVERY}")
     parser.add_argument("--all", action="store_true", help="list all cases")
     options = parser.parse_args()
     cases = [case for case in all_cases() if any(text in " ".join(case[:3]) for text in options.only or [""])]
@@ -117,7 +121,7 @@ def main() -> None:
     print_header("token", "request", "part", "shape", "size", "outcome", "longest turn", "growth")
     for token in [options.token] if options.token else ["none", "limited"]:
         runner = Runner(token, options.client)
-        for case in cases[:: options.every]:
+        for case in cases[:: options.every or (1 if options.only else EVERY[token])]:
             result = runner.run(case)
             groups[token, group_of(case)].append(result)
             if result.is_above or options.all:

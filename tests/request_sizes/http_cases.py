@@ -8,7 +8,7 @@ from functools import partial
 from urllib.parse import quote_plus
 
 from tests.api.route_samples import SAMPLES, Sample
-from tests.request_sizes.measuring import HTTP, Case
+from tests.request_sizes.measuring import HTTP, TOO_LARGE, Case
 
 Shape = Callable[[int], str]
 
@@ -16,7 +16,7 @@ Shape = Callable[[int], str]
 TARGET = (6_400, 64_000, 900_000)
 FILTER = (810, 8_100, 20_000)
 HEADER = (3_200, 32_000, 100_000, 1_000_000)
-STRING = (12_800, 128_000, 800_000, 8_000_000)
+STRING = (12_800, 128_000, 500_000, 2_000_000, 8_000_000)
 VALUES = (590, 5_900, 49_000, 490_000)
 OBJECTS = (63, 630, 4_900, 49_000, 490_000)
 
@@ -136,6 +136,8 @@ def _request(method: str, target: str, token: str, body: str = "", headers: str 
 
 
 def _status(received: bytes) -> str:
+    if b"request of this size" in received:
+        return TOO_LARGE
     return received[9:12].decode() if b"Connection: close" in received else ""
 
 
@@ -166,9 +168,9 @@ def _body_shapes(name: str, value: object) -> Iterator[tuple[str, tuple[int, ...
         yield from ((shape, *rest) for shape, rest in _BODIES.items())
     if isinstance(value, str):
         for shape, make in _STRINGS.items():
-            yield shape, STRING if shape == "one string" else STRING[:3], make
+            yield shape, STRING[:4], make
         if name == "Rules":
-            yield "rules", STRING[:3], _RULES
+            yield "rules", STRING[:4], _RULES
     elif isinstance(value, dict | list):
         yield from ((shape, *rest) for shape, rest in _COLLECTIONS.items())
     if isinstance(value, list) and value:

@@ -23,6 +23,8 @@ ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 HTTP, DNS, GRPC, RPC = 8500, 8600, 8502, 8300
 #: For ten times the size, the cost may grow by this factor.
 GROWTH_MAX = 15
+#: The outcome of a request that is too large for its token.
+TOO_LARGE = "403 by size"
 #: What an agent reads from a socket at once.
 _READ_BYTES = 1 << 16
 #: Many clusters let everybody read the catalog, for DNS.
@@ -198,10 +200,14 @@ class Agents:
         if case.before is not None and token and isinstance(created := self._write(case.before), dict):
             self._variables["$ID"] = created.get("ID") or created.get("AccessorID") or created.get("PeeringToken", "")
         data = case.make(size, self.tokens[token])
-        if case.port != HTTP:
+        if case.port != HTTP or b"$" not in data:
             return data
-        head, separator, body = self._fill(data.decode("latin-1")).partition("\r\n\r\n")
-        return (head.replace("$LENGTH", str(len(body))) + separator + body).encode("latin-1")
+        head, separator, body = data.partition(b"\r\n\r\n")
+        if b"$" in body:
+            body = self._fill(body.decode("latin-1")).encode("latin-1")
+        return (
+            self._fill(head.decode("latin-1")).replace("$LENGTH", str(len(body))).encode("latin-1") + separator + body
+        )
 
     def measure(self, case: Case, size: int, token: str, at_client: bool = False, during=None) -> Measurement:
         """

@@ -73,14 +73,23 @@ class HTTPTests(SynchronousTestCase):
         self.check(400, "unknown field", "PUT", "catalog/register", {**registration(600), "Unknown": 1}, "")
         self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "%63onfig", body, "")
 
+    def test_largestBodies(self) -> None:
+        """The token of a service may write large config entries, but not the largest."""
+        identity = {"ServiceIdentities": [{"ServiceName": "web"}]}
+        token = json.loads(self.agents.server.ask("PUT", "/v1/acl/token", identity, {"X-Consul-Token": ROOT}).body)
+        self.check(400, "kind", "PUT", "config", {"Sources": [{}] * 4000}, token["SecretID"])
+        self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "config", {"Sources": [{}] * 6000}, token["SecretID"])
+        self.check(400, "kind", "PUT", "config", {"Sources": [{}] * 6000})
+
     def test_refusals(self) -> None:
         """Each refusal names its limit."""
         self.check(414, "65536 bytes", "GET", "kv/" + "a/" * 33_000)
         self.check(400, "1024 parameters", "GET", "kv/a?" + "a&" * 1024)
         self.check(431, "x-consul-token has more than 32768 bytes", "GET", "kv/a", token="a" * 33_000)
         self.check(413, "131072 bytes", "POST", "acl/login", {"BearerToken": "a" * 140_000})
-        self.check(400, "5000 objects", "PUT", "catalog/register", registration(5001))
-        self.check(400, "50000 JSON values", "PUT", "session/create", {"Checks": [""] * 50_000})
+        self.check(413, "5000 objects", "PUT", "catalog/register", registration(5001))
+        self.check(413, "50000 JSON values", "PUT", "agent/service/register", {"Tags": [""] * 50_000})
+        self.check(413, "2097152 bytes", "PUT", "catalog/register", {"Node": "a" * (2 << 20)})
         self.check(413, "20480 bytes", "PUT", "txn", [{"KV": {"Verb": "set", "Key": "a" * 21_000}}])
         self.check(400, "invalid duration", "PUT", "session/create", {"LockDelay": "1s" * 17})
 
@@ -112,5 +121,5 @@ class RPCTests(SynchronousTestCase):
         for item in ([], {}, [None]):
             self.assertRaises(BadMessage, check_large, self.form, pack([item] * LARGE.containers))
         self.assertRaises(BadMessage, check_large, self.form, pack([1] * (LARGE.values + 1)))
-        for value in (b"\x90" * (4 << 20), [{"a": [1]}] * 50_000):
+        for value in (b"\x90" * (4 << 20), [{"a": [1]}] * 20_000):
             check_large(self.form, pack(value))

@@ -7,6 +7,9 @@ is therefore decoded only for a token that may write at least one resource of th
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from twisted.internet.defer import Deferred
@@ -14,7 +17,7 @@ from twisted.internet.defer import Deferred
 from txconsul.api.route_definition import Call
 from txconsul.codec import json
 from txconsul.endpoints.acl.large_requests import authorize_large
-from txconsul.errors import BadRequest, TooLarge
+from txconsul.errors import TooLarge
 from txconsul.http.request import Request
 from txconsul.records.acl.requests import LargeRequest
 
@@ -24,7 +27,8 @@ if TYPE_CHECKING:
 #: A body is large above one of these. A transaction with 128 reads is not.
 SMALL_BYTES_MAX = 128 << 10
 SMALL = json.Size(values=6000, objects=640)
-#: The limits of large bodies. Config entries are decoded in steps, and have the higher limit of L{json.parse}.
+#: The limits of large bodies. Only administrators may send more, up to the limits of all bodies and of L{json.parse}.
+LARGE_BYTES_MAX = 2 << 20
 LARGE = json.Size(values=50_000, objects=5000)
 #: A body of up to this size cannot be large.
 UNCHECKED_BYTES_MAX = 2 * SMALL.objects
@@ -33,32 +37,33 @@ UNCHECKED_BYTES_MAX = 2 * SMALL.objects
 class _Rule(NamedTuple):
     """
     @ivar resources: a large body needs the permission to write one of these. Without any, it is refused.
-    @ivar size_max: None if the route has a limit of its own.
+    @ivar unlimited: the same for a body above the limits of large ones.
     """
 
     resources: tuple[str, ...] = ()
+    unlimited: tuple[str, ...] = ()
     small_bytes_max: int = SMALL_BYTES_MAX
-    size_max: json.Size | None = LARGE
+    large_bytes_max: int = LARGE_BYTES_MAX
 
 
-_CONFIG_ENTRY = _Rule(("service", "intention", "mesh", "operator"), size_max=None)
+_CONFIG_ENTRY = _Rule(("service", "intention", "mesh", "operator"), ("intention", "mesh", "operator"))
 #: By the start of the path. The first match counts. None stands for bodies that are not decoded.
 _RULES: dict[bytes, _Rule | None] = {
     b"/v1/kv/": None,
     b"/v1/txconsul/kv/": None,
     b"/v1/snapshot": None,
-    b"/v1/txn": _Rule(("key", "node", "service"), small_bytes_max=512 << 10),
+    b"/v1/txn": _Rule(
+        ("key", "node", "service"), small_bytes_max=512 << 10, large_bytes_max=sys.maxsize
+    ),  # it has a setting
     b"/v1/config": _CONFIG_ENTRY,
     b"/v1/txconsul/config/": _CONFIG_ENTRY._replace(small_bytes_max=4 << 10),  # it may be HCL
     b"/v1/catalog/": _Rule(("service", "node")),
     b"/v1/agent/service/": _Rule(("service",)),
     b"/v1/agent/check/": _Rule(("service", "node")),
-    b"/v1/session/": _Rule(("session",)),
-    b"/v1/query": _Rule(("query",)),
     b"/v1/connect/intentions": _Rule(("intention",)),
     b"/v1/connect/ca/": _Rule(("operator",)),
     b"/v1/acl/login": _Rule(),
-    b"/v1/acl/": _Rule(("acl",)),
+    b"/v1/acl/": _Rule(("acl",), ("acl",)),
     b"/v1/txconsul/acl/explain": _Rule(("acl",)),
     b"": _Rule(),
 }
@@ -68,22 +73,31 @@ def serve_with_limits(api: API, call: Call, request: Request) -> object:
     """
     Serve a request whose body may be large; see L{txconsul.api.route_definition.Serve}.
 
-    @raise TooLarge: the route accepts no large body.
+    @raise TooLarge: the route accepts no body of this size.
     @raise PermissionDenied: the token may not send one.
-    @raise BadRequest: it has too many values.
     """
     body, path = request.body, call.target.path
     rule = next(rule for start, rule in _RULES.items() if path.startswith(start))
     if rule is None or (len(body) <= rule.small_bytes_max and json.fits(body, SMALL)):
         return call.action.serve(api, call, request)
     if not rule.resources:
-        raise TooLarge(f"Request body({len(body)} bytes) too large, max size: {rule.small_bytes_max} bytes, {SMALL}")
-    size_max = rule.size_max
+        raise _too_large(body, rule.small_bytes_max, SMALL)
+    return _if_permitted(api, call, rule.resources, partial(_serve_large, api, call, request, rule))
 
-    def serve(_: object) -> object:
-        if size_max is not None and not json.fits(body, size_max):
-            raise BadRequest(f"Request body too large, max size: {size_max}")
+
+def _serve_large(api: API, call: Call, request: Request, rule: _Rule) -> object:
+    if len(request.body) <= rule.large_bytes_max and json.fits(request.body, LARGE):
         return call.action.serve(api, call, request)
+    if not rule.unlimited:
+        raise _too_large(request.body, rule.large_bytes_max, LARGE)
+    return _if_permitted(api, call, rule.unlimited, partial(call.action.serve, api, call, request))
 
-    allowed = api.door.call(authorize_large.name, LargeRequest(resources=rule.resources), call.context)
-    return allowed.addCallback(serve) if isinstance(allowed, Deferred) else serve(allowed)
+
+def _if_permitted(api: API, call: Call, resources: tuple[str, ...], serve: Callable[[], object]) -> object:
+    permitted = api.door.call(authorize_large.name, LargeRequest(resources=resources), call.context)
+    return permitted.addCallback(lambda _: serve()) if isinstance(permitted, Deferred) else serve()
+
+
+def _too_large(body: bytes, bytes_max: int, size_max: json.Size) -> TooLarge:
+    limit = f"{bytes_max} bytes" if len(body) > bytes_max else size_max
+    return TooLarge(f"Request body({len(body)} bytes) too large, max size: {limit}")

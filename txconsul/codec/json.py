@@ -262,10 +262,10 @@ def fits(data: bytes, limit: Size) -> bool:
     """Whether a document is within a limit, without parsing it. An empty list or object counts as two values."""
     if b"\\" in data:
         data = data.replace(b"\\\\", b"  ").replace(b'\\"', b"  ")
-    signs = data.translate(None, _NO_SIGNS).replace(b'""', b"")
+    signs = data.translate(None, _NO_SIGNS)
     if signs.count(b'"') > 4 * limit.values:  # a member has up to two strings
         return False
-    signs = b"".join(signs.split(b'"')[::2])
+    signs = b"".join(signs.replace(b'""', b"").split(b'"')[::2])
     return len(signs) <= limit.values and signs.count(b"{") <= limit.objects
 
 
@@ -284,6 +284,8 @@ def parse(data: bytes) -> Any:
     return value
 
 
+#: Invalid Unicode is refused in a longer document, since replacing it takes long.
+REPAIRED_BYTES_MAX = 1 << 20
 #: Byte order marks of UTF-8 and UTF-16.
 _MARKS = (b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff")
 
@@ -294,7 +296,7 @@ def _parse(data: bytes) -> object:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         if data.startswith(_MARKS):  # a file saved by a Windows program, which Consul refuses
             return _parse(decode_text(data, "the body", lambda _: None).encode())
-        repaired = _repair_unicode(data)
+        repaired = _repair_unicode(data) if len(data) <= REPAIRED_BYTES_MAX else data
         if repaired != data:
             return _parse(repaired)
         first = _first_value(data)

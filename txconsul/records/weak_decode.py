@@ -27,9 +27,13 @@ from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 
 R = TypeVar("R", bound=Record)
+T = TypeVar("T")
+_Steps = Generator[None, None, T]
 
-#: List elements converted in one step.
+#: Elements of lists and maps that are converted in one step.
 STEP_ELEMENTS = 100
+#: The conversion ends after this many errors, and no more unknown fields are collected.
+PROBLEMS_MAX = 1000
 
 
 class BadValue(BadRequest):
@@ -44,26 +48,20 @@ def from_mapping(record: type[R], raw: Mapping[str, object], weak: bool = True) 
     @return: the record, and the dotted names of unknown fields.
     @raise BadValue: values have the wrong type; the message has all of them.
     """
+    steps = mapping_steps(record, raw, weak)
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            return end.value  # type: ignore[no-any-return]
+
+
+def mapping_steps(record: type[R], raw: Mapping[str, object], weak: bool = True) -> _Steps[tuple[R, list[str]]]:
+    """L{from_mapping} in small steps: long lists and maps are converted in parts, at any depth."""
     reader = _Reader(weak)
-    decoded: R = reader.record(record, raw, "")
+    decoded = yield from reader.record(record, raw, "")
     reader.refuse()
     return decoded, reader.unknown
-
-
-def mapping_steps(record: type[R], raw: Mapping[str, object]) -> Generator[None, None, tuple[R, list[str]]]:
-    """Convert parsed JSON or HCL to a record in small steps: long lists are converted in parts."""
-    reader, values = _Reader(weak=True), dict[str, object]()
-    for field, value in reader.match_fields(record, raw, ""):
-        if field.shape.kind is Kind.LIST and isinstance(value, list) and len(value) > STEP_ELEMENTS:
-            read: list[object] = []
-            for start in range(0, len(value), STEP_ELEMENTS):
-                read += reader.elements(field, field.shape, value[start : start + STEP_ELEMENTS], field.wire, start)
-                yield
-            values[field.attribute] = tuple(read)
-        else:
-            values[field.attribute] = reader.field(field, value, "")
-    reader.refuse()
-    return record(**values), reader.unknown
 
 
 @cache
@@ -79,16 +77,26 @@ class _Reader:
         self._weak = weak
         self.errors: list[str] = []
         self.unknown: list[str] = []
+        self._elements = 0
 
-    def record(self, record: type[R], raw: object, where: str) -> R:
+    def record(self, record: type[R], raw: object, where: str) -> _Steps[R]:
         raw = _unwrap_block(raw)
         if raw is None:
             return record()
         if not isinstance(raw, dict):
             self.errors.append(f"'{where}' expected a map, got '{go_kind(raw)}'")
             return record()
-        pairs = self.match_fields(record, raw, where)
-        return record(**{field.attribute: self.field(field, value, where) for field, value in pairs})
+        if len(raw) > PROBLEMS_MAX:
+            self.errors.append(f"'{where}' has more than {PROBLEMS_MAX} keys")
+            return record()
+        values: dict[str, object] = {}
+        for field, value in self.match_fields(record, raw, where):
+            if not (type(value) is str and field.shape.of is str and not field.time):  # the most frequent case
+                value = yield from self.value(
+                    field, field.shape, value, f"{where}.{field.wire}" if where else field.wire
+                )
+            values[field.attribute] = value
+        return record(**values)
 
     def refuse(self) -> None:
         """@raise BadValue: there were errors; the message has all of them."""
@@ -104,12 +112,6 @@ class _Reader:
             pairs = self._present_fields(names, raw, where)
         return [(field, value) for field, value in pairs if field is not None and value is not None]
 
-    def field(self, field: Field, raw: object, where: str) -> object:
-        """Convert the value of a field."""
-        if type(raw) is str and field.shape.of is str and not field.time:  # the most frequent case
-            return raw
-        return self.value(field, field.shape, raw, f"{where}.{field.wire}" if where else field.wire)
-
     def _present_fields(
         self, names: dict[str, Field], raw: Mapping[str, object], where: str
     ) -> list[tuple[Field | None, object]]:
@@ -118,45 +120,54 @@ class _Reader:
         for name in sorted(raw, key=lambda name: (name.lower() in names and names[name.lower()].wire != name, name)):
             field = names.get(name.lower())
             if field is None or field.attribute in present:
-                self.unknown.append(f"{where}.{name}" if where else name)
+                if len(self.unknown) < PROBLEMS_MAX:
+                    self.unknown.append(f"{where}.{name}" if where else name)
             else:
                 present[field.attribute] = (field, raw[name])
         return list(present.values())
 
-    def value(self, field: Field, shape: Shape, raw: object, where: str) -> object:
+    def value(self, field: Field, shape: Shape, raw: object, where: str) -> _Steps[object]:
         """Convert a value that is not nil, for a field or an element of its lists and maps."""
         if shape.kind is Kind.ANY:
             return opaque(raw)
         if shape.kind is Kind.RECORD:
-            return self.record(shape.of, raw, where)
+            return (yield from self.record(shape.of, raw, where))
         if shape.kind is Kind.LIST:
-            raw = raw if isinstance(raw, list) else [] if raw == {} else [raw]
-            return tuple(self.elements(field, shape, raw, where))
+            elements = []
+            for at, element in enumerate(raw if isinstance(raw, list) else [] if raw == {} else [raw]):
+                elements.append((yield from self.element(field, shape.of, element, f"{where}[{at}]")))
+            return tuple(elements)
         if shape.kind is Kind.MAP:
-            return self.map(field, shape.of, raw, where)
+            return (yield from self.map(field, shape.of, raw, where))
         expected = bytes if shape.kind is Kind.BYTES else shape.of
         return self.scalar(field, expected, _unwrap_block(raw) if self._weak else raw, where)
 
-    def elements(self, field: Field, shape: Shape, raw: list[object], where: str, start: int = 0) -> list[object]:
-        """@param start: the position of the first element in its list."""
-        return [self.element(field, shape.of, element, f"{where}[{at}]") for at, element in enumerate(raw, start)]
+    def count(self) -> _Steps[None]:
+        """Count an element, and end the step after enough of them."""
+        self._elements += 1
+        if not self._elements % STEP_ELEMENTS:
+            if len(self.errors) >= PROBLEMS_MAX:
+                self.refuse()
+            yield
 
-    def element(self, field: Field, shape: Shape, raw: object, where: str) -> object:
+    def element(self, field: Field, shape: Shape, raw: object, where: str) -> _Steps[object]:
+        yield from self.count()
         if raw is not None:
-            return self.value(field, shape, raw, where)
+            return (yield from self.value(field, shape, raw, where))
         if shape.optional or shape.kind in (Kind.LIST, Kind.MAP):
             return None
         return shape.of()
 
-    def map(self, field: Field, shape: Shape, raw: object, where: str) -> object:
+    def map(self, field: Field, shape: Shape, raw: object, where: str) -> _Steps[object]:
         parts = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
         decoded = {}
         for part in parts:
+            yield from self.count()
             if not isinstance(part, dict):
                 self.errors.append(f"'{where}' expected a map, got '{go_kind(part)}'")
                 continue
             for name, value in part.items():
-                decoded[name] = self.element(field, shape, value, f"{where}[{name}]")
+                decoded[name] = yield from self.element(field, shape, value, f"{where}[{name}]")
         return decoded
 
     def scalar(self, field: Field, expected: type, raw: Any, where: str) -> object:

@@ -30,7 +30,7 @@ SMALL_BYTES_MAX = 256 << 10
 #: The same for methods that store values of keys.
 SMALL_VALUES_BYTES_MAX = 1 << 20
 #: The limit of large bodies.
-LARGE = Size(values=2_000_000, containers=200_000)
+LARGE = Size(values=500_000, containers=50_000)
 #: A body of up to this size cannot be large.
 UNCHECKED_BYTES_MAX = SMALL.containers
 #: Fields of a large request. Consul's have up to 30.

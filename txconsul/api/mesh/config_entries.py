@@ -30,7 +30,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
-from txconsul.door.long_reads import Steps, map_rows
+from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
@@ -46,6 +46,9 @@ from txconsul.records.config_entry.requests import (
     ConfigEntryQuery,
     ConfigEntryRequest,
 )
+
+#: JSON values that are visited in one step.
+_STEP_VALUES = 2000
 
 
 def _with_cas_index(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, str]:
@@ -86,21 +89,20 @@ def _write_entry(api: API, call: Call, entry: ConfigEntry) -> Response | Deferre
 
 
 def _all_as_floats(parsed: object) -> Steps[object]:
-    if type(parsed) is not dict:
-        return _as_floats(parsed)
-    converted: dict[object, object] = {}
-    for name, value in parsed.items():
-        converted[name] = (yield from map_rows(_as_floats, value)) if type(value) is list else _as_floats(value)
-    return converted
-
-
-def _as_floats(value: object) -> object:
-    """Convert all integers in parsed JSON to floats, which Consul stores where no type is declared."""
-    if type(value) is int:
-        return float(value)
-    if type(value) is list:
-        return [_as_floats(item) for item in value]
-    return {name: _as_floats(item) for name, item in value.items()} if type(value) is dict else value
+    """Replace all integers in parsed JSON by floats, which Consul stores where no type is declared."""
+    whole, count = [parsed], 0
+    containers: list[Any] = [whole]
+    while containers:
+        container = containers.pop()
+        for key, value in container.items() if type(container) is dict else enumerate(container):
+            if type(value) is int:
+                container[key] = float(value)
+            elif type(value) is dict or type(value) is list:
+                containers.append(value)
+            count += 1
+            if not count % _STEP_VALUES:
+                yield
+    return whole[0]
 
 
 def _delete_request(api: API, call: Call, request: Request) -> ConfigEntryRequest:
