@@ -278,7 +278,7 @@ class ReadingTests(SynchronousTestCase):
 
     def test_cachedHeadsAreBounded(self) -> None:
         """The cache of heads has a fixed size, and takes no long ones."""
-        shared = Rules(0, rules().take_body, Budget(int(4000 / parser.CACHED_HEADS_SHARE)))
+        shared = Rules(0, rules().take_body, Budget(int(3000 / parser.CACHED_HEADS_SHARE)))
         events([get(b"X: " + b"a" * parser.CACHED_HEAD_BYTES_MAX)], shared)
         self.assertEqual(len(shared.heads), 0)
         for number in range(100):

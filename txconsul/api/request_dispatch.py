@@ -86,7 +86,7 @@ class API:
         self._seconds = seconds
         self.budget = budget = budget or Budget()
         self.bodies = responses.body_cache(budget)
-        self.instances = RenderedInstances(budget)
+        self.instances = RenderedInstances(budget, settings.is_server)
         self._compress = responses.Compressor(budget).compress
         self.log = ThrottledLog(seconds, "txconsul.http")
         resolver = RequestResolver(self, routes, metrics or Metrics())

@@ -14,19 +14,31 @@ from msgspec import Raw
 from txconsul.codec import json
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.records.catalog.nodes import CheckServiceNode
-from txconsul.records.memory_size import instance_bytes
+from txconsul.records.memory_size import instance_bytes, text_size
 from txconsul.sized_cache import Budget, SizedCache
+
+#: The share of the budget. The instances of a larger service are cached in part.
+INSTANCES_SHARE = 1 / 3
+#: Bytes of an entry beside its JSON and its instance.
+_ENTRY_BYTES = 400
 
 #: Converts an instance for the JSON encoder.
 ToJSON = Callable[[CheckServiceNode], object]
 
 
 class RenderedInstances:
-    """Renders instances, and caches the result by object identity, since records are immutable."""
+    """
+    Renders instances, and caches the result by object identity, since records are immutable.
 
-    def __init__(self, budget: Budget) -> None:
+    @param has_state: the agent is a server, whose state has the records anyway. Otherwise they count for this cache.
+    """
+
+    def __init__(self, budget: Budget, has_state: bool = False) -> None:
+        self._has_state = has_state
         #: The instance is stored with its JSON, so that no other object can get its identity.
-        self._cache: SizedCache[tuple[ToJSON, int], tuple[CheckServiceNode, Raw]] = SizedCache("instances", budget)
+        self._cache: SizedCache[tuple[ToJSON, int], tuple[CheckServiceNode, Raw]] = SizedCache(
+            "instances", budget, share=INSTANCES_SHARE
+        )
 
     def __len__(self) -> int:
         return len(self._cache)
@@ -45,6 +57,6 @@ class RenderedInstances:
         if weigh(instance) > PIECE_BYTES:
             return value
         data = Raw(json.encode(value))
-        size = len(data) + instance_bytes(instance, len(data))  # this may be the last reference to its records
-        self._cache.put((to_json, id(instance)), (instance, data), size)
+        size = text_size(len(data)) + (_ENTRY_BYTES if self._has_state else instance_bytes(instance, len(data) // 2))
+        self._cache.offer((to_json, id(instance)), (instance, data), size)
         return data

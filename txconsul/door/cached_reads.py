@@ -27,6 +27,7 @@ from txconsul.door.cached_responses import Rendering
 from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.records.field_declarations import Kind, Shape
+from txconsul.records.memory_size import text_size
 from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
 from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.watches import Key, Wait, Watches
@@ -129,7 +130,7 @@ class View:
             return data
         rendered = render(self.value)
         if isinstance(rendered, bytes):
-            self.keep(form, rendered, len(rendered))
+            self.keep(form, rendered, text_size(len(rendered)))
             return rendered
         render_again = partial(render, self.value)
         on_growth = partial(_add_size, ref(self))
@@ -140,7 +141,7 @@ class View:
 def _add_size(weak_view: ref[View], size: int) -> None:
     view = weak_view()
     if view is not None:
-        view.on_growth(view, size)
+        view.on_growth(view, text_size(size))
 
 
 class _RecordingAuthorizer(Authorizer):

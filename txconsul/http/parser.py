@@ -51,7 +51,7 @@ CACHED_BLOCK_BYTES_MAX = 2048
 CACHED_HEADS_SHARE = 1 / 12
 CACHED_HEAD_BYTES_MAX = 1024
 #: Memory beside the text: of a block, of a head with what the application prepares, and of a line or a parameter.
-_BLOCK_BYTES, _HEAD_BYTES, _LINE_BYTES, _PARAMETER_BYTES = 500, 600, 100, 250
+_BLOCK_BYTES, _HEAD_BYTES, _LINE_BYTES, _PARAMETER_BYTES = 400, 300, 100, 250
 
 _CLOSE, _KEEP_ALIVE, _EXPECT_CONTINUE, _EXPECT_OTHER, _HOST, _HOSTS = 1, 2, 4, 8, 16, 32
 _SPECIAL_HEADERS = frozenset({b"host", b"content-length", b"transfer-encoding", b"connection", b"expect"})

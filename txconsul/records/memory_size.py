@@ -17,12 +17,24 @@ _PADDING_BYTES = 8
 #: Of an instance, a check, an item of a map and a tag, beside their text.
 _INSTANCE_BYTES, _CHECK_BYTES, _ITEM_BYTES, _TAG_BYTES = 1100, 650, 150, 65
 #: Of a string, and of a list, map or record, beside their text.
-_STRING_BYTES, _CONTAINER_BYTES = 62, 150
-#: The bytes of msgpack that start no string, list or map; and those that start no list or map.
-_NOT_OBJECTS = bytes([*range(0x80), *range(0xC0, 0xC4), *range(0xE0, 0x100)])
-_NOT_CONTAINERS = bytes([*range(0xA0, 0xDC)])
+_STRING_BYTES, _CONTAINER_BYTES = 53, 130
+#: The names of a record's fields take no memory. They have about so many bytes, and a map has on average fewer.
+_NAME_BYTES, _NAMES_PER_CONTAINER = 9, 5
+#: For each byte of msgpack, what it may start: C{s} a string, C{c} a list or a map; C{N} is a capital letter.
+_CLASSES = b"." * 0x41 + b"N" * 26 + b"." * 0x25 + b"c" * 0x20 + b"s" * 0x20 + b"...." + b"sss" + b"." * 18
+_CLASSES += b"sss" + b"cccc" + b"." * 0x20
+#: Text is long if it has this many bytes; in a decoded value, for each object on average.
+LONG_BYTES, _LONG_BYTES_PER_OBJECT = 4096, 64
 #: Records of text rarely take more than this many times the bytes of their encoding.
 _FACTOR_MAX = 16
+
+
+def text_size(length: int) -> int:
+    """
+    What text or binary data of a length counts. Long data counts twice: Python keeps the memory of small objects for
+    other small objects, so long data that replaces them in a cache adds to the memory of the process.
+    """
+    return length if length < LONG_BYTES else 2 * length
 
 
 def memory_size(value: object) -> int:
@@ -38,7 +50,7 @@ def memory_size(value: object) -> int:
     if isinstance(value, list | tuple):
         sample = value[:: len(value) // SAMPLE_ITEMS + 1]
         return size + sum(map(memory_size, sample)) * len(value) // len(sample)
-    return size
+    return text_size(size)
 
 
 def decoded_size(data: bytes | memoryview, value: object) -> int:
@@ -46,9 +58,11 @@ def decoded_size(data: bytes | memoryview, value: object) -> int:
     The bytes of a value that was decoded from msgpack. This is much faster than L{memory_size}: text is mostly ASCII,
     so the other bytes tell the number of objects.
     """
-    objects = bytes(data).translate(None, _NOT_OBJECTS)
-    containers = len(objects.translate(None, _NOT_CONTAINERS))
-    size = len(data) + (len(objects) - containers) * _STRING_BYTES + containers * _CONTAINER_BYTES
+    classes = bytes(data).translate(_CLASSES)
+    strings, containers = classes.count(b"s"), classes.count(b"c")
+    names = min(classes.count(b"sN"), containers * _NAMES_PER_CONTAINER)
+    size = max(len(data) - names * _NAME_BYTES, 0) + (strings - names) * _STRING_BYTES + containers * _CONTAINER_BYTES
+    size += max(len(data) - strings * _LONG_BYTES_PER_OBJECT, 0)  # see text_size
     return size if size <= _FACTOR_MAX * len(data) else max(memory_size(value), len(data))
 
 

@@ -198,8 +198,8 @@ class RenderedTests(SynchronousTestCase):
     """Cached JSON of instances."""
 
     def test_kept(self) -> None:
-        """An instance is rendered once, and an equal one again. The oldest entries are dropped."""
-        rendered = RenderedInstances(Budget(6000))
+        """An instance is rendered once, and an equal one again. Their memory is limited."""
+        rendered = RenderedInstances(Budget(15_000))
         first, second = [CheckServiceNode(node=Node(node="n"), service=NodeService()) for _ in range(2)]
         once, again, other = [rendered.render(_instance_json, instance) for instance in (first, first, second)]
         self.assertIs(once, again)

@@ -43,7 +43,7 @@ from txconsul.sized_cache import Budget
 #: Seconds that a background fetch waits for a change before it is repeated.
 FETCH_SECONDS = 600
 #: Bytes of an entry without its response: with its request, and the blocking query that refreshes it.
-ENTRY_BYTES = 7000
+ENTRY_BYTES = 5500
 #: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
 #: age; and how long the request then waits before it gets the old response.
 DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5

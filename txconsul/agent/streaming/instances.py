@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from txconsul.rpc_api.subscribe_events import Event, Summary
 
 #: Bytes for the key of a row, and for its place in the map and in a selection.
-ROW_BYTES = 300
+ROW_BYTES = 700
 
 
 class Instances:
