@@ -135,7 +135,7 @@ class CacheLimits(Section, frozen=True, kw_only=True):
         return {
             "entry_fetch_rate": values.rate("cache.entry_fetch_rate") or math.inf,
             "max_bytes": values.number("cache.max_bytes", SERVER_BYTES if is_server else CLIENT_BYTES),
-            "grows_with_catalog": is_server and not values.is_configured("cache.max_bytes"),
+            "grows_with_catalog": is_server and values.get("cache.max_bytes") is None,
         }
 
 

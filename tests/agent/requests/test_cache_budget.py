@@ -1,0 +1,119 @@
+"""The budget of an agent's caches, in clusters."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.endpoints.catalog.reads import health_service_nodes
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.query import Context, QueryOptions
+from txconsul.sized_cache import CLIENT_BYTES, SERVER_BYTES, SERVER_BYTES_PER_INSTANCE
+from txconsul.testing import MemoryCluster
+
+ROOT = "10000000-0000-4000-8000-000000000001"
+ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "default": ROOT}}
+SMALL = 150_000
+ROOTS = "/v1/agent/connect/ca/roots"
+
+
+class BudgetTests(SynchronousTestCase):
+    """A server and a client agent, with ACLs."""
+
+    def start(self, **cache) -> None:
+        self.cluster = MemoryCluster(clients=1, configuration={"acl": ACL, "cache": cache}).start()
+        self.addCleanup(self.cluster.stop)
+        self.server, self.client = self.cluster["server1"], self.cluster["client1"]
+        self.register("a")
+
+    def register(self, node) -> None:
+        body = {"Node": node, "Address": "10.1.0.1", "Service": {"Service": "web"}}
+        self.assertEqual(self.server.ask("PUT", "/v1/catalog/register", body).status, 200)
+
+    def flood(self, agent) -> None:
+        for number in range(15):
+            agent.ask("GET", f"/v1/catalog/service/web?cached&tag={number}")
+            agent.ask("GET", f"/v1/health/service/s{number}?cached")
+            agent.ask("GET", f"/v1/health/service/t{number}?index=1&wait=1s")
+            agent.ask("GET", f"{ROOTS}?filter=x{number}")
+        self.cluster.advance(1)
+
+    def names(self, agent):
+        """The caches that have entries."""
+        return {cache.name for cache in agent.agent.budget.caches if len(cache)}
+
+    def read_as_proxy(self):
+        request = ServiceSpecificRequest(datacenter="dc1", service_name="web", options=QueryOptions(use_cache=True))
+        return self.client.agent.cache.call(
+            health_service_nodes.name, request, Context(token=ROOT, source=PROXY_SOURCE)
+        )
+
+    def test_defaults(self) -> None:
+        """Each agent has a budget of its own. That of a server grows with the catalog, unless it is configured."""
+        self.start()
+        instances = len(self.server.agent.server.store.tables.services.rows)
+        self.assertEqual(self.client.agent.budget.limit, CLIENT_BYTES)
+        self.assertEqual(self.server.agent.budget.limit, SERVER_BYTES + instances * SERVER_BYTES_PER_INSTANCE)
+
+    def test_flood(self) -> None:
+        """Varied reads stay within the budget, and the queries of evicted entries end at the server."""
+        self.start(max_bytes=SMALL)
+        for agent in (self.client, self.server):
+            self.flood(agent)
+            budget = agent.agent.budget
+            self.assertEqual(budget.limit, SMALL)
+            self.assertIn(budget.size, range(SMALL // 2, SMALL))
+            self.assertEqual(budget.size, sum(cache.size for cache in budget.caches))
+        self.assertLess(self.server.agent.context.blocking, 50)
+
+    def test_off(self) -> None:
+        """Without caches, cached and blocking queries work, and leave nothing behind."""
+        self.start(max_bytes=0)
+        for count, agent in enumerate((self.client, self.server), 1):
+            for path in ("health/service/web?cached", "catalog/service/web?cached", "health/service/web?stale"):
+                for _ in range(2):
+                    response = agent.ask("GET", f"/v1/{path}")
+                    self.assertEqual(len(response.json()), count)
+                    self.assertEqual(response.headers.get("x-cache"), "MISS" if "cached" in path else None)
+            index = response.headers["x-consul-index"]
+            waiting = [agent.request("GET", f"/v1/health/service/web?index={index}{more}") for more in ("", "&cached")]
+            self.cluster.advance(5)
+            for one in waiting:
+                self.assertNoResult(one)
+            self.register(f"n{count}")
+            self.assertEqual([len(self.cluster.result(one, 5).json()) for one in waiting], [count + 1] * 2)
+        self.cluster.advance(1)
+        self.assertEqual((self.names(self.client), self.names(self.server)), ({"acl_tokens"}, set()))
+
+    def test_neverEvicted(self) -> None:
+        """Roots, certificates and the data of a registered proxy outlast a flood, until the proxy is deregistered."""
+        self.start(max_bytes=SMALL)
+        proxy = {"Name": "p", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "api"}}
+        self.client.ask("PUT", "/v1/agent/service/register", proxy)
+        self.client.agent._proxy_tokens.add("p", ROOT)
+        self.cluster.result(self.read_as_proxy())
+        leaf = self.client.ask("GET", "/v1/agent/connect/ca/leaf/api").json()
+        self.flood(self.client)
+        self.client.agent.budget.change(0)
+        self.server.kill()
+        self.assertEqual(len(self.read_as_proxy().value), 1)
+        self.assertEqual(self.client.ask("GET", ROOTS).headers["x-cache"], "HIT")
+        self.assertEqual(self.client.ask("GET", "/v1/agent/connect/ca/leaf/api").json(), leaf)
+        self.assertEqual(len(self.client.agent.cache), 2)
+        self.client.ask("PUT", "/v1/agent/service/deregister/p")
+        self.client.agent.budget.trim()
+        self.assertEqual(len(self.client.agent.cache), 1)
+
+    def test_policiesOfToken(self) -> None:
+        """A token has all its policies, also the denying one, although none of them can be cached."""
+        self.start(max_bytes=0)
+        for name, rules in (
+            ("all", 'agent_prefix "" { policy = "read" }'),
+            ("no", 'agent "client1" { policy = "deny" }'),
+        ):
+            self.server.ask("PUT", "/v1/acl/policy", {"Name": name, "Rules": rules})
+        self.server.ask("PUT", "/v1/acl/role", {"Name": "no", "Policies": [{"Name": "no"}]})
+        for roles, status in (([], 200), ([{"Name": "no"}], 403)):
+            token = self.server.ask("PUT", "/v1/acl/token", {"Policies": [{"Name": "all"}], "Roles": roles}).json()
+            headers = {"X-Consul-Token": token["SecretID"]}
+            self.assertEqual(self.client.ask("GET", "/v1/agent/self", headers=headers).status, status)
