@@ -1,11 +1,13 @@
 """
 A secured datacenter under churn, in which agents are killed: does it lose a write, fail falsely, or log a traceback?
 
-    python -m benchmarks.production [--minutes 30] [--instances 20000] [--logs DIRECTORY]
+    python -m benchmarks.production [--minutes 30] [--instances 20000] [--flood [RATE]] [--logs DIRECTORY]
 
 Three servers and two client agents run with TLS and ACLs. Envoys are the sidecars of `web` at the first client agent
-and of `db` at the second. Clients write keys, change checks, register services, create tokens, read by HTTP and DNS.
-Every minute the leader, a follower or a client agent is killed with SIGKILL, and is started again 20 seconds later.
+and of `db` at the second. Clients write keys, change checks, register services, create tokens, renew sessions, and read
+by HTTP and DNS. Every minute the leader, a follower or a client agent is killed with SIGKILL, and is started again 20
+seconds later. With --flood, the servers get `request_limits`, and another client exceeds them: without a token, with
+invented ones and with a valid one, also with long paths and large bodies.
 The exit status is 1 if something went wrong.
 """
 
@@ -20,7 +22,8 @@ import sys
 import threading
 import time
 from collections import Counter
-from contextlib import ExitStack
+from collections.abc import Iterable
+from contextlib import ExitStack, nullcontext
 from datetime import datetime
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -28,6 +31,7 @@ from pathlib import Path
 
 from benchmarks.agents import ENVIRONMENT, program_command
 from benchmarks.production_clients import DB_PORT, UPSTREAM_PORT, Clients, Outages, fill_catalog, mesh_status
+from benchmarks.production_flood import DEFAULT_RATE, Flood
 from benchmarks.secured import (
     GRPC_TLS_PORT,
     HTTPS_PORT,
@@ -129,6 +133,12 @@ def count_lost_writes(datacenter: Datacenter, acknowledged: set[str]) -> int:
     return len(lost)
 
 
+def count_lost_sessions(datacenter: Datacenter, sessions: Iterable[str]) -> int:
+    """How many of these sessions have ended."""
+    api = datacenter.connect(datacenter.servers[0])
+    return sum(not api.get(f"session/info/{session}") for session in sessions)
+
+
 def count_wrong_instances(datacenter: Datacenter, instances: int) -> int:
     """The number of missing or extra instances in the catalog, compared with the initial ones and the agents' own."""
     api = datacenter.connect(datacenter.servers[0])
@@ -143,11 +153,14 @@ def _timestamp(logged: str) -> float:
     return datetime.fromisoformat(logged).timestamp()
 
 
-def report(datacenter: Datacenter, clients: Clients, outages: Outages, instances: int, start: float) -> bool:
+def report(
+    datacenter: Datacenter, clients: Clients, outages: Outages, instances: int, start: float, flood: Flood | None
+) -> bool:
     """Print the counts, and return whether nothing went wrong."""
     logs = "".join(agent.log.read_text(errors="replace") for agent in datacenter.agents)
     elections = [at for at in map(_timestamp, _ELECTED.findall(logs)) if at > start]
     faults = {
+        "sessions lost": count_lost_sessions(datacenter, clients.sessions.values()),
         "acknowledged writes lost": count_lost_writes(datacenter, clients.acknowledged),
         "instances wrong in the catalog": count_wrong_instances(datacenter, instances),
         "running agents declared failed": sum(
@@ -163,7 +176,10 @@ def report(datacenter: Datacenter, clients: Clients, outages: Outages, instances
         **{f"successful: {name}": count for name, count in sorted(clients.succeeded.items())},
         "requests failed during outages": clients.failed_in_outages,
         "turns of more than 250 ms": len(_LONG_TURN.findall(logs)),
+        "lines of the agents' logs": logs.count("\n"),
     }
+    if flood is not None:
+        figures |= {f"flood: status {status or 'none'}": count for status, count in sorted(flood.statuses.items())}
     print("| what | count |\n|---|---|")
     for name, count in {**figures, **faults}.items():
         print(f"| {name} | {count:,} |")
@@ -175,18 +191,22 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=30)
     parser.add_argument("--instances", type=int, default=20_000)
+    parser.add_argument(
+        "--flood", type=float, nargs="?", const=DEFAULT_RATE, metavar="RATE", help="requests a second, at most"
+    )
     parser.add_argument("--logs", type=Path, help="copy the logs of all programs to this directory")
     arguments = parser.parse_args()
     with secured_datacenter(servers=3, clients=2, logs=arguments.logs) as datacenter, ExitStack() as cleanup:
         fill_catalog(datacenter.connect(datacenter.clients[0]), arguments.instances)
         start_mesh(datacenter, cleanup)
+        flood = Flood(datacenter, arguments.flood, arguments.minutes * 60) if arguments.flood else None
         outages, start = Outages(), time.time()
         clients = Clients(datacenter, outages, arguments.instances)
-        with clients.running():
+        with clients.running(), flood.running() if flood else nullcontext():
             kills = kill_agents(datacenter, outages, arguments.minutes)
         time.sleep(5)  # for the last changes to reach the catalog and all servers
         print("killed:", ", ".join(f"{role} {count} times" for role, count in kills.items()))
-        return not report(datacenter, clients, outages, arguments.instances, start)
+        return not report(datacenter, clients, outages, arguments.instances, start, flood)
 
 
 if __name__ == "__main__":

@@ -26,8 +26,10 @@ DB_PORT, UPSTREAM_PORT = 8080, 9191
 GROUP = 10
 #: An outage counts for this many seconds after its agent responds again: gossip, checks and Envoy follow later.
 RECOVERY_SECONDS = 20.0
+SESSION_TTL = "15s"
 _APPLICATION_RULES = (
-    READ_CATALOG + 'key_prefix "written/" { policy = "write" }\nservice_prefix "job-" { policy = "write" }'
+    READ_CATALOG + 'key_prefix "written/" { policy = "write" }\nservice_prefix "job-" { policy = "write" }\n'
+    'session_prefix "" { policy = "write" }'
 )
 
 
@@ -88,6 +90,7 @@ class Clients:
     A request may fail while its own agent or the leader is down, or if any agent is killed while it runs.
 
     @ivar acknowledged: the keys whose write was acknowledged.
+    @ivar sessions: the IDs of the sessions, by the name of the agent that renews them.
     @ivar failures: the errors of all other requests that failed.
     """
 
@@ -100,6 +103,12 @@ class Clients:
         self._outages = outages
         self._instances = instances
         self._token = datacenter.create_token(_APPLICATION_RULES)
+        # Sessions end with their node, and autopilot deregisters a killed server. So they belong to an external node.
+        session = {"TTL": SESSION_TTL, "Node": "host0", "NodeChecks": []}
+        self.sessions: dict[str, str] = {
+            agent.name: datacenter.connect(agent, self._token).put("session/create", session)["ID"]
+            for agent in datacenter.agents
+        }
         self._jobs = itertools.count()
         self._stopping = threading.Event()
         self._counting = threading.Lock()
@@ -110,6 +119,7 @@ class Clients:
         datacenter = self._datacenter
         pauses = {self.key: 0.1, self.health: 0.1, self.dns: 0.1, self.check: 0.5, self.token: 1.0, self.watch: 0.1}
         work = [(action, agent, pause) for action, pause in pauses.items() for agent in datacenter.agents]
+        work += [(self.renewal, agent, 1.0) for agent in datacenter.agents]
         work += [(self.service, agent, 0.5) for agent in datacenter.clients]
         work += [(self.ui_list, agent, 30.0) for agent in datacenter.clients]
         work += [(self.mesh, datacenter.clients[0], 0.1)]
@@ -152,6 +162,18 @@ class Clients:
         if api.put(f"kv/{key}", b"value") is not True:
             raise RequestFailed(f"{key} was not written")
         self.acknowledged.add(key)
+
+    def renewal(self, agent: SecuredAgent, api: Connection) -> None:
+        """Renew the agent's session; at another agent while its own is down. A lost one is counted at the end."""
+        path = f"session/renew/{self.sessions[agent.name]}"
+        try:
+            api.put(path)
+        except OSError:
+            if self._outages.covers(time.time(), agent.name):
+                other = next(other for other in self._datacenter.agents if other is not agent)
+                with closing(self._datacenter.connect(other, self._token)) as spare:
+                    spare.put(path)
+            raise
 
     def health(self, agent: SecuredAgent, api: Connection) -> None:
         """Read the instances of a service."""

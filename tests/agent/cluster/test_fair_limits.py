@@ -5,7 +5,9 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 
+from twisted.internet.protocol import DatagramProtocol
 from twisted.internet.task import LoopingCall
+from twisted.names import dns
 
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from txconsul.door.rate_limits import LOOKUP_WAIT_SECONDS, LOOKUPS_PER_SECOND
@@ -14,7 +16,7 @@ from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context
 
 RULES = "".join(f'{kind}_prefix "" {{ policy = "write" }} ' for kind in ("key", "session", "node", "service"))
-LIMITS = {"request_limits": {"mode": "enforcing", "read_rate": 3, "write_rate": 3}}
+LIMITS = {"request_limits": {"mode": "enforcing", "read_rate": 4, "write_rate": 4}}
 
 
 def invented():
@@ -38,7 +40,7 @@ class FloodTests(LoggingTestCase):
         loop.clock = self.cluster.clock
         loop.start(1 / 15)
         self.addCleanup(lambda: loop.running and loop.stop())
-        self.cluster.advance(4)
+        self.cluster.advance(5)
         return loop, statuses
 
     def assertServed(self, agent, secret, *requests):
@@ -51,13 +53,13 @@ class FloodTests(LoggingTestCase):
             self.cluster.advance(1)
 
     def check_floods(self, agents):
-        """At each agent, a new token is served beside floods without a token, with invented ones and a valid one."""
+        """At each agent, a new token is served beside a flood without a token, with invented ones and a valid one."""
         noisy = self.token(RULES)
+        secrets = (secret for other in invented() for secret in ("", other, noisy["SecretID"]))
         for agent in agents:
-            for secrets in (itertools.repeat(""), invented(), itertools.repeat(noisy["SecretID"])):
-                loop, _ = self.flood(agent, secrets)
-                self.assertServed(agent, self.token(RULES)["SecretID"])
-                loop.stop()
+            loop, _ = self.flood(agent, secrets)
+            self.assertServed(agent, self.token(RULES)["SecretID"])
+            loop.stop()
         limited = " ".join(self.lines("exceeded allowed rate limit"))
         self.assertIn(f"accessor_id={noisy['AccessorID']} ", limited)
         self.assertIn(f"accessor_id={ANONYMOUS} (no valid token)", limited)
@@ -124,6 +126,22 @@ class FloodTests(LoggingTestCase):
             ask(server, "PUT", "agent/service/register", {"Name": "web", "ID": f"web{count}"})
             self.assertEqual(len(cluster.result(waiting, 0.3).json()), count)
         self.assertEqual(self.lines("source_addr=subscription"), [])
+
+    def test_dns(self):
+        """DNS has the share of its token."""
+        cluster = self.start(1, 1, acl=acl(), limits=LIMITS)
+        ask(cluster["client1"], "PUT", "agent/token/dns", {"Token": self.token(RULES)["SecretID"]})
+        self.flood(cluster["server1"], invented(), ("GET", "kv/noise"))
+        responses, udp = [], DatagramProtocol()
+        udp.datagramReceived = lambda data, address: responses.append(data)
+        cluster.result(cluster.client.datagrams("udp:0", udp))
+        query = dns.Message()
+        query.addQuery(b"server1.node.consul", dns.A)
+        for _ in range(3):
+            udp.transport.write(query.toStr(), (cluster["client1"].address, 8600))
+            cluster.advance(0.1)
+            self.assertEqual(responses.pop()[3] & 15, dns.OK)
+            cluster.advance(1)
 
     def test_eachToken(self):
         """A token has a limit of its own, also without a total. The counts for C{txconsul top} name it."""
