@@ -82,6 +82,12 @@ class RegistrationTests(SynchronousTestCase):
         self.assertEqual(answer.status, 200)
         self.assertEqual(json.loads(self.asking.ask("GET", "/v1/catalog/nodes").body), [])
 
+    def test_filteredNodeServices(self) -> None:
+        """As in Consul, a filter without a match gives an empty list, not null."""
+        self.register(Service={"Service": "web"})
+        response = self.asking.ask("GET", "/v1/catalog/node-services/n?filter=Port==7")
+        self.assertEqual(json.loads(response.body)["Services"], [])
+
     def test_peer(self) -> None:
         """C{?peer} selects only instances."""
         self.register(Service={"Service": "web"}, Check={"CheckID": "c", "ServiceID": "web"})

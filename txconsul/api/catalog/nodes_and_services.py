@@ -254,7 +254,7 @@ def _render_node_list(
     services_json = map_rows(lambda service: _service_json(api, call, service), services.values())
     body = {
         "Node": with_wan_address(node) if uses_wan_addresses(api.settings, call.prepared.datacenter) else node,
-        "Services": services_json if services or (node and result.hidden) else None,
+        "Services": services_json if services or call.prepared.options.filter or (node and result.hidden) else None,
     }
     return responses.json_value(api.settings, body, call.pretty, _consistency_head(call, result))
 
