@@ -32,7 +32,7 @@ NEGLIGIBLE_SECONDS = 0.001
 #: The agents are replaced after they have accepted a write with this cost, since it would slow down later cases.
 LARGE_WRITE_SECONDS = 0.1
 #: One of so many cases runs by default. With a token, large requests are carried out, which takes long.
-EVERY = {"none": 1, "limited": 13}
+EVERY = {"none": 1, "limited": 7}
 #: Larger sizes have the same outcome.
 REFUSALS = ("413", "414", "431", "closed")
 
@@ -71,22 +71,24 @@ class Runner:
     def run(self, case: Case) -> Result:
         """Measure a case. If it seems to exceed a limit, the lowest figures of several attempts count."""
         result = Result(case, self._climb(case))
-        for _ in range(2):
+        for share in (0.99, 0.98):  # the same request might be cached
             if result.is_above and result.worst.turn < HOPELESS_SECONDS:
-                pairs = zip(result.measurements, self._climb(case), strict=False)
+                pairs = zip(result.measurements, self._climb(case, share), strict=False)
                 lowest = [a._replace(cost=min(a.cost, b.cost), turn=min(a.turn, b.turn)) for a, b in pairs]
                 result = Result(case, lowest)
         gc.collect(0)
         return result
 
-    def _climb(self, case: Case) -> list[Measurement]:
+    def _climb(self, case: Case, share: float = 1.0) -> list[Measurement]:
         if self._written > LARGE_WRITE_SECONDS:
             self._agents.close()
             self._agents, self._written = Agents(time.thread_time), 0.0
             gc.collect()
         measurements = []
         for size in case.sizes:
-            last = self._agents.measure(case, size, self._token, self._at_client and case.port in (HTTP, DNS))
+            last = self._agents.measure(
+                case, round(size * share), self._token, self._at_client and case.port in (HTTP, DNS)
+            )
             measurements.append(last)
             if case.writes and last.outcome in ("200", "ok") and self._token != "none":
                 self._written += last.cost

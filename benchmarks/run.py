@@ -63,6 +63,7 @@ BENCHMARKS = (
     Benchmark("read_replicas", "", "--seconds 1 --keys 100", 35),
     Benchmark("failover", "--kills 12", "--kills 1", 60),
     Benchmark("long_requests", "", "--scale 0.01 --only catalog --only list", 200),
+    Benchmark("request_sizes", "", "--token none --every 500", 150),
     Benchmark("startup", "", "--keys 1000", 15),
     Benchmark("dev_start", "--times 5", "--times 1", 10),
     Benchmark("client_start", "", "--times 3", 15),

@@ -16,7 +16,7 @@ Shape = Callable[[int], str]
 TARGET = (6_400, 64_000, 900_000)
 FILTER = (810, 8_100, 20_000)
 HEADER = (3_200, 32_000, 100_000, 1_000_000)
-STRING = (12_800, 128_000, 500_000, 2_000_000, 8_000_000)
+STRING = (12_800, 128_000, 250_000, 2_000_000, 8_000_000)
 VALUES = (590, 5_900, 49_000, 490_000)
 OBJECTS = (63, 630, 4_900, 49_000, 490_000)
 
@@ -61,10 +61,14 @@ _FILTERS = {
     "escapes": repeated("\\t", 'ID=="', '"'),
     "selector": repeated(".a", "Meta"),
     "indexes": repeated('["a"]', "Meta", " in"),
+    "long selectors": repeated("a" + '["a"]' * 31 + " in b or ", after="!"),
+    "parenthesized matches": repeated('("a" not in b) or ', after="!"),
     "digits": repeated("1", after="x"),
     "spaces": repeated(" ", "(((((ID", "x"),
     "pattern": repeated("(a|b)*", 'Node matches "', '"'),
     "pattern with classes": repeated("[^a-z]", 'Node matches "(?i)', '"'),
+    "pattern with empty groups": repeated("(){999}", 'Node matches "', '"'),
+    "pattern with a long class": lambda size: f'Node matches "([{"#" * (size // 2)}]?){{999}}#"',
     "pattern with repeats": repeated(".{0,99}", 'Node matches "', '"'),
 }
 _HEADERS = {

@@ -14,6 +14,7 @@ from txconsul.codec.gomsgpack import pack
 from txconsul.grpc.http2 import FRAME_BYTES_MAX, PREFACE, encode_headers
 from txconsul.records.field_declarations import Kind, fields_of
 from txconsul.rpc import call
+from txconsul.rpc.frames import CALL, HEADER
 from txconsul.rpc_api.methods import SERVED
 
 # ---- DNS ----
@@ -170,7 +171,7 @@ def grpc_cases() -> Iterator[Case]:
 
 # ---- RPC ----
 
-_BYTES = (10_000, 100_000, 1_000_000, 30_000_000)
+_BYTES = (38_000, 380_000, 1_000_000, 30_000_000)
 _VALUES = (1_500, 15_000, 150_000, 490_000)
 _MAPS = (240, 2_400, 24_000, 49_000)
 _PLACE = "@@@"
@@ -227,6 +228,25 @@ def _declared_places(record: type, depth: int = 2) -> Iterator[tuple[str, dict, 
             yield name, {name: _PLACE}, "escapes", _BYTES[:3], _escapes
 
 
+def _yamux(kind: int, flags: int, stream: int, data: bytes = b"") -> bytes:
+    return struct.pack(">BBHII", 0, kind, flags, stream, len(data)) + data
+
+
+_PING = call.request(1, "Status.Ping", call.EMPTY)
+#: What a connection sends, by the number of its calls or frames.
+_CONNECTIONS = {
+    "calls": lambda size: b"\0" + _PING * size,
+    "streams": lambda size: b"\4" + b"".join([_yamux(1, 1, 2 * number + 1) for number in range(size)]),
+    "streams with calls": lambda size: b"\4" + b"".join([_yamux(0, 1, 2 * n + 1, _PING) for n in range(size)]),
+    "reset streams": lambda size: b"\4" + b"".join([_yamux(1, 1 + 7 * (n % 2), n | 1) for n in range(size)]),
+    "tiny data": lambda size: b"\4" + _yamux(0, 1, 1, _PING[:-1] + b"\xdc\xff\xff") + _yamux(0, 0, 1, b"\1") * size,
+    "pings": lambda size: b"\4" + _yamux(2, 1, 0) * size,
+    "calls in frames": lambda size: (
+        b"x" + b"".join([HEADER.pack(CALL, n, 13) + b"Status.Ping \x80" for n in range(size)])
+    ),
+}
+
+
 def rpc_cases() -> Iterator[Case]:
     """Calls in Consul's format. Methods with the same record of requests share their cases."""
 
@@ -246,6 +266,8 @@ def rpc_cases() -> Iterator[Case]:
             return b"\0\x81\xa1a" + value(size) + call.EMPTY
 
         yield Case("RPC", "header", shape, sizes, RPC, in_header, _rpc_outcome)
+    for shape, send in _CONNECTIONS.items():
+        yield Case("RPC", "connection", shape, (540, 5_400), RPC, lambda size, _, s=send: s(size), _rpc_outcome)
     for name in ("Filter", "Datacenter"):
         yield case("Catalog.ListNodes", name, {name: _PLACE}, "escapes", _BYTES[:3], _escapes)
     for record, method in {row.request.record: name for name, row in reversed(SERVED.items())}.items():

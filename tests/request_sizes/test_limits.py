@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.request_sizes.measuring import ROOT, Agents
+from tests.request_sizes.measuring import ROOT, RPC, Agents, Case
 from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.driver import finish
 from txconsul.rpc_api.config_entry_bodies import CHANGE
@@ -80,6 +80,14 @@ class HTTPTests(SynchronousTestCase):
         self.check(400, "kind", "PUT", "config", {"Sources": [{}] * 4000}, token["SecretID"])
         self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "config", {"Sources": [{}] * 6000}, token["SecretID"])
         self.check(400, "kind", "PUT", "config", {"Sources": [{}] * 6000})
+
+    def test_archives(self) -> None:
+        """A snapshot is not stored for a token that cannot restore it, neither from HTTP nor from RPC."""
+        self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "snapshot", bytes(2 << 20), "")
+        self.check(500, "snapshot", "PUT", "snapshot", bytes(2 << 20))
+        start = b"\5" + pack({"Datacenter": "dc1", "Op": 1})
+        case = Case("", "", "", (), RPC, lambda size, _: start + bytes(size), lambda reply: reply.decode("latin-1"))
+        self.assertIn(TOO_LARGE_FOR_TOKEN, self.agents.measure(case, 2 << 20, "none").outcome)
 
     def test_refusals(self) -> None:
         """Each refusal names its limit."""

@@ -36,7 +36,7 @@ class StepTests(SynchronousTestCase):
         """Fail with all cases that exceed a limit."""
         problems, checked = [], 0
         for case in cases:
-            self.agents.measure(case, case.sizes[0], "none")  # imports and compiles what it needs
+            self.agents.measure(case, case.sizes[0] // 2, "none")  # imports and compiles what it needs
             sizes = [size for size in case.sizes if size <= SIZE_MAX]
             measured = [self.agents.measure(case, size, "none", during=self.counter.counting) for size in sizes]
             lines = round(max(one.turn for one in measured) * StepCounter.LINES_PER_SECOND)

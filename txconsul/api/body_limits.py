@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from typing import IO
 
+from twisted.internet.defer import maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -32,12 +35,24 @@ _SNAPSHOT = b"/v1/snapshot"
 class Spool:
     """A L{txconsul.http.request.BodySink} that stores a body in a temporary file."""
 
-    def __init__(self) -> None:
+    def __init__(self, authorize: Callable[[], object]) -> None:
+        """@param authorize: called once, before the disk is used. If it fails, now or later, the rest is refused."""
+        self._authorize = authorize
+        self._size = 0
+        self._refusal: Failure | None = None
         self._file: IO[bytes] = tempfile.SpooledTemporaryFile(SPOOL_MEMORY_BYTES)  # noqa: SIM115
 
     def write(self, data: bytes) -> None:
         """Store the next part."""
+        if self._size <= SPOOL_MEMORY_BYTES < self._size + len(data):
+            maybeDeferred(self._authorize).addErrback(self._on_refused)
+        if self._refusal is not None:
+            self._refusal.raiseException()
+        self._size += len(data)
         self._file.write(data)
+
+    def _on_refused(self, reason: Failure) -> None:
+        self._refusal = reason
 
     def abandon(self) -> None:
         """Delete the file: the rest of the body will not arrive."""
@@ -54,8 +69,10 @@ class Bodies:
 
     _log = Logger("txconsul.http")
 
-    def __init__(self, settings: HTTPSettings) -> None:
+    def __init__(self, settings: HTTPSettings, authorize: Callable[[Request], object] = lambda _: None) -> None:
+        """@param authorize: checks the token of a request with a large snapshot. It may return a Deferred."""
         self._settings = settings
+        self._authorize = authorize
 
     def take(self, request: Request) -> tuple[int, Spool | None]:
         """The maximum size of the body in bytes, and the sink that stores it; None to keep it in memory."""
@@ -65,7 +82,7 @@ class Bodies:
         if path == _TXN:
             return self._settings.txn_max_req_len, None
         if path == _SNAPSHOT:
-            return ARCHIVE_BYTES_MAX, Spool() if request.method == b"PUT" else None
+            return ARCHIVE_BYTES_MAX, Spool(partial(self._authorize, request)) if request.method == b"PUT" else None
         return BODY_BYTES_MAX, None
 
     def refusal_response(self, request: Request, reason: Exception) -> Response:

@@ -20,6 +20,7 @@ from txconsul.endpoints.acl.large_requests import authorize_large
 from txconsul.errors import TooLarge
 from txconsul.http.request import Request
 from txconsul.records.acl.requests import LargeRequest
+from txconsul.records.query import Context
 
 if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
@@ -53,7 +54,7 @@ _RULES: dict[bytes, _Rule | None] = {
     b"/v1/txconsul/kv/": None,
     b"/v1/snapshot": None,
     b"/v1/txn": _Rule(
-        ("key", "node", "service"), small_bytes_max=512 << 10, large_bytes_max=sys.maxsize
+        ("key", "node", "service"), small_bytes_max=256 << 10, large_bytes_max=sys.maxsize
     ),  # it has a setting
     b"/v1/config": _CONFIG_ENTRY,
     b"/v1/txconsul/config/": _CONFIG_ENTRY._replace(small_bytes_max=4 << 10),  # it may be HCL
@@ -83,6 +84,11 @@ def serve_with_limits(api: API, call: Call, request: Request) -> object:
     if not rule.resources:
         raise _too_large(body, rule.small_bytes_max, SMALL)
     return _if_permitted(api, call, rule.resources, partial(_serve_large, api, call, request, rule))
+
+
+def authorize_archive(api: API, request: Request) -> object:
+    """Check the token of a request that restores a snapshot, while that is still arriving."""
+    return api.door.call(authorize_large.name, LargeRequest(resources=("acl",)), Context(token=api.token_of(request)))
 
 
 def _serve_large(api: API, call: Call, request: Request, rule: _Rule) -> object:

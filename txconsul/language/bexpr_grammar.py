@@ -133,6 +133,7 @@ class _Parser:
         self.errors: dict[str, None] = {}
         self.cache: dict[int, tuple[Expression | None, int]] = {}
         self.matches: set[int] = set()  # their positions
+        self.selector: tuple[tuple[int, bool], tuple[str, ...] | None, int] = (-1, False), None, 0
 
     def parse(self) -> Expression:
         """Parse the whole text."""
@@ -386,6 +387,13 @@ class _Parser:
     # ---- selectors and values ----
 
     def _parse_selector(self) -> tuple[str, ...] | None:
+        """The rules of a match try the same selector up to four times, so the last result is kept."""
+        if self.selector[0] != (self.at, self.inverted):
+            self.selector = (self.at, self.inverted), self._parse_path(), self.at
+        _, path, self.at = self.selector
+        return path
+
+    def _parse_path(self) -> tuple[str, ...] | None:
         name = self._parse_identifier()
         if name is None:
             return None

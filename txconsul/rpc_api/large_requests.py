@@ -26,7 +26,7 @@ class Size(NamedTuple):
 
 #: A body is large above one of these. Records have all their fields here, so they are higher than those for HTTP.
 SMALL = Size(values=16_000, containers=2500)
-SMALL_BYTES_MAX = 256 << 10
+SMALL_BYTES_MAX = 384 << 10
 #: The same for methods that store values of keys.
 SMALL_VALUES_BYTES_MAX = 1 << 20
 #: The limit of large bodies.
@@ -79,7 +79,7 @@ def _fits(data: bytes | memoryview, limit: Size) -> bool:
 
 def is_small(method: str, form: RequestForm, body: bytes) -> bool:
     """Whether a body may be decoded for any token."""
-    if len(body) > (SMALL_VALUES_BYTES_MAX if method.startswith(("KV", "Txn.")) else SMALL_BYTES_MAX):
+    if len(body) > (SMALL_VALUES_BYTES_MAX if method.startswith("KV") else SMALL_BYTES_MAX):
         return False
     content = _content(form, body)
     if form is not CHANGE:

@@ -188,8 +188,8 @@ class SnapshotTests(WireCase):
         self.until(lambda: restored.called)
         self.assertIsNone(self.successResultOf(restored))
         self.assertEqual(self.door.restored, [PIECE * 300])
-        self.assertEqual(self.door.asked[0][0], "Snapshot.Restore")
-        self.assertTrue(self.door.asked[0][1].archive.closed)
+        self.assertEqual([call[0] for call in self.door.asked], ["Agent.AuthorizeLarge", "Snapshot.Restore"])
+        self.assertTrue(self.door.asked[1][1].archive.closed)
         self.assertFalse(archive.closed)
 
     def test_restoreRefused(self) -> None:

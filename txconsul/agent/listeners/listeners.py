@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -29,6 +30,7 @@ from txconsul.agent.logs.streams import LogStreams
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.api.body_limits import Bodies
 from txconsul.api.client_request_counts import RequestCounting
+from txconsul.api.large_bodies import authorize_archive
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_log import RequestLog
 from txconsul.dns.catalog_lookups import IDoor
@@ -107,7 +109,7 @@ class Listeners:
         self._log = log
         self._auditing = auditing
         self._log_level = configuration.log.level
-        self._bodies = Bodies(api.settings)
+        self._bodies = Bodies(api.settings, partial(authorize_archive, api))
         self._ports = Ports(ports_network, configuration)
         self._http: HTTPFactory | None = None
         self._countings: list[RequestCounting] = []

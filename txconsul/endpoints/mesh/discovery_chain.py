@@ -25,6 +25,9 @@ from txconsul.state.db.watches import Key, config_entry, table, virtual_ip
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
+#: The protocol and the gateway mode of a request. They are hashed, which is slow.
+OVERRIDE_CHARACTERS_MAX = 256
+
 
 def _chain_index(store: Store, request: DiscoveryChainRequest) -> int:
     authority = store.tables.ca_config.rows.get("")  # it has the trust domain
@@ -45,6 +48,8 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
 
     @raise InvalidRequest: old config entries, from before they were checked, lead to no target.
     """
+    if max(len(request.override_protocol), len(request.override_mesh_gateway.mode)) > OVERRIDE_CHARACTERS_MAX:
+        raise InvalidRequest(f"An override has more than {OVERRIDE_CHARACTERS_MAX} characters")
     authority = store.tables.ca_config.rows.get("")
     if authority is None:
         raise NotYetWritten("no cluster ca config setup")

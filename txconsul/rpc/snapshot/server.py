@@ -30,6 +30,7 @@ from txconsul.net.fair_quota import FairQuota
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context
 from txconsul.rpc.pieces import PeerStalled, Piece, PieceWriter
@@ -163,17 +164,29 @@ class _Operation(TimeoutMixin, Protocol):
     def _write_archive(self, data: bytes) -> None:
         archive = self._archive
         assert archive is not None
-        self._archive_bytes += len(data)
+        before, self._archive_bytes = self._archive_bytes, self._archive_bytes + len(data)
         try:
             if self._archive_bytes > ARCHIVE_BYTES_MAX:
                 raise TooLarge(f"a snapshot of more than {ARCHIVE_BYTES_MAX} bytes")
             archive.write(data)
         except (OSError, TooLarge) as error:
-            self._archive = None
+            reported = error if isinstance(error, TooLarge) else TxconsulError(f"failed to take the snapshot: {error}")
+            self._refuse_archive(Failure(reported))
+            return
+        if before <= SPOOL_MEMORY_BYTES < self._archive_bytes:  # a token without the permission must not fill the disk
+            context = Context(self._options.token, format_address(self._peer))
+            request = LargeRequest(resources=("acl",))
+            maybeDeferred(self._server.door.call, "Agent.AuthorizeLarge", request, context).addErrback(
+                self._refuse_archive
+            )
+
+    def _refuse_archive(self, failure: Failure) -> None:
+        """End the operation, unless the archive is complete."""
+        archive, self._archive = self._archive, None
+        if archive is not None:
             archive.close()
             self.setTimeout(None)
-            reported = error if isinstance(error, TooLarge) else TxconsulError(f"failed to take the snapshot: {error}")
-            self._send_error(Failure(reported))
+            self._send_error(failure)
 
     def _restore(self, archive: IO[bytes]) -> None:
         self.setTimeout(None)
