@@ -57,7 +57,7 @@ START: list[Sample] = [
 
 def entry(kind: str, name: str, op: str = "upsert", **fields: Any) -> Sample:
     """The command for a config entry with these fields, as they are named in JSON."""
-    record = entry_from({"Kind": kind, "Name": name, **fields}).normalize()
+    record = entry_from({"Kind": kind, **({} if kind == "mesh" else {"Name": name}), **fields}).normalize()
     return Command.CONFIG_ENTRY, ConfigEntryRequest(op=op, entry=record)
 
 
@@ -115,6 +115,7 @@ class Commands:
             *[replace(plain, service=INGRESS, kind="ingress-gateway")] * 2,
             *[replace(plain, service=TERMINATING, kind="terminating-gateway")] * 2,
             replace(plain, service=API_GATEWAY, kind="api-gateway"),
+            replace(plain, service="mesh-gateway", kind="mesh-gateway"),
             replace(plain, service=self._pick(INGRESS, TERMINATING)),
         )
 
@@ -188,6 +189,7 @@ class Commands:
             entry("service-router", name, op, Routes=[route]),
             entry("service-splitter", name, op, Splits=[{"Weight": 100, "Service": other}]),
             *[entry("service-intentions", self._pick(name, name, "*"), op, Sources=sources)] * 2,
+            entry("mesh", "mesh", op, Peering={"PeerThroughMeshGateways": True}),
             entry("exported-services", "default", op, Services=exports),
         )
 

@@ -19,6 +19,7 @@ from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError
+from txconsul.records.query import DEFAULT, QuerySource
 from txconsul.state.catalog.list_rows import Row
 from txconsul.state.commands import encode_command
 from txconsul.state.machine import StateMachine
@@ -84,12 +85,16 @@ class Server:
         """Apply random commands in one batch."""
         self.apply(self.commands.any() for _ in range(count))
 
+    def restore(self, snapshot: bytes) -> None:
+        """Replace the state."""
+        self._copy = None
+        finish(self.served.machine.restore(BytesIO(snapshot)))
+
     def copy(self) -> Store:
         """A store without caches, restored from a snapshot."""
         if self._copy is None:
             machine = StateMachine()
-            for _ in machine.restore(BytesIO(b"".join(self.served.machine.freeze()))):
-                pass
+            finish(machine.restore(BytesIO(b"".join(self.served.machine.freeze()))))
             self._copy = machine.store
         return self._copy
 
@@ -109,7 +114,8 @@ class Client:
         self.last: Response | None = None
 
     def __repr__(self) -> str:
-        fields = {name: value for name, value in msgspec.structs.asdict(self._request).items() if value}
+        usual, fields = (DEFAULT, QuerySource(), "dc1"), msgspec.structs.asdict(self._request)
+        fields = {name: value for name, value in fields.items() if value and value not in usual}
         return f"{self._read.name} {fields} with token {TOKENS.index(self._token)}"
 
     def cached(self) -> Response:
@@ -164,6 +170,12 @@ class Client:
             if not woken:
                 self._server.write()
         store.watches.cancel(wait)
+
+    def is_missed(self, response: Response) -> bool:
+        """Whether a response is outdated, although a blocking query with its index would wait."""
+        present = self.fresh()
+        has_indexes = None not in (response.index, present.index)
+        return has_indexes and response.index >= present.index and not self.is_same(response, present)
 
     def is_same(self, one: Response, other: Response) -> bool:
         """Whether two responses are the same for a blocking query, which does not wait for the order of C{?near}."""

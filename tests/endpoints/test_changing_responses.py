@@ -8,6 +8,7 @@ a blocking query returns.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from random import Random
 from types import ModuleType
 from typing import Any
@@ -29,6 +30,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificReq
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck
+from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
 from txconsul.state.catalog import instance_cache, list_cache, service_summaries
 from txconsul.state.catalog import reads as catalog_reads
@@ -48,6 +50,13 @@ STEP_SIZES: dict[ModuleType, tuple[str, ...]] = {
     service_tags: ("STEP_ROWS",),
     topology: ("_STEP_SERVICES",),
 }
+
+
+def use_small_steps(case: SynchronousTestCase) -> None:
+    """Let long reads pause after each row."""
+    for module, names in STEP_SIZES.items():
+        for name in names:
+            case.patch(module, name, 1)
 
 
 def faults_after_writes(seed: int, batches: int = 25) -> Iterator[str]:
@@ -87,10 +96,8 @@ def faults_of_writes(paused: Client, other: Client, rng: Random) -> Iterator[str
             if rng.random() < 0.1:
                 other.cached()
     except StopIteration as end:
-        response, present = end.value, paused.fresh()
-    has_indexes = None not in (response.index, present.index)
-    if has_indexes and response.index >= present.index and not paused.is_same(response, present):
-        yield "the response that has paused is outdated, but has the present index"
+        if paused.is_missed(end.value):
+            yield "the response that has paused is outdated, but has the present index"
     yield from other.faults()
 
 
@@ -169,6 +176,10 @@ HISTORIES: dict[str, list[Sample]] = {
         ),
         _policy("b"),
     ],
+    "all keys are deleted, after a deletion below the same prefix": [
+        (Command.KVS, KVSRequest(op=op, dir_ent=DirEntry(key=key)))
+        for op, key in (("set", b"a/b"), ("delete", b"a/b"), ("set", b"a/c/d"), ("delete-tree", b""))
+    ],
     "the trust domain changes": [
         (Command.CONNECT_CA, CARequest(op="set-config", config=CAConfiguration(cluster_id=IDS[1])))
     ],
@@ -219,6 +230,25 @@ class KnownChangeTests(SynchronousTestCase):
             server.apply([_HTTP])
             self.assertLess(finish(steps).index, missed, method)
 
+    def test_restoreAtPause(self):
+        """A read that goes on with the old state after a restore does not get the index of the new one."""
+        use_small_steps(self)
+        old, new = Server(Random(0)), Server(Random(1))
+        old.write(60)
+        new.index = 1000
+        new.write(60)
+        before, after = (b"".join(server.served.machine.freeze()) for server in (old, new))
+        old.served.machine.later = lambda steps, seconds: None  # the old state is freed much later
+        for method, request in requests():
+            if not method.startswith(("UI.", "Internal.Service")) or request.peer_name:
+                continue
+            old.restore(before)
+            client = Client(old, method, request)
+            steps = client.in_steps()
+            if any(True for _ in islice(steps, 1)):
+                old.restore(after)
+                self.assertFalse(client.is_missed(finish(steps)), client)
+
 
 class SearchTests(SynchronousTestCase):
     """Random commands."""
@@ -229,9 +259,7 @@ class SearchTests(SynchronousTestCase):
             self.assertEqual([*faults_after_writes(seed)][:1], [])
 
     def test_atPauses(self):
-        """Reads and writes at the pauses of long reads, which pause after each row here."""
-        for module, names in STEP_SIZES.items():
-            for name in names:
-                self.patch(module, name, 1)
+        """Reads and writes at the pauses of long reads."""
+        use_small_steps(self)
         for seed in range(tries(1)):
             self.assertEqual([*faults_at_pauses(seed)][:1], [])

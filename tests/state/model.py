@@ -248,6 +248,8 @@ class Model:
                 self.at["kvs"] = index
                 if key:
                     self.tombs[key] = self.at["tombs"] = index
+                else:
+                    self.tombs = {}
             return None
         if not session or (op == "lock" and session not in self.sessions):
             raise Refused

@@ -16,7 +16,10 @@ from tests.endpoints.serving import evaluated
 from txconsul.door.method_registry import Read
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError
+from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.command import Command
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.state.db import watches
 from txconsul.state.db.watches import table
@@ -29,6 +32,7 @@ class ReadCheckTests(SynchronousTestCase):
     def setUp(self):
         server = Server(Random(1))
         server.write(100)
+        server.apply([(Command.REGISTER, RegisterRequest(node="own", service=NodeService(id="web", service="web")))])
         self.store = server.store
 
     def undeclared(self, method, request, **changes):

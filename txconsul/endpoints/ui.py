@@ -178,8 +178,9 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     if row_filter is None and authorizer.reads_catalog:
         yield from store.listings.services.build_in_steps()
         return _catalog_and_entry_index(store), store.listings.services.rows()
+    index = _catalog_and_entry_index(store)  # first: after a restore, the instances are those of the old state
     instances = yield from store.listings.instances()
-    index, behind = _catalog_and_entry_index(store), _readable_gateway_services(store, authorizer)
+    behind = _readable_gateway_services(store, authorizer)
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
     yield from summaries.add_in_steps((yield from long_reads.apply_filter(row_filter, readable)))
@@ -230,8 +231,8 @@ def neighbours(
 def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows[InstanceDump]:
     """The instances of all services, or of those of one kind, and the services behind gateways."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
-    instances = yield from store.listings.instances()
     index, entries_index = store.catalog.everything_index(), store.config_entries.index
+    instances = yield from store.listings.instances()
     behind = () if request.nodes_only or request.peer_name else tuple(_readable_gateway_services(store, authorizer))
     if request.use_service_kind:
         instances = [row for row in instances if row.service is not None and row.service.kind == request.service_kind]

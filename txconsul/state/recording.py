@@ -48,6 +48,15 @@ def _of_mesh(name: str) -> _Keys:
     return watches.mesh(name), watches.mesh_instances(name)
 
 
+def _of_kind(kind: str, name: str | None = None) -> _Keys:
+    """The instances of a kind, or those with one name. Only proxies and gateways have a watch key for their kind."""
+    yield from (_SERVICES, _NAMES)
+    if kind not in ("typical", "connect-enabled"):
+        yield watches.instances_of_kind(kind)
+    if name is not None and kind != "connect-enabled":
+        yield from _of_service(name)
+
+
 def _of_node(node: str) -> _Keys:
     return _SERVICES, watches.node(node), watches.node_services(node)
 
@@ -70,7 +79,7 @@ _LOOKUPS: dict[str, Callable[..., _Keys]] = {
     "gateways_by_service": lambda pair: [watches.config_entries(pair[0])],
     "intentions_by_id": lambda id: [_INTENTIONS],
     "intentions_by_source": lambda name: [_INTENTIONS],
-    "services_by_kind_and_name": lambda pair: [_NAMES, *(_of_service(pair[1]) if pair[0] == "typical" else ())],
+    "services_by_kind_and_name": lambda pair: _of_kind(*pair),
     "services_by_mesh_name": lambda name: [_NAMES, *_of_mesh(name)],
     "services_by_name": lambda name: [_NAMES, *_of_service(name)],
     "services_by_node": _of_node,
@@ -87,7 +96,7 @@ _LOOKUPS: dict[str, Callable[..., _Keys]] = {
     "usage.counts": lambda: [_SERVICES],
 }
 #: Indexes whose list of names has a watch key.
-_LISTS_OF_NAMES = frozenset({"services_by_kind_and_name", "services_by_mesh_name", "services_by_name"})
+_LISTS_OF_NAMES = frozenset({"services_by_mesh_name", "services_by_name"})
 
 
 class Recording:
@@ -178,6 +187,10 @@ class _RecordedTables(Tables):
             part = recording.wrap(name, getattr(recording.tables, name))
         setattr(self, name, part)
         return part
+
+    def names_of_kind(self, kind: str) -> list[str]:
+        self._recording.touch(_of_kind(kind), "names_of_kind", kind)
+        return self._recording.tables.names_of_kind(kind)
 
 
 class _Gateways(Gateways):

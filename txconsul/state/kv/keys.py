@@ -314,9 +314,11 @@ class KV:
         tables = self._tables
         if not tables.kv.remove_prefix(prefix):
             return
-        if prefix:  # without a prefix, the store's own index is used
+        if prefix:
             tables.tombstones.put(prefix, index)
             tables.indexes.put("tombstones", index)
+        else:  # Consul cannot restore a tombstone without a key. Without any, all prefixes have the store's index.
+            tables.tombstones.remove_prefix(b"")
         tables.indexes.put("kvs", index)
 
     def reap(self, up_to: int) -> None:

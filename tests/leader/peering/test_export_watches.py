@@ -1,0 +1,31 @@
+"""The watch keys of what a leader sends to its peers."""
+
+from __future__ import annotations
+
+import contextlib
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.command_samples import PEER, SERVICES
+from tests.endpoints.following import Server
+from txconsul.errors import InvalidRequest
+from txconsul.leader.peering import exports
+from txconsul.state.recording import Recording
+
+
+class ExportWatchTests(SynchronousTestCase):
+    """A stream sends a resource again whenever it may have changed."""
+
+    def test_covered(self):
+        """The watch keys of each resource cover all that it is made from."""
+        resources = [exports.ALL_SERVICES, exports.THE_BUNDLE, exports.THE_ADDRESSES]
+        resources += [resource for name in SERVICES for resource in exports.resources_of(name)]
+        server = Server(Random(1))
+        for _ in range(30):
+            server.write(10)
+            for resource in resources:
+                recording = Recording(server.store, exports.keys(server.store, resource, "dc1"))
+                with contextlib.suppress(InvalidRequest):
+                    exports.present_state(recording.store, PEER, resource, "dc1")
+                self.assertEqual([*recording.uncovered], [], resource)
