@@ -128,6 +128,7 @@ class DeclaredTests(Files):
     BESIDES = frozenset(("alt_domain", "datacenter", "domain", "node_name", "server", "translate_wan_addrs"))
     #: Computed from settings that a reload changes.
     COMPUTED = frozenset(("acl.tokens", "telemetry.allowed_prefixes", "telemetry.blocked_prefixes"))
+    COMPUTED |= {"cache.grows_with_catalog"}
     #: Read from the new configuration only when they are needed.
     LATER = frozenset(("audit.sinks", "enable_debug", "tls.https.verify_incoming", "tls.internal_rpc.verify_outgoing"))
     LATER |= {"auto_config.intro_token", "auto_config.intro_token_file", "auto_config.server_addresses"}

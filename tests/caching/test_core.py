@@ -11,7 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import (
     BACKOFF_SECONDS_MAX,
-    CONNECTED_SECONDS,
     RETENTION_SECONDS,
     CachedResponse,
     CachedType,
@@ -193,16 +192,14 @@ class RefreshingTests(SynchronousTestCase):
         self.assertEqual(source.ask(130.0), CachedResponse(8, "b", True, 0.0))
 
     def test_connectedAgain(self) -> None:
-        """A fetch that has blocked long enough has reached a server: the age is reset without a new value."""
+        """The fetch after a failure does not wait, since a restore may have changed the value at any index."""
         source = Source()
         source.ask(0.0)
         source.answer(0.0, 7, "a")
         source.fail(10.0)
-        self.assertEqual(source.cache.next_deadline(), 10.0 + CONNECTED_SECONDS)
-        source.wake(20.0)
-        self.assertEqual(source.ask(20.0).age, 10.0)
-        source.wake(10.0 + CONNECTED_SECONDS)
-        self.assertEqual(source.ask(50.0).age, 0.0)
+        self.assertEqual((source.fetches[-1].min_index, source.ask(20.0).age), (0, 10.0))
+        source.answer(20.0, 5, "b")
+        self.assertEqual((source.fetches[-1].min_index, source.ask(50.0)), (5, CachedResponse(5, "b", True, 0.0)))
 
     def test_backsOff(self) -> None:
         """After three failures, the pauses double up to a minute, plus a random part."""

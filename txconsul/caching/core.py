@@ -21,7 +21,6 @@ from random import Random
 from msgspec import Struct
 
 from txconsul.caching.entry import (
-    CONNECTED_SECONDS,
     CachedResponse,
     CachedType,
     CacheOptions,
@@ -38,9 +37,6 @@ ENTRIES_MAX = 16384
 
 #: A response without changes that arrives sooner than this was not from a blocking query.
 QUICK_SECONDS = 1.0
-
-_FETCH, _CONNECTED = 0, 1
-_Timer = tuple[float, int, int, Entry, int]
 
 
 class Fetch(Struct, frozen=True):
@@ -113,9 +109,9 @@ class Cache:
         )
         #: By retention time: the entries in the order of their last use, which is that of their expiration.
         self._by_retention: dict[float, OrderedDict[Entry, None]] = {}
-        #: A heap of timers: time, a number for a unique order, the action, the entry, and the number of its fetch.
+        #: A heap of the fetches to start: time, a number for a unique order, and the entry.
         #: Outdated timers stay until they are due.
-        self._timers: list[_Timer] = []
+        self._timers: list[tuple[float, int, Entry]] = []
         self._numbers = 0
         self._output: list[object] = []
 
@@ -269,6 +265,7 @@ class Cache:
             self._remove_entry(entry, error)
             return
         entry.failures += 1
+        entry.is_current = False  # a restore or changed permissions may be missed now
         if kind.refreshes:
             entry.lost_at = now if entry.lost_at is None else entry.lost_at
         else:
@@ -282,14 +279,11 @@ class Cache:
     # ---- time ----
 
     def wake(self, now: float) -> None:
-        """Do what is due at C{now}: repeat fetches, consider a connection as established, remove unused entries."""
+        """Do what is due at C{now}: repeat fetches, and remove unused entries."""
         while self._timers and self._timers[0][0] <= now:
-            alive = self._is_timer_current(self._timers[0])
-            _, _, action, entry, _ = heappop(self._timers)
-            if alive and action == _FETCH:
+            when, _, entry = heappop(self._timers)
+            if entry.fetch_at == when:
                 self._start_fetch(entry, now)
-            elif alive:
-                entry.lost_at = None
         for retention_seconds, queue in self._by_retention.items():
             while queue:
                 entry = next(iter(queue))
@@ -302,7 +296,7 @@ class Cache:
     def next_deadline(self) -> float | None:
         """When L{wake} has work next."""
         deadlines = [next(iter(queue)).used_at + seconds for seconds, queue in self._by_retention.items() if queue]
-        while self._timers and not self._is_timer_current(self._timers[0]):
+        while self._timers and self._timers[0][2].fetch_at != self._timers[0][0]:
             heappop(self._timers)
         if self._timers:
             deadlines.append(self._timers[0][0])
@@ -372,7 +366,8 @@ class Cache:
             self._start_fetch(entry, now)
         elif entry.fetch_at is None or when < entry.fetch_at:
             entry.fetch_at = when
-            self._add_timer(when, _FETCH, entry, 0)
+            self._numbers += 1
+            heappush(self._timers, (when, self._numbers, entry))
 
     def _start_fetch(self, entry: Entry, now: float) -> None:
         entry.take_token(self.limits, now)
@@ -380,22 +375,12 @@ class Cache:
         entry.fetch_at = None
         self._numbers += 1
         entry.fetch = self._numbers
-        if entry.lost_at is not None and entry.index and entry.kind.blocks:
-            self._add_timer(now + CONNECTED_SECONDS, _CONNECTED, entry, entry.fetch)
         self._output.append(Fetch(entry, entry.fetch, entry.index if entry.kind.blocks and entry.is_current else 0))
 
     def _cancel_fetch(self, entry: Entry) -> None:
         if entry.fetch:
             self._output.append(CancelFetch(entry.fetch))
             entry.fetch = 0
-
-    def _add_timer(self, when: float, action: int, entry: Entry, number: int) -> None:
-        self._numbers += 1
-        heappush(self._timers, (when, self._numbers, action, entry, number))
-
-    def _is_timer_current(self, timer: _Timer) -> bool:
-        when, _, action, entry, number = timer
-        return entry.fetch_at == when if action == _FETCH else entry.fetch == number
 
     def _deliver(self, entry: Entry, waiters: list[Waiter], now: float, hit: bool = False) -> None:
         if waiters:

@@ -16,9 +16,6 @@ from msgspec import Struct
 #: The default retention after the last use, in seconds: an agent without contact to the servers for a weekend still
 #: responds.
 RETENTION_SECONDS = 72 * 3600.0
-#: A fetch that has waited this long counts as a blocking query that has reached its server: yamux detects a dead
-#: connection within 30 s.
-CONNECTED_SECONDS = 31.0
 #: The number of consecutive failures after which retries become slower.
 FAILURES_FREE = 3
 #: The longest pause between two attempts, without the random part, which at most doubles it.

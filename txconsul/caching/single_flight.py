@@ -161,6 +161,7 @@ class SingleFlight:
         if not self._end_call(call):
             return
         served = []
+        has_news = index > max(call.min_index, query.index)
         for waiter in call.waiters:
             # A response without news: the query's deadline has passed, or the server had a reason not to wait longer.
             if index > waiter.min_index or index <= call.min_index:
@@ -179,7 +180,7 @@ class SingleFlight:
             query.index = index
             for waiter in query.unchanged:
                 waiter.min_index = 0
-        if is_early and index <= call.min_index:
+        if is_early and not has_news:
             # The server has a reason not to wait, such as changed permissions. It holds for the later queries too.
             for group in query.groups():
                 for waiter in group:

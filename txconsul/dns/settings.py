@@ -22,7 +22,7 @@ class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):
     @ivar recursor_timeout: seconds for each of them.
     @ivar max_stale: seconds that a response may be behind the leader.
     @ivar use_cache: answer from the agent's cache. Results that are not refreshed in the background are at most
-        C{cache_max_age} seconds old; 0 for any age.
+        C{cache_max_age} seconds old; 0 for the default of that cache.
     @ivar a_record_limit: addresses in a response; 0 for no limit.
     @ivar udp_answer_limit: records in a small UDP response.
     @ivar soa_minimum: seconds that resolvers may cache negative responses.

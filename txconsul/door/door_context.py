@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.agent_context import AgentContext, AgentIntrospection
-from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.cached_reads import View
 from txconsul.door.method_registry import Endpoint, ReadResponse, T
 from txconsul.door.request_routing import AgentStatus
@@ -126,6 +126,18 @@ class DoorContext:
         """
         authorizer = ALLOW_ALL if self.token_resolver is None else self.token_resolver.authorizer(token)
         return _ONLY_INTENTIONS_DENY if authorizer is ALLOW_ALL and not self.acl_default_allow else authorizer
+
+    def renewed(self, authorizer: Authorizer) -> Authorizer:
+        """
+        The present permissions of the token of a request that has waited; the former ones while they are requested.
+
+        @raise PermissionDenied: the token is gone.
+        """
+        try:
+            return authorizer if authorizer.decision is None else self.authorizer(authorizer.secret)
+        except TokenUnresolved as error:
+            error.known.addErrback(lambda _: None)
+            return authorizer
 
     def authorize(self, context: Context, endpoint: Endpoint) -> Authorizer:
         """

@@ -16,6 +16,9 @@ from txconsul.records.query import Context
 # Enum members that each request needs: looking them up in their class is slow.
 _DATACENTER, _NOWHERE = Destination.DATACENTER, Destination.NOWHERE
 
+#: The source in the context of the agent cache's fetches.
+CACHE_SOURCE = "cache"
+
 
 class Forwarding:
     """Forwards the requests of one door."""
@@ -79,4 +82,6 @@ class Forwarding:
         if retry is None:
             longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
             retry = Retry(started + server.hold_timeout + longest, server.hold_timeout)
+        if context.source == CACHE_SOURCE and options is not None:  # it may have missed a restore, so it must not wait
+            request = replace(request, options=replace(options, min_query_index=0))
         return self._hold(endpoint, request, context, retry, failure)

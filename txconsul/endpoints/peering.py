@@ -32,7 +32,7 @@ from txconsul.records.peering import (
     PeerTrust,
     TrustBundleListByServiceRequest,
 )
-from txconsul.records.query import ITSELF
+from txconsul.records.query import ITSELF, Context
 from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.db.watches import Key, table
 from txconsul.state.mesh.exported_chains import exported_to, is_in_mesh, peers_reaching, reaching_keys
@@ -224,7 +224,8 @@ def exported_chains(
 def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Peerings | Deferred[Peerings]:
     """One peering or all, with the status of their streams. Changes of that status wake no blocking query."""
     authorizer.require("read", "peering")
-    response: Peerings | Deferred[Peerings] = server.ask(stored_peerings.name, request, ITSELF)
+    context = ITSELF if authorizer.decision is None else Context(token=authorizer.secret)  # it may change meanwhile
+    response: Peerings | Deferred[Peerings] = server.ask(stored_peerings.name, request, context)
     if isinstance(response, Deferred):
         return response.addCallback(_with_stream_status, server)
     return _with_stream_status(response, server)

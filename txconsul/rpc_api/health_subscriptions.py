@@ -241,6 +241,9 @@ class _Token:
             return False
         try:
             self.resolve(server)
+        except TokenUnresolved as error:
+            error.known.addErrback(lambda _: None)  # each subscriber waits for it again
+            return True
         except TxconsulError:
             return True
         is_outdated, self._is_outdated = self._is_outdated, False

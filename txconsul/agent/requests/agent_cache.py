@@ -30,6 +30,7 @@ from txconsul.caching.entry import CachedResponse, CachedType, CacheOptions, Ent
 from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.cached_reads import View
+from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.method_registry import CacheStatus, ReadResponse
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
@@ -47,8 +48,6 @@ ENTRY_BYTES = 5500
 #: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
 #: age; and how long the request then waits before it gets the old response.
 DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5
-#: The source in the context of its fetches.
-CACHE_SOURCE = "cache"
 
 
 class NoCachedResponse(Unavailable):

@@ -20,10 +20,10 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.requests.agent_cache import CACHE_SOURCE
 from txconsul.agent.streaming.subscription import Shared, Subscription
 from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import SLICE_SECONDS
+from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import RequestForwarder
 from txconsul.driver import Alarm, TimeSlicer

@@ -21,10 +21,10 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.requests.agent_cache import CACHE_SOURCE
 from txconsul.agent.streaming.instances import Instances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
+from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.long_reads import STEP_ROWS, Steps
 from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import TimeSlicer

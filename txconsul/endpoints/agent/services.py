@@ -13,7 +13,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.door.agent_context import LocalServices, Stored, require_part
-from txconsul.door.authorizer import Authorizer, TokenUnresolved
+from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import AgentResponse, Rule, server
@@ -148,10 +148,7 @@ def service(
     def read_again() -> AgentService:
         """The service, if the token may still read it."""
         nonlocal authorizer
-        try:
-            authorizer = server.authorizer(authorizer.secret)
-        except TokenUnresolved as error:  # until then, the last permissions hold
-            error.known.addErrback(lambda _: None)
+        authorizer = server.renewed(authorizer)
         return _service_with_hash(server, request.id, authorizer)
 
     return AgentQuery(

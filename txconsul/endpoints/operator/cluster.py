@@ -176,13 +176,20 @@ def usage_here(store: Store, request: OperatorUsageRequest, authorizer: Authoriz
     return max(store.catalog.nodes_index(), store.catalog.services_index()), local_usage
 
 
-@server("Operator.Usage", OperatorUsageRequest)
+def _stale_unless_consistent(request: OperatorUsageRequest, server: ServerContext) -> OperatorUsageRequest:
+    options = request.options
+    if options.require_consistent or options.allow_stale:
+        return request
+    return replace(request, options=replace(options, allow_stale=True))
+
+
+@server("Operator.Usage", OperatorUsageRequest, Rule.READ, redirect=_stale_unless_consistent)
 async def usage(
     server: ServerContext, request: OperatorUsageRequest, authorizer: Authorizer
 ) -> ReadResponse[dict[str, ServiceUsage]]:
     """
     The numbers of nodes, services and instances in this datacenter, or with C{?global} in all that respond. A server
-    returns its own counts, even without a leader.
+    returns its own counts, even without a leader, unless the request is consistent.
     """
     context = Context(token=request.token, source="usage")
     by_datacenter: dict[str, ServiceUsage] = {}
@@ -192,10 +199,7 @@ async def usage(
     for succeeded, response in await DeferredList(calls, consumeErrors=True):
         if succeeded:
             by_datacenter |= response.value
-    options = request.options
-    if not options.require_consistent:
-        options = replace(options, allow_stale=True)
-    here = await call_method(server.ask, usage_here, replace(request, options=options), context)
+    here = await call_method(server.ask, usage_here, request, context)
     by_datacenter[server.status.datacenter] = here.value
     return here.with_value(by_datacenter)
 
