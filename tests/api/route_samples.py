@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import base64
+import json
 from collections.abc import Iterator
 from enum import Enum
 from typing import Any, NamedTuple
+
+import jwt
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 
 class Scope(Enum):
@@ -54,6 +59,21 @@ _UNKNOWN = "00000000-1111-4111-8111-000000000000"
 _KEY = base64.b64encode(bytes(range(32))).decode()
 _PROXY = {"Kind": "connect-proxy", "Port": 21000, "Proxy": {"DestinationServiceName": "web"}}
 _LISTENERS = [{"Port": 80, "Protocol": "tcp", "Services": [{"Name": "web"}]}]
+
+
+def path(target: str) -> str:
+    """The whole target of a sample."""
+    return target if target.startswith("/") else f"/v1/{target}"
+
+
+def signing_variables() -> dict[str, str]:
+    """Values for C{$PUBLIC_KEY} of the auth method, and for a C{$JWT} that it accepts."""
+    key = ec.derive_private_key(1234567, ec.SECP256R1())
+    pem = key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+    return {
+        "$PUBLIC_KEY": json.dumps(pem.decode())[1:-1],
+        "$JWT": jwt.encode({"sub": "a", "nbf": 1, "exp": 2_000_000_000}, key, "ES256"),
+    }
 
 
 def _registration(node: str, service: str, status: str = "passing", **fields: Any) -> Request:

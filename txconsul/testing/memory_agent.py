@@ -135,7 +135,7 @@ class MemoryAgent:
             begin=lambda: FILES,
             notify=lambda state: None,
         )
-        reread = self._load_configuration if configuration.auto_config.enabled else None
+        reread = self._load_configuration
         self._service = agent_service(
             configuration, stores, self._network, environment, self._on_failure, self.stop, self._on_made, reread
         )

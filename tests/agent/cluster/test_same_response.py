@@ -9,12 +9,19 @@ import re
 from itertools import count
 from typing import Any
 
-import jwt
-from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-
 from tests.agent.certificates.test_internal_tls import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
-from tests.api.route_samples import AGENT_DATA, DATA, RULES, SAMPLES, Request, Sample, Scope, invalid_variants
+from tests.api.route_samples import (
+    AGENT_DATA,
+    DATA,
+    RULES,
+    SAMPLES,
+    Request,
+    Sample,
+    Scope,
+    invalid_variants,
+    path,
+    signing_variables,
+)
 from tests.api.test_request_dispatch import settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES_WITH_ACL
@@ -35,11 +42,6 @@ VARIABLE = re.compile(
 )
 #: Only the presence of these headers is compared.
 VARIABLE_HEADERS = ("date", "content-length", "x-consul-index", "x-consul-lastcontact", "age", "x-cache")
-
-
-def path(target: str) -> str:
-    """The whole target of a sample."""
-    return target if target.startswith("/") else f"/v1/{target}"
 
 
 def comparable(response: Response) -> tuple[int, dict[str, str], str]:
@@ -87,12 +89,7 @@ class SameResponseTests(Files):
         self.addCleanup(cluster.stop)
         cluster.advance(30)
         self.assertEqual([agent.leads for agent in self.agents], [True, False, False, True])
-        key = ec.generate_private_key(ec.SECP256R1())
-        pem = key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
-        self.variables = {
-            "$PUBLIC_KEY": json.dumps(pem.decode())[1:-1],
-            "$JWT": jwt.encode({"sub": "a", "nbf": 1, "exp": 2_000_000_000}, key, "ES256"),
-        }
+        self.variables = signing_variables()
         self.numbers = count(7770000)
         for request in DATA:
             self.prepare(self.agents[0], request)

@@ -1,0 +1,139 @@
+"""Responses equal those from a fresh copy of the state, and planted mistakes that this comparison must find."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from twisted.internet.defer import gatherResults
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import long_search
+from tests.simulation.truth import TruthWorld
+from txconsul.agent.requests import agent_cache
+from txconsul.agent.requests.default_token import DefaultToken
+from txconsul.dns.catalog_lookups import Lookups
+from txconsul.door import long_reads
+from txconsul.door.token_watches import TokenWatches
+from txconsul.endpoints.catalog import query_execution
+from txconsul.state.db.watches import table
+
+#: Few reads that use every cache before the door.
+CACHED = r"^(health|catalog)/service/web$|^catalog/datacenters|^(web.service|far.query|imported.query).consul"
+
+
+def move(world, number):
+    """Give a node of the service C{web} another address."""
+    body = {"Node": "box", "Address": f"192.0.2.{number}", "Service": {"Service": "web"}}
+    return world.write(("PUT", "catalog/register", body))
+
+
+class TruthTests(SynchronousTestCase):
+    """No response is wrong."""
+
+    def assertRight(self, world):
+        """Nothing was found, although all kinds of responses were compared."""
+        self.assertEqual(len(world.findings), 0, "\n".join(world.findings.values()))
+        self.assertLessEqual({"current", "settled", "blocking", "dns"}, {*world.compared})
+
+    def test_everyRead(self):
+        """All samples and names, during random writes and changes of permissions."""
+        with TruthWorld(1) as world:
+            world.round(lambda: gatherResults([world.write(), world.change_permissions()]))
+        self.assertRight(world)
+
+    def test_everyChange(self):
+        """Few reads at all agents in all modes, while each kind of thing changes on which they depend."""
+        with TruthWorld(2, CACHED) as world:
+            world.round(lambda: gatherResults([world.import_from_peer(), move(world, 9)]))
+            for change in (world.import_from_peer, world.restore, world.join_or_leave):
+                world.round(change)
+            world.round(lambda: world.set_rules({"app": "", "dns": ""}))
+            world.round(world.change_agents)
+        self.assertRight(world)
+
+    @long_search
+    def test_cutOff(self):
+        """A client agent has missed a restore."""
+        with TruthWorld(2, "^catalog/service/web$|^web.service.consul") as world:
+            world.round(lambda: move(world, 9))
+            world.round(lambda: world.while_cut_off(world.restore))
+        self.assertRight(world)
+
+    @long_search
+    def test_random(self):
+        """Random changes of all kinds. The client agent does not stream."""
+        with TruthWorld(3) as world:
+            world.run(10)
+        self.assertRight(world)
+
+
+class MistakeTests(SynchronousTestCase):
+    """Each mistake is found."""
+
+    def findings(self, reads, *changes):
+        """What is wrong with some reads after some changes. @param changes: functions of the world."""
+        with TruthWorld(0, reads) as world:
+            for change in changes:
+                world.round(lambda change=change: change(world))
+        return "\n".join(world.findings)
+
+    def test_permissions(self):
+        """Nothing follows the permissions of tokens."""
+        self.patch(TokenWatches, "watch", lambda *arguments: None)
+        found = self.findings("^health/service/web$", lambda world: world.set_rules({"app": ""}))
+        self.assertIn("settled: GET /v1/health/service/web?cached at server1", found)
+        self.assertIn("still waiting: GET /v1/health/service/web?index=0 at server1", found)
+
+    @long_search
+    def test_otherToken(self):
+        """DNS watches the entry of the request without a token."""
+        self.patch(DefaultToken, "watch", lambda self, calls, callback: self._door.watch(calls, callback))
+
+        def set_tokens(token):
+            return lambda world: world.set_agent_tokens("dns", token)
+
+        moves = [partial(move, number=number) for number in range(10, 14)]
+        found = self.findings("^web.service.consul", set_tokens(""), set_tokens("app"), *moves)
+        self.assertRegex(found, "DNS web.service.consul A at .* with use_cache")
+
+    @long_search
+    def test_datacenters(self):
+        """DNS keeps the empty result of a prepared query until the state changes."""
+        query = Lookups.query
+
+        async def cacheable(self, name, datacenter):
+            response = await query(self, name, datacenter)
+            self.is_cacheable = not response.failovers
+            return response
+
+        self.patch(Lookups, "query", cacheable)
+        self.assertIn("DNS far.query.consul", self.findings("^far.query", TruthWorld.join_or_leave))
+
+    @long_search
+    def test_watchKeys(self):
+        """A prepared query lacks the watch keys of its instances."""
+        self.patch(query_execution, "_watch_keys", lambda server, request: (table("prepared-queries"),))
+        found = self.findings("^imported.query", TruthWorld.import_from_peer, TruthWorld.import_from_peer)
+        self.assertIn("DNS imported.query.consul", found)
+
+    @long_search
+    def test_anyAge(self):
+        """A cached prepared query is never executed again."""
+        self.patch(agent_cache, "DEFAULT_MAX_AGE_SECONDS", 1e9)
+        found = self.findings("^query/imported", TruthWorld.import_from_peer)
+        self.assertIn("settled: GET /v1/query/imported/execute?cached", found)
+
+    @long_search
+    def test_pauses(self):
+        """Long reads share a list across their pauses."""
+        shared = []
+
+        def filter_readable(authorizer, rows, visible):
+            shared.clear()
+            for row in rows:
+                shared.extend(authorizer.filter_readable([row], visible))
+                yield
+            return [*shared]
+
+        self.patch(long_reads, "filter_readable", filter_readable)
+        self.assertIn("current: GET /v1/health/checks/web", self.findings("^health/checks/web$", TruthWorld.write))
