@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import gc
 from types import SimpleNamespace
 from typing import Any
 
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.monitoring import long_turns
 from txconsul.agent.monitoring.long_turns import LongTurns, TurnTimer
 from txconsul.metrics.metrics import Metrics
 
@@ -63,6 +65,15 @@ class TurnTimerTests(SynchronousTestCase):
         self.assertIn(f"TurnTimerTests.wait_for_disk < {__name__}:TurnTimerTests.test_long", line)
         self.assertNotIn("twisted.", line)
         self.assertEqual(self.counted(), 1)
+
+    def test_noCollection(self) -> None:
+        """No garbage is collected while the frames of another thread are read, which can crash Python 3.11."""
+        self.addCleanup(gc.enable if gc.isenabled() else gc.disable)
+        gc.enable()
+        enabled = []
+        self.patch(long_turns, "_format_stack", lambda frame: enabled.append(gc.isenabled()))
+        self.compute()
+        self.assertEqual((enabled, gc.isenabled()), ([False], True))
 
     def test_short(self) -> None:
         """Short turns do not add up, and the wait between them does not count."""

@@ -19,6 +19,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
+from txconsul.agent.garbage_collector import reading_frames
 from txconsul.codec.pprof import Frame, Measure, Samples, encode_profile, profile_text
 from txconsul.errors import BadRequest, NotFound, TxconsulError
 
@@ -85,9 +86,9 @@ class _CPUTimes:
             self._sample(frame)
 
     def _sample(self, main: FrameType | None) -> None:
-        frames = sys._current_frames()
+        stacks = _stacks_of_threads()
         for thread in threading.enumerate():
-            frame = main if thread is threading.main_thread() else frames.get(thread.ident or 0)
+            stack = tuple(_walk_stack(main)) if thread is threading.main_thread() else stacks.get(thread.ident or 0)
             if thread.native_id is None:
                 continue
             try:
@@ -96,8 +97,8 @@ class _CPUTimes:
                 continue
             spent = cpu_ns - self._cpu_ns.get(thread.native_id, 0)
             self._cpu_ns[thread.native_id] = cpu_ns
-            if spent > 0 and frame is not None:
-                totals = self.samples[tuple(_walk_stack(frame))]
+            if spent > 0 and stack:
+                totals = self.samples[stack]
                 totals[0] += 1
                 totals[1] += spent
 
@@ -114,6 +115,11 @@ def _walk_stack(frame: FrameType | None) -> Iterator[tuple[CodeType, int]]:
             return
         yield frame.f_code, frame.f_lineno or 0
         frame = frame.f_back
+
+
+def _stacks_of_threads() -> dict[int, tuple[tuple[CodeType, int], ...]]:
+    with reading_frames():
+        return {thread: tuple(_walk_stack(frame)) for thread, frame in sys._current_frames().items()}
 
 
 def _frame(code: CodeType, line: int) -> Frame:
@@ -213,9 +219,9 @@ class Profiles:
 
     def _profile_threads(self, as_text: bool) -> bytes:
         samples: dict[tuple[Frame, ...], list[int]] = defaultdict(lambda: [0])
-        frames = sys._current_frames()
+        stacks = _stacks_of_threads()
         for thread in threading.enumerate():
-            stack = [_frame(*place) for place in _walk_stack(frames.get(thread.ident or 0))]
+            stack = [_frame(*place) for place in stacks.get(thread.ident or 0, ())]
             samples[(*stack, Frame(f"thread {thread.name}"))][0] += 1
         for call in self._waiting():
             function = getattr(call.func, "f", call.func)  # the function of a LoopingCall

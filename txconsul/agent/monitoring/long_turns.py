@@ -18,6 +18,7 @@ from typing import Any, Protocol
 from twisted.application.service import Service
 from twisted.logger import Logger
 
+from txconsul.agent.garbage_collector import reading_frames
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 
@@ -83,7 +84,8 @@ class TurnTimer:
         if started is None or self._seconds() - started < SAMPLE_SECONDS / 2:
             return
         sampled, stacks = self._samples
-        stack = _format_stack(sys._current_frames().get(self._thread))
+        with reading_frames():
+            stack = _format_stack(sys._current_frames().get(self._thread))
         self._samples = started, Counter([stack]) + (stacks if sampled == started else Counter())
 
     def _log_long_turn(self, started: float) -> None:
