@@ -79,7 +79,7 @@ class Budget:
         self._is_trimming = True
         try:
             for _ in range(EVICTIONS_MAX):
-                caches = [cache for cache in caches if cache.size > reserved and cache._may_shrink()]
+                caches = [cache for cache in caches if cache._may_shrink(reserved)]
                 if self.size <= limit or not caches:
                     return
                 oldest = min(caches, key=SizedCache._oldest_use)
@@ -114,6 +114,7 @@ class SizedCache(Generic[K, V]):
         "_bytes_min",
         "_ignored",
         "_is_in_use",
+        "_is_reserved",
         "_on_evicted",
         "_share",
         "_slots",
@@ -133,6 +134,7 @@ class SizedCache(Generic[K, V]):
         *,
         share: float = 1.0,
         bytes_min: int = 0,
+        is_reserved: bool = True,
         is_in_use: Callable[[V], bool] | None = None,
         on_evicted: Callable[[V], object] | None = None,
     ) -> None:
@@ -140,6 +142,7 @@ class SizedCache(Generic[K, V]):
         @param name: the label of its metrics.
         @param share: the part of the budget that L{offer} fills at most.
         @param bytes_min: nothing is evicted below this size, even if the budget is 0.
+        @param is_reserved: whether it keeps L{RESERVED_SHARE}. Not if its entries keep those of another cache in use.
         @param is_in_use: whether a value must stay, even beyond the budget.
         @param on_evicted: called with each evicted value. It must not raise.
         """
@@ -148,6 +151,7 @@ class SizedCache(Generic[K, V]):
         self.size = self.hits = self.evictions = self._ignored = 0
         self._share = share
         self._bytes_min = bytes_min
+        self._is_reserved = is_reserved
         self._is_in_use = is_in_use
         self._on_evicted = on_evicted
         self._values: dict[K, V] = {}
@@ -280,8 +284,8 @@ class SizedCache(Generic[K, V]):
         is_large = size > max(self.budget.limit * LARGEST_SHARE, self._bytes_min)
         return is_large and not (self._is_in_use is not None and self._is_in_use(value))
 
-    def _may_shrink(self) -> bool:
-        return bool(self._slots) and self.size > self._bytes_min
+    def _may_shrink(self, reserved: float) -> bool:
+        return bool(self._slots) and self.size > self._bytes_min and (self.size > reserved or not self._is_reserved)
 
     def _oldest_use(self) -> int:
         return next(iter(self._slots.values())).use

@@ -13,7 +13,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry
-from txconsul.records.memory_size import decoded_size, instance_bytes, memory_size
+from txconsul.records.memory_size import LONG_FACTOR, decoded_size, instance_bytes, memory_size
 
 
 def instance(checks=1, **service):
@@ -40,7 +40,7 @@ class EstimateTests(SynchronousTestCase):
     """Estimates are compared with what Python allocates."""
 
     def test_decoded(self) -> None:
-        """Whatever the rows have, no estimate is much too low, or more than three times too high."""
+        """Whatever the rows have, no estimate is much too low, and only that of long data is much higher."""
         if not tracemalloc.is_tracing():
             tracemalloc.start()
             self.addCleanup(tracemalloc.stop)
@@ -55,5 +55,8 @@ class EstimateTests(SynchronousTestCase):
             if type(row) is CheckServiceNode:
                 estimates.append(200 * instance_bytes(row, len(data) // 200))
             for estimate in estimates:
-                self.assertTrue(0.8 < estimate / allocated < 3, (name, estimates, allocated))
+                self.assertTrue(
+                    0.8 < estimate / allocated < (LONG_FACTOR + 1 if name in ("text", "binary") else 2.5),
+                    (name, estimates, allocated),
+                )
             del rows

@@ -105,7 +105,7 @@ class Cache:
         self._is_pinned = is_pinned
         self._on_evicted = on_evicted
         self._entries: SizedCache[Hashable, Entry] = SizedCache(
-            "agent_cache", budget, is_in_use=self._is_in_use, on_evicted=self._evict
+            "agent_cache", budget, is_reserved=False, is_in_use=self._is_in_use, on_evicted=self._evict
         )
         #: By retention time: the entries in the order of their last use, which is that of their expiration.
         self._by_retention: dict[float, OrderedDict[Entry, None]] = {}

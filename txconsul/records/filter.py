@@ -17,8 +17,10 @@ Source: Consul's page on filtering; the behaviour of hashicorp/go-bexpr 0.1.2, w
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from operator import attrgetter
 from typing import Any, TypeVar
+from weakref import ref
 
 from txconsul.language.bexpr_grammar import And, BadExpression, Expression, Match, Not, Operator, parse
 from txconsul.language.go.quote import quote
@@ -36,11 +38,11 @@ TEXT_MAX = 8 * 1024
 #: Matches with a regular expression. The limit on their size applies to all of them together.
 PATTERNS_MAX = 32
 #: Memory for the compiled filters of the process. Clients repeat their filters.
-CACHED_FILTERS_BYTES = 6 << 20
+CACHED_FILTERS_BYTES = 3 << 20
 #: Cached automaton steps of all patterns of one cached filter, about 100 bytes each.
 _CACHED_STEPS_MAX = 4_000
-#: The memory of a filter: for each character, for each instruction of its patterns, and for their cached steps.
-_CHARACTER_BYTES, _INSTRUCTION_BYTES, _STEPS_BYTES = 60, 200, 100 * _CACHED_STEPS_MAX
+#: The memory of a filter: for each character, for each instruction of its patterns, and for each cached step.
+_CHARACTER_BYTES, _INSTRUCTION_BYTES, _STEP_BYTES = 60, 200, 100
 #: A group of rows is interrupted after this work of patterns: a few milliseconds.
 _PAUSE_WORK = 4_000
 
@@ -63,12 +65,12 @@ class Filter:
     A compiled expression.
 
     @ivar matches: C{record -> bool}: whether the record passes. It may raise L{TooCostly}.
-    @ivar size: about how many bytes it may take, if it is from L{filter_for}.
+    @ivar size: about how many bytes it takes at most, if it is from L{filter_for}.
     """
 
     def __init__(self, matches: Test, patterns: _Patterns) -> None:
         self.matches = matches
-        self.size = patterns.size
+        self.size = 0
         self._patterns = patterns
 
     def select(self, records: Iterable[R]) -> list[R]:
@@ -126,18 +128,21 @@ class _Patterns:
     caches at the end.
 
     @ivar allowance: the work that the patterns may do together.
+    @ivar on_growth: called with the change of the bytes of their cached steps.
     @ivar all: the patterns.
     """
 
     def __init__(self) -> None:
         self.allowance = Allowance()
+        self.on_growth: Callable[[int], object] = int
         self.all: list[Pattern] = []
+        self._kept = 0
 
     def compile(self, text: str) -> Pattern:
         """@raise BadExpression: the text is not a valid pattern, or there are too many patterns."""
         if len(self.all) >= PATTERNS_MAX:
             raise BadExpression(f"Number of regular expressions exceeds the limit ({PATTERNS_MAX})")
-        room = PROGRAM_MAX - sum(pattern.size for pattern in self.all)
+        room = PROGRAM_MAX - self.size
         try:
             pattern = Pattern(text, self.allowance, room)
         except BadRegexp as error:
@@ -147,16 +152,21 @@ class _Patterns:
 
     @property
     def size(self) -> int:
-        """About how many bytes they may take."""
-        return _STEPS_BYTES + _INSTRUCTION_BYTES * sum(pattern.size for pattern in self.all) if self.all else 0
+        """The instructions of all patterns."""
+        return sum(pattern.size for pattern in self.all)
 
     def __enter__(self) -> None:
         self.allowance.refill()
 
     def __exit__(self, *_: object) -> None:
-        if self.all and sum(pattern.kept for pattern in self.all) > _CACHED_STEPS_MAX:
-            for pattern in self.all:
-                pattern.forget()
+        if self.all:
+            kept = sum(pattern.kept for pattern in self.all)
+            if kept > _CACHED_STEPS_MAX:
+                kept = 0
+                for pattern in self.all:
+                    pattern.forget()
+            added, self._kept = kept - self._kept, kept
+            self.on_growth(added * _STEP_BYTES)
 
 
 #: A filter depends only on its text, so all agents of a process share this cache.
@@ -172,13 +182,26 @@ def filter_for(expression: str, record: type[Record]) -> Filter:
     """
     compiled = _filters.get((expression, record))
     if compiled is None:
-        try:
-            compiled = _compile_filter(_parse_with_limits(expression), record)
-        except BadExpression as error:
-            raise _evaluator_error(error) from None
-        compiled.size += 1000 + _CHARACTER_BYTES * len(expression)
-        _filters.put((expression, record), compiled, compiled.size)
+        compiled = compile_filter(expression, record)
+        key, patterns = (expression, record), compiled._patterns
+        size = 1000 + _CHARACTER_BYTES * len(expression) + _INSTRUCTION_BYTES * patterns.size
+        compiled.size = size + (_CACHED_STEPS_MAX * _STEP_BYTES if patterns.size else 0)
+        patterns.on_growth = partial(_on_growth, key, ref(compiled))
+        _filters.put(key, compiled, size)
     return compiled
+
+
+def compile_filter(expression: str, record: type[Record]) -> Filter:
+    """As L{filter_for}, without the cache, which only the reactor's thread may use."""
+    try:
+        return _compile_filter(_parse_with_limits(expression), record)
+    except BadExpression as error:
+        raise _evaluator_error(error) from None
+
+
+def _on_growth(key: tuple[str, type[Record]], compiled: ref[Filter], size: int) -> None:
+    if size and _filters.get(key) is compiled():
+        _filters.grow(key, size)
 
 
 def select_untyped(expression: str, record: type[R], records: Mapping[str, R]) -> dict[str, R]:

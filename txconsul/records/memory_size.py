@@ -25,16 +25,18 @@ _CLASSES = b"." * 0x41 + b"N" * 26 + b"." * 0x25 + b"c" * 0x20 + b"s" * 0x20 + b
 _CLASSES += b"sss" + b"cccc" + b"." * 0x20
 #: Text is long if it has this many bytes; in a decoded value, for each object on average.
 LONG_BYTES, _LONG_BYTES_PER_OBJECT = 4096, 64
+#: How many times it counts.
+LONG_FACTOR = 4
 #: Records of text rarely take more than this many times the bytes of their encoding.
 _FACTOR_MAX = 16
 
 
 def text_size(length: int) -> int:
     """
-    What text or binary data of a length counts. Long data counts twice: Python keeps the memory of small objects for
-    other small objects, so long data that replaces them in a cache adds to the memory of the process.
+    What text or binary data of a length counts. Long data counts several times: Python keeps the memory of small
+    objects for other small objects, so long data that replaces them in a cache adds to the memory of the process.
     """
-    return length if length < LONG_BYTES else 2 * length
+    return length if length < LONG_BYTES else LONG_FACTOR * length
 
 
 def memory_size(value: object) -> int:
@@ -62,7 +64,7 @@ def decoded_size(data: bytes | memoryview, value: object) -> int:
     strings, containers = classes.count(b"s"), classes.count(b"c")
     names = min(classes.count(b"sN"), containers * _NAMES_PER_CONTAINER)
     size = max(len(data) - names * _NAME_BYTES, 0) + (strings - names) * _STRING_BYTES + containers * _CONTAINER_BYTES
-    size += max(len(data) - strings * _LONG_BYTES_PER_OBJECT, 0)  # see text_size
+    size += (LONG_FACTOR - 1) * max(len(data) - strings * _LONG_BYTES_PER_OBJECT, 0)  # see text_size
     return size if size <= _FACTOR_MAX * len(data) else max(memory_size(value), len(data))
 
 

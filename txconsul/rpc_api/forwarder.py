@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from ipaddress import ip_address
-from typing import Any, NoReturn, Protocol
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -242,7 +242,7 @@ class Forwarder:
         longest = blocking_seconds(options, self._default_query_time, self._max_query_time)
         return longest + self._hold_timeout if longest else self.call_timeout
 
-    def _on_failure(self, failure: Failure, server: Server) -> NoReturn:
+    def _on_failure(self, failure: Failure, server: Server) -> Failure:
         """Raise a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""
         error = failure.value
         self._failures.add()
@@ -256,7 +256,7 @@ class Forwarder:
             message = str(error)
             prefix = _NO_CONNECTION if isinstance(error, errors.Unreachable) else HOP
             raise type(error)(message if message.startswith(prefix) else prefix + message) from None
-        failure.raiseException()
+        return failure  # raising it again would make a reference cycle
 
 
 def _encode_request(form: RequestForm, request: Record, token: str, framed: bool, validator: bytes = b"") -> bytes:

@@ -66,6 +66,15 @@ class BudgetTests(SynchronousTestCase):
             self.assertEqual(budget.size, sum(cache.size for cache in budget.caches))
         self.assertLess(self.server.agent.context.blocking, 50)
 
+    def test_smallEntriesOfLargeSubscriptions(self) -> None:
+        """An entry keeps its subscription in use, so it is evicted however small it is."""
+        self.start(max_bytes=2_000_000)
+        for number in range(12):
+            self.client.ask("GET", f"/v1/health/service/s{number}?cached&filter=Node.Node+matches+x")
+        self.cluster.advance(1)
+        self.assertLessEqual(self.client.agent.budget.size, 2_000_000)
+        self.assertIn(len(self.client.agent.cache), range(1, 5))
+
     def test_off(self) -> None:
         """Without caches, cached and blocking queries work, and leave nothing behind."""
         self.start(max_bytes=0)

@@ -19,7 +19,7 @@ from txconsul.language.query_template import interpolate
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.auth_methods import VerifiedMethod
 from txconsul.providers.factories import JWTFactory
-from txconsul.records.filter import Filter, filter_for
+from txconsul.records.filter import Filter, compile_filter
 
 #: A node's name becomes part of claim assertions and of ACL rules, so it must not have any of their syntax.
 _NODE_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,255}")
@@ -75,7 +75,7 @@ class StaticAuthorizer:
 def _compile(assertion: str, node: str, identity: Identity) -> Filter:
     """Fill in the variables, in lower case as in binding rules. Segments and partitions are Consul Enterprise's."""
     expression = interpolate(assertion, {"node": node.lower(), "segment": "", "partition": ""})
-    return filter_for(expression, type(identity.fields))
+    return compile_filter(expression, type(identity.fields))
 
 
 def _method_config(settings: AutoConfigAuthorization) -> dict[str, object]:

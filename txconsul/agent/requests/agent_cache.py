@@ -44,7 +44,7 @@ from txconsul.sized_cache import Budget
 #: Seconds that a background fetch waits for a change before it is repeated.
 FETCH_SECONDS = 600
 #: Bytes of an entry without its response: with its request, and the blocking query that refreshes it.
-ENTRY_BYTES = 5500
+ENTRY_BYTES = 10_000
 #: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
 #: age; and how long the request then waits before it gets the old response.
 DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5
@@ -315,6 +315,9 @@ class AgentCache:
             self._log.failure("a fetch failed: {method}", failure, method=fetch.entry.request[0])
             error = TxconsulError()
         refused = isinstance(error, RequestRefused) and not isinstance(error, TooManyRequests)
+        last = fetch.entry.value
+        if isinstance(last, ReadResponse) and last.streamed and not fetch.entry.failures:  # its subscription has ended
+            self._core.on_growth(fetch.entry, last, memory_size(last.value))
         self._core.on_fetch_failed(fetch.entry, fetch.number, error, refused, self._clock.seconds())
         self._driver.drain()
 

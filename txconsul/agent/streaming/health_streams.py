@@ -50,7 +50,7 @@ IDLE_SECONDS = 60.0
 SUBSCRIPTIONS_MAX = 16384
 BYTES_MAX = 256 << 20
 #: Bytes of a subscription with its call, without instances.
-SUBSCRIPTION_BYTES = 7500
+SUBSCRIPTION_BYTES = 9000
 #: The least seconds between two searches for idle subscriptions.
 SEARCH_SECONDS = 1.0
 

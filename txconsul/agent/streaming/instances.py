@@ -15,8 +15,9 @@ from txconsul.records.memory_size import instance_bytes
 if TYPE_CHECKING:
     from txconsul.rpc_api.subscribe_events import Event, Summary
 
-#: Bytes for the key of a row, and for its place in the map and in a selection.
-ROW_BYTES = 700
+#: Bytes for the key of a row, and for its place in the map and in a selection. Streamed records also have all
+#: their empty maps and lists.
+ROW_BYTES = 1200
 
 
 class Instances:
