@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from itertools import count, pairwise
 from typing import Any, NamedTuple
 from unittest.mock import patch
@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from twisted.internet.protocol import Factory, Protocol
 
 from tests.api.route_samples import AGENT_DATA, DATA, RULES, Request
-from txconsul.testing import MemoryCluster, memory_cluster
+from txconsul.testing import MemoryCluster, memory_cluster, read_check
 from txconsul.testing.clock import SimulatedClock
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
@@ -209,7 +209,7 @@ class Agents:
             self._fill(head.decode("latin-1")).replace("$LENGTH", str(len(body))).encode("latin-1") + separator + body
         )
 
-    def measure(self, case: Case, size: int, token: str, at_client: bool = False, during=None) -> Measurement:
+    def measure(self, case: Case, size: int, token: str, at_client: bool = False, during=nullcontext) -> Measurement:
         """
         Send one request on a new connection.
 
@@ -219,7 +219,7 @@ class Agents:
         address = (self.client if at_client else self.server).address
         client = cluster.result(cluster.client.connect(f"tcp:{address}:{case.port}", Factory.forProtocol(_Client)))
         clock.cost = clock.longest = 0.0
-        with (during or _nothing)():
+        with patch.object(read_check, "ROWS_MAX", -1), during():  # that check runs each read twice
             for start in range(0, len(data), _READ_BYTES):
                 if not client.is_closed:
                     client.transport.write(data[start : start + _READ_BYTES])
@@ -234,11 +234,6 @@ class Agents:
             client.transport.abortConnection()
         cluster.advance(0.002)
         return measurement
-
-
-@contextmanager
-def _nothing() -> Iterator[None]:
-    yield
 
 
 def growth(measurements: list[Measurement], negligible: float) -> float:

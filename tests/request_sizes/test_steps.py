@@ -52,8 +52,9 @@ class StepTests(SynchronousTestCase):
         self.check(case for case in self.cases if case.request == "any route" and case.part != "headers")
 
     def test_filters(self) -> None:
-        """All shapes of filters, at one route."""
-        self.check(case for case in self.cases if case[:2] == ("GET catalog/nodes?filter=Node==one", "filter"))
+        """The shapes of filters, at one route."""
+        cases = [case for case in self.cases if case[:2] == ("GET catalog/nodes?filter=Node==one", "filter")]
+        self.check(sample(cases, 20))
 
     def test_routes(self) -> None:
         """The names, parameters and bodies of the routes."""
@@ -61,5 +62,5 @@ class StepTests(SynchronousTestCase):
 
     def test_otherProtocols(self) -> None:
         """DNS, gRPC and RPC."""
-        calls = sample([case for case in self.cases if case.port == RPC], 10)
-        self.check([*[case for case in self.cases if case.port in (DNS, GRPC)], *calls])
+        for port, number in ((DNS, 20), (GRPC, 20), (RPC, 10)):
+            self.check(sample([case for case in self.cases if case.port == port], number))

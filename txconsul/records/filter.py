@@ -170,7 +170,7 @@ class _Patterns:
 
 
 #: A filter depends only on its text, so all agents of a process share this cache.
-_filters: SizedCache[tuple[str, type[Record]], Filter] = SizedCache("filters", Budget(CACHED_FILTERS_BYTES))
+_filters: SizedCache[tuple[str, type[Record]], Filter | str] = SizedCache("filters", Budget(CACHED_FILTERS_BYTES))
 
 
 def filter_for(expression: str, record: type[Record]) -> Filter:
@@ -181,8 +181,15 @@ def filter_for(expression: str, record: type[Record]) -> Filter:
         text, which is Consul's.
     """
     compiled = _filters.get((expression, record))
+    if isinstance(compiled, str):
+        raise BadExpression(compiled)
     if compiled is None:
-        compiled = compile_filter(expression, record)
+        try:
+            compiled = compile_filter(expression, record)
+        except BadExpression as error:  # its text is cached, since one request may ask several times
+            if len(expression) <= TEXT_MAX:
+                _filters.put((expression, record), str(error), 1000 + 4 * (len(expression) + len(str(error))))
+            raise
         key, patterns = (expression, record), compiled._patterns
         size = 1000 + _CHARACTER_BYTES * len(expression) + _INSTRUCTION_BYTES * patterns.size
         compiled.size = size + (_CACHED_STEPS_MAX * _STEP_BYTES if patterns.size else 0)

@@ -170,7 +170,7 @@ class Pattern(Program[Never]):
             if isinstance(test, Chars):
                 if letter and id(test) not in has_letter:
                     has_letter[id(test)] = test.has(letter)
-                    self._allowance.spent += len(test.members)
+                    self._allowance.spent += 5 * len(test.members[1:])
                 if letter and has_letter[id(test)]:
                     reached.update(following[place])
                 continue
