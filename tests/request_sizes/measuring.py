@@ -176,7 +176,7 @@ class Agents:
 
     def close(self) -> None:
         """End the agents."""
-        for agent in (self.server, self.client):
+        for agent in self.cluster.agents.values():
             agent.kill()
 
     def _fill(self, text: str) -> str:

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.request_sizes.measuring import ROOT, RPC, Agents, Case
 from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.driver import finish
+from txconsul.rpc.call import request
 from txconsul.rpc_api.config_entry_bodies import CHANGE
 from txconsul.rpc_api.large_requests import LARGE, check_large, find_token, is_small
 from txconsul.rpc_api.methods import SERVED
@@ -52,6 +53,23 @@ class HTTPTests(SynchronousTestCase):
         self.check(200, '"one"', "GET", f"catalog/nodes?filter={quote(names + ' or Node == one')}", token="")
         self.check(200, "", "GET", "status/leader", token="", Cookie="a" * 500_000, Authorization="a" * 30_000)
         self.check(500, "", "POST", "acl/login", {"AuthMethod": "method", "BearerToken": "a" * 100_000}, "")
+
+    def test_forwarded(self) -> None:
+        """A follower passes a large request on to the leader."""
+        cluster = self.agents.cluster
+        follower = cluster.add()
+        follower.configuration.pop("bootstrap_expect", None)
+        follower.start()
+        cluster.advance(30)
+        body = pack({"Datacenter": "dc1", "Node": "n", "Address": "a", "Other": "a" * 1_500_000, "Token": "$"})
+        self.agents.server = follower
+        for token, outcome in (("limited", b"Error\xa0"), ("none", b"request of this size")):
+            case = Case(
+                *("", "", "", (), RPC),
+                lambda _, secret: b"\0" + request(1, "Catalog.Register", body.replace(pack("$"), pack(secret))),
+                lambda reply: reply.decode("latin-1"),
+            )
+            self.assertIn(outcome.decode("latin-1"), self.agents.measure(case, 0, token).outcome)
 
     def test_largeReads(self) -> None:
         """The longest transaction of reads needs no permission to write, with all fields that a result has."""

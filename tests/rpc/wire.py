@@ -77,7 +77,7 @@ class WireCase(SynchronousTestCase):
         """Return the body or the address of the caller; wait; or fail."""
         self.calls.append((method, body))
         if method == "Test.Echo":
-            return body
+            return bytes(body)  # a long one is a memoryview
         if method == "Test.Source":
             return pack(source)
         if method == "Test.Wait":

@@ -30,6 +30,10 @@ _PIECE_BYTES = 1 << 18
 #: Maximum size of unsent frames. Above it, reading is paused, so that responses to the other side do not accumulate.
 #: Data that waits for a stream's window does not count.
 UNSENT_BYTES_MAX = 16 << 20
+#: Seconds of one turn for the received frames of a server's connection. One read may bring thousands.
+TURN_SECONDS_MAX = 0.004
+#: Received bytes that are handled between two looks at the clock.
+_STEP_BYTES = 1 << 14
 
 _log = Logger("txconsul.rpc")
 
@@ -79,6 +83,8 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self._unsent: deque[bytes] = deque()
         self._unsent_bytes = 0
         self._reading = True
+        #: Received data that waits for the next turn.
+        self._postponed = b""
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
         self._closing = False
         self._lost = False
@@ -141,8 +147,27 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self._alarm.set(self.session.next_deadline())
 
     def dataReceived(self, data: bytes) -> None:
-        self.session.receive(data, self._clock.seconds())
+        if self._postponed:  # TLS may still pass on what it has read before the pause
+            self._postponed += data
+            return
+        started = self._clock.seconds()
+        while len(data) > _STEP_BYTES and not self._client:
+            self.session.receive(data[:_STEP_BYTES], started)
+            self._drain()
+            data = data[_STEP_BYTES:]
+            if self._clock.seconds() - started > TURN_SECONDS_MAX and not self._closing:
+                self._postponed = data
+                self._update_reading()
+                self._clock.callLater(0, self._receive_postponed)
+                return
+        self.session.receive(data, started)
         self._drain()
+
+    def _receive_postponed(self) -> None:
+        data, self._postponed = self._postponed, b""
+        if not self._closing:
+            self.dataReceived(data)
+            self._update_reading()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._closing = self._lost = True
@@ -246,7 +271,10 @@ class Multiplex(TimeoutMixin, BaseProtocol):
             data = unsent.popleft()
             self._unsent_bytes -= len(data)
             self.transport.write(data)
-        reading = self._unsent_bytes < UNSENT_BYTES_MAX
+        self._update_reading()
+
+    def _update_reading(self) -> None:
+        reading = self._unsent_bytes < UNSENT_BYTES_MAX and not self._postponed
         if reading is not self._reading and not self._closing:
             self._reading = reading
             if reading:
