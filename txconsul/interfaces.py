@@ -260,6 +260,13 @@ class ILogStore(Interface):
         """
 
 
+class IReservingLogStore(ILogStore):
+    """A log that keeps some space for elections, so that a group with full disks still gets a leader."""
+
+    def append_reserved(entries):
+        """Like L{append}, but the entries may use the reserve if there is no other space."""
+
+
 class IHistoryStore(ILogStore):
     """The log that has the history of the keys' changes. Requests read far back in it."""
 

@@ -14,6 +14,7 @@ from txconsul.consensus.disk_writes import Durability
 from txconsul.consensus.linearizable_reads import ReadBarriers
 from txconsul.consensus.snapshot_transfer import SnapshotTransfer
 from txconsul.errors import NoLeader
+from txconsul.raft import replication
 from txconsul.raft.configuration import Membership
 from txconsul.raft.core import RaftCore
 from txconsul.raft.log import RaftLog
@@ -123,13 +124,31 @@ def read_before_own_commit() -> Any:
         leadership = self._leadership
         if leadership is None:
             return read(self, now)
-        start, leadership.term_start = leadership.term_start, 0
+        start, leadership.term_start, leadership.reads_from = (leadership.term_start, leadership.reads_from), 0, 0
         try:
             return read(self, now)
         finally:
-            leadership.term_start = start
+            leadership.term_start, leadership.reads_from = start
 
     return patch.object(RaftCore, "read", hasty)
+
+
+@mistake("a leader with a full disk drops the refused entries, and continues to lead")
+def sent_entry_replaced() -> Any:
+    """Raft 5.3."""
+    return patch.object(RaftLog, "keep_refused", RaftLog.truncate)
+
+
+@mistake("a new leader with full disks serves reads although its log has commands that may be committed")
+def read_with_unsettled_log() -> Any:
+    """Raft 8."""
+    return patch.object(replication, "settled_index", lambda log: log.commit)
+
+
+@mistake("a full disk has no space for the entries of an election")
+def no_reserve() -> Any:
+    """Reads continue with full disks."""
+    return patch.object(Durability, "_uses_reserve", lambda self, newest: False)
 
 
 @mistake("a configuration counts only when it is committed")

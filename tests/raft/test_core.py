@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.cluster import TIMING, Cluster, configuration, entry, log_of
 from tests.raft.disk import ListLog
-from txconsul.errors import Corrupt, NoLeader, RequestRefused, Unavailable
+from txconsul.errors import DiskFull, Corrupt, NoLeader, RequestRefused, Unavailable
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import (
     AppendEntries,
@@ -178,10 +178,8 @@ class DiskTests(SynchronousTestCase):
         self.assertEqual(core.take_output(), [Truncate(2), Dropped(2)])
         self.assertEqual((core.role, core.propose(b"z", 0.0)), (Role.LEADER, 3))
 
-    def test_aloneWithoutAFirstEntrySteps(self) -> None:
-        """
-        If the first entry of the term was refused, too, the server starts a new term later, so that reads work again.
-        """
+    def test_aloneWithoutAFirstEntry(self) -> None:
+        """If the first entry of the term was refused, too, the server retries it, so that reads work again."""
         cluster = Cluster()
         machine = cluster.add("a")
         cluster["a"].bootstrap(configuration("a"), 0.0)
@@ -189,15 +187,14 @@ class DiskTests(SynchronousTestCase):
         machine.disk = "full"
         cluster.timeout("a")
         machine.sync()
-        self.assertIs(cluster["a"].role, Role.FOLLOWER)
+        self.assertFalse(cluster["a"].lease_valid(cluster.now))
         machine.disk = "ok"
-        cluster.timeout("a")
+        cluster["a"].wake(cluster.now)
+        cluster.drain()
         self.assertEqual((cluster["a"].role, cluster["a"].commit_index), (Role.LEADER, 2))
 
     def test_notAloneWithANonvoter(self) -> None:
-        """
-        With a non-voter that may have the refused entries, the leader steps down: their indexes need another term.
-        """
+        """With a non-voter that may have the refused entries, the leader keeps them, and accepts no others."""
         cluster = Cluster.of("a", "b?")
         cluster.timeout("a")
         cluster.run()
@@ -205,12 +202,14 @@ class DiskTests(SynchronousTestCase):
         cluster["a"].propose(b"x", cluster.now)
         cluster.run()
         cluster.machines["a"].sync()
-        self.assertIs(cluster["a"].role, Role.FOLLOWER)
+        cluster.drain()
+        self.assertEqual((cluster["a"].role, cluster["a"].log.entries(3, 1, 0)[0].data), (Role.LEADER, b"x"))
+        self.assertRaises(DiskFull, cluster["a"].propose, b"y", cluster.now)
 
     def test_notAloneByTheRefusedChange(self) -> None:
         """
-        The leader also steps down if the refused change made it the only member. The removed server may have the entry,
-        and would mistake another one with the same index and term for it.
+        The leader also keeps a refused change that made it the only member. The removed server may have the entry, and
+        would mistake another one with the same index and term for it. The entry is dropped when the leadership ends.
         """
         cluster = Cluster.of("a", "b?")
         cluster.timeout("a")
@@ -219,8 +218,9 @@ class DiskTests(SynchronousTestCase):
         cluster["a"].remove_server("b", cluster.now)
         cluster.run()
         cluster.machines["a"].sync()
-        self.assertIs(cluster["a"].role, Role.FOLLOWER)
-        self.assertIn("b", cluster["a"].members)
+        self.assertEqual((cluster["a"].log.last, "b" in cluster["a"].members), (3, False))
+        cluster["a"].step_down(cluster.now)
+        self.assertEqual((cluster["a"].log.last, "b" in cluster["a"].members), (2, True))
 
     def test_snapshotBeyondTheRefusedTail(self) -> None:
         """If a snapshot includes more than the disk has stored, only the snapshot remains."""

@@ -451,6 +451,46 @@ class DiskFullTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(log.sync()), 4)
         self.assertEqual(open_log(disk).term(4), 2)
 
+    def test_reserve(self) -> None:
+        """The end of a segment is only for elections, also after a restart. With space, the log continues as usual."""
+        disk, _ = written(entries(1, 1, size=57_000))
+        disk.fail("allocate", errno.ENOSPC)
+        for term in (2, 3):
+            log = open_log(disk)
+            log.append(entries(term, 1, term=term, size=500))
+            refusal(self, log.sync(), DiskFull)
+            log.append_reserved(entries(term, 1, term=term, size=500))
+            self.assertEqual(self.successResultOf(log.sync()), term)
+        log.append_reserved(entries(4, 1, term=4))
+        log.append(entries(5, 1, term=4))
+        refusal(self, log.sync(), DiskFull)
+        log.append_reserved(entries(4, 1, term=4, size=4000))
+        refusal(self, log.sync(), DiskFull)
+        disk.heal()
+        log.append(entries(4, 1, term=5))
+        self.assertEqual(self.successResultOf(log.sync()), 4)
+        self.assertEqual([entry.term for entry in contents(open_log(disk))], [1, 2, 3, 5])
+
+    def test_reserveWithLimitOfFileSize(self) -> None:
+        """If a segment refuses writes although it is preallocated, elections get a small one, which takes no others."""
+        disk, _ = written(entries(1, 1))
+        log, allocate = open_log(disk), disk.allocate
+
+        def allocate_little(descriptor: int, count: int) -> None:
+            if count > 20_000:
+                raise OSError(errno.EFBIG, "File too large")
+            allocate(descriptor, count)
+
+        self.patch(disk, "allocate", allocate_little)
+        disk.fail("write", errno.EFBIG, path=FIRST)
+        for index in (2, 3):
+            log.append(entries(index, 1))
+            refusal(self, log.sync(), DiskFull)
+            log.append_reserved(entries(index, 1, term=index))
+            self.assertEqual(self.successResultOf(log.sync()), index)
+        self.assertEqual(len(segments(disk)), 2)
+        self.assertEqual([entry.term for entry in contents(open_log(disk.after_crash(Random(1))))], [1, 2, 3])
+
     def test_partialWrites(self) -> None:
         """The next batch overwrites a partly written one."""
         batch = entries(4, 3, size=5)

@@ -221,6 +221,7 @@ class Consensus(Status):
             policy=self._policy,
             schedule_drain=self._schedule_drain,
             failed=self._fail,
+            disk_full=durability.note_full,
             meta=meta,
         )
         self._transfer = LeadershipTransfer(core, self._clock, self._schedule_drain)
@@ -370,6 +371,20 @@ class Consensus(Status):
         self._measures.barriers += 1
         return self._propose_entry(EntryType.BARRIER, lambda now: self.core.barrier(now, appended_at=self._wall()))
 
+    def establish(self) -> Deferred[object]:
+        """
+        Wait until this new leader has applied the entries of earlier terms, and may serve reads.
+
+        A barrier does that, and also shows whether the disks have space before a client's write gets into the log. If
+        they have none, a read barrier follows.
+        """
+
+        def without_space(failure: Failure) -> Deferred[None] | None:
+            failure.trap(DiskFull, NoSpaceAtOthers)
+            return self.verify()
+
+        return self.barrier().addErrback(without_space)  # type: ignore[return-value]
+
     def add_voter(self, id: str, address: str) -> Deferred[int]:
         """
         Add a voter, promote a non-voter, or change a server's address.
@@ -485,6 +500,8 @@ class Consensus(Status):
             return fail(NoLeader())
         if self._restoring.holds_writes:
             return fail(Unavailable("a snapshot is being restored"))
+        if self.core.no_space:
+            return fail(DiskFull())
 
         async def take_over() -> None:
             await self._snapshot_transfer.take_over(meta, stream)
@@ -593,4 +610,5 @@ class Consensus(Status):
         self._applier.give_up(output.after, DiskFull if self._durability.full else LeadershipLost)
 
     def _on_disk_stalled(self, output: raft.DiskStalled) -> None:
-        self.log.warn("the disk has stalled, transferring leadership to {to}", to=output.to)
+        state = "is full" if self._durability.full else "has stalled"
+        self.log.warn("the disk {state}, transferring leadership to {to}", state=state, to=output.to)

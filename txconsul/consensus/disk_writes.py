@@ -3,6 +3,9 @@ The disk writes of a Raft server, and the messages that must wait for them.
 
 The entries of one drain are appended in order and synced once, at its end. Only replies that confirm entries wait until
 these are durable. So after a crash, everything that other servers were promised is on the disk.
+
+While the disk is full, the entries that an election needs go into the log's reserve, if it has one: the first entry of
+the new leader, and all before it.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from twisted.python.failure import Failure
 
 from txconsul.driver import HOLD, Alarm
 from txconsul.errors import DiskFull
-from txconsul.interfaces import ILogStore, IRaftTransport, IStableStore
+from txconsul.interfaces import ILogStore, IRaftTransport, IReservingLogStore, IStableStore
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import (
     AppendEntriesReply,
@@ -26,7 +29,7 @@ from txconsul.raft.messages import (
     Send,
     Truncate,
 )
-from txconsul.records.raft.log import Entry
+from txconsul.records.raft.log import Entry, EntryType
 from txconsul.storage.disk_thread import Worker
 
 #: How long to wait, in seconds, before term or vote are written again after the disk was full.
@@ -68,6 +71,9 @@ class Durability:
         """
         self._core = core
         self._log_store = log_store
+        self._append_reserved: Callable[[list[Entry]], object] = (
+            log_store.append_reserved if IReservingLogStore.providedBy(log_store) else log_store.append  # type: ignore[attr-defined]
+        )
         self._stable_store = stable_store
         self._vote_worker = vote_worker
         self._resume = resume
@@ -112,7 +118,7 @@ class Durability:
         if isinstance(outcome, Failure):
             if not isinstance(outcome.value, DiskFull):
                 outcome.raiseException()
-            self._log_full(outcome.value)
+            self.note_full(outcome.value)
             self._retry.start(_RETRY_SECONDS)
             return HOLD
         self.held_since = None
@@ -123,13 +129,17 @@ class Durability:
         """Append entries; the sync follows at the end of this drain."""
         if self._refused:
             return
+        append = self._append_reserved if self._uses_reserve(output.entries[-1]) else self._log_store.append
         try:
-            self._log_store.append(list(output.entries))
+            append(list(output.entries))
         except DiskFull as error:
-            self._log_full(error)
+            self.note_full(error)
             self._refused = True
             return
         self._newest = output.entries[-1]
+
+    def _uses_reserve(self, newest: Entry) -> bool:
+        return self.full and (newest.term < self._core.term or newest.type == EntryType.NOOP)
 
     def truncate(self, output: Truncate) -> None:
         """Remove entries that conflict with the leader's."""
@@ -145,6 +155,8 @@ class Durability:
         """Send a message, at once or when the entries that it confirms are durable."""
         if _confirmed_index(output) > self._core.log.durable:
             self._sends.append(output)
+        elif self.full and isinstance(output.message, AppendEntriesReply) and not output.message.success:
+            self._transport.send(output.to, output.address, replace(output.message, no_space=True))
         else:
             self._transport.send(output.to, output.address, output.message)
 
@@ -204,7 +216,7 @@ class Durability:
             else:
                 self._transport.send(output.to, output.address, output.message)
         if newest is not None:
-            if self.full:
+            if self.full and not self._uses_reserve(newest):
                 self.full = False
                 self.log.info("the disk has room again")
             self._core.persisted(newest.index, newest.term, self._clock.seconds())
@@ -217,7 +229,7 @@ class Durability:
             self._refuse(sends)
             return
         failure.trap(DiskFull)
-        self._log_full(DiskFull() if failure.value is None else failure.value)
+        self.note_full(DiskFull() if failure.value is None else failure.value)
         self._era += 1
         self._newest = None
         self._refuse(sends + self._sends)
@@ -249,7 +261,8 @@ class Durability:
                 refusal = replace(message, term=term, success=False, last_log=last, no_space=self.full)
                 self._transport.send(output.to, output.address, refusal)
 
-    def _log_full(self, error: BaseException) -> None:
+    def note_full(self, error: BaseException) -> None:
+        """A write has found the disk full."""
         self.full = True
         now = self._clock.seconds()
         if now - self._logged_at >= _LOG_SECONDS:

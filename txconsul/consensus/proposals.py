@@ -11,6 +11,7 @@ this, they would form two groups that wait for each other's syncs.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from twisted.internet.interfaces import IReactorTime
 
@@ -81,21 +82,18 @@ class Proposals:
 
     def _is_due(self) -> bool:
         log = self._core.log
-        return (log.durable == log.last and not self._awaits_poll) or self._bytes >= BATCH_BYTES
+        is_synced = log.durable == log.last and not self._awaits_poll
+        return is_synced or self._bytes >= BATCH_BYTES or log.refused_from > 0
 
     def append(self) -> None:
         """Append the commands now. The core must be drained afterwards."""
         if not self._queued:
             return
-        if self._core.no_space:
-            self.refuse(DiskFull)
-            return
         commands, records, waiters = zip(*self._queued, strict=True)
         try:
             first = self._core.propose_all(commands, self._seconds(), appended_at=self._wall())
-        except NoLeader as error:
-            reason = error.args
-            self.refuse(lambda: NoLeader(*reason))
+        except (NoLeader, DiskFull) as error:
+            self.refuse(partial(type(error), *error.args))
             return
         self._queued, self._bytes = [], 0
         self._measures.record_dispatch(first, len(commands), self._first_queued_at)

@@ -45,12 +45,14 @@ class SnapshotTransfer:
         policy: SnapshotPolicy,
         schedule_drain: Callable[[], object],
         failed: Callable[[str, Failure], object],
+        disk_full: Callable[[DiskFull], object],
         meta: SnapshotMeta,
     ) -> None:
         """
         @param job: gets the results of automatic snapshots.
         @param schedule_drain: called after a call of the core, so that it is drained soon.
         @param failed: called with the failed operation and the failure, when this server cannot continue.
+        @param disk_full: called when there is no space for the leader's snapshot.
         """
         self.meta = meta
         self._core = core
@@ -64,6 +66,7 @@ class SnapshotTransfer:
         self.policy = policy
         self._schedule_drain = schedule_drain
         self._failed = failed
+        self._disk_full = disk_full
         self._saving: Deferred[SnapshotMeta] | None = None
         self._saving_index = 0
         self._joined: list[Deferred[SnapshotMeta]] = []
@@ -238,6 +241,8 @@ class SnapshotTransfer:
 
     def _on_receive_failed(self, receiver: IncomingSnapshot) -> None:
         self._receiver = None
+        if receiver.disk_full is not None:
+            self._disk_full(receiver.disk_full)
         if not self._stopped:
             self._report(self._core.snapshot_refused)
 
@@ -249,6 +254,7 @@ class SnapshotTransfer:
                 meta: SnapshotMeta = await sink.finish()
             except DiskFull as error:
                 self.log.error("Cannot store the leader's snapshot: {error}", error=error)
+                self._disk_full(error)
                 self._report(self._core.snapshot_refused)
                 return
             self._cancel_saving()

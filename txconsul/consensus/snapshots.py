@@ -209,6 +209,7 @@ class IncomingSnapshot:
     A snapshot that is arriving.
 
     @ivar message: its header.
+    @ivar disk_full: the error, if there was no space for it.
     """
 
     log = Logger()
@@ -226,6 +227,7 @@ class IncomingSnapshot:
         @param broken: called instead if the snapshot is incomplete.
         """
         self.message = message
+        self.disk_full: DiskFull | None = None
         self._create = create
         self._whole = whole
         self._broken = broken
@@ -243,6 +245,7 @@ class IncomingSnapshot:
             self._sink.write(data)
         except DiskFull as error:
             self.log.warn("Cannot store the snapshot from the leader: {error}", error=error)
+            self.disk_full = error
             self.lost()
 
     def finished(self) -> None:
@@ -259,7 +262,8 @@ class IncomingSnapshot:
         self._over = True
         try:
             sink = self._create() if self._sink is None else self._sink
-        except DiskFull:
+        except DiskFull as error:
+            self.disk_full = error
             self._broken(self)
             return
         self._whole(self, sink)

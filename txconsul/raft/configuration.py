@@ -89,6 +89,11 @@ def check(configuration: Configuration) -> Configuration:
     return configuration
 
 
+def voters_of(configuration: Configuration) -> frozenset[str]:
+    """The ids of the voters."""
+    return frozenset(server.id for server in configuration.servers if server.suffrage == Suffrage.VOTER)
+
+
 class Membership:
     """
     The configurations in the log, oldest first. The last one is in effect.
@@ -105,7 +110,7 @@ class Membership:
     def _use(self) -> None:
         self.latest_index, self.latest = self._history[-1]
         self._servers = {server.id: server for server in self.latest.servers}
-        self.voters = frozenset(server.id for server in self.latest.servers if server.suffrage == Suffrage.VOTER)
+        self.voters = voters_of(self.latest)
 
     # ---- the configuration in effect ----
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from txconsul.codec import gomsgpack
-from txconsul.errors import NoLeader, RequestRefused, Unavailable
+from txconsul.errors import NO_SPACE, DiskFull, NoLeader, RequestRefused, Unavailable
 from txconsul.raft import configuration as changes
 from txconsul.raft.elections import Elections
 from txconsul.raft.follower import Follower
@@ -90,17 +90,24 @@ class RaftCore(Elections, Follower):
         self._now = now
         leadership = self._leadership
         if leadership is not None:
-            if now >= leadership.lost_at:
+            if now >= leadership.lost_at or self._blocks_reads(leadership, now):
                 self._stop_leading(now)
                 return
             if leadership.transfer is not None and now >= leadership.transfer.deadline:
                 self._emit(TransferFailed(leadership.transfer.to))
                 leadership.transfer = None
             leadership.wake(now)
-            if leadership.is_slowed_by_disk(now) and leadership.accepting:
-                self._emit(DiskStalled(self.transfer_leadership(None, now)))
+            self._leave_slow_disk(leadership, now)
         elif now >= self._election_at and self.role is not Role.STOPPED:
             self._election_timeout(now)
+
+    def _blocks_reads(self, leadership: Leadership, now: float) -> bool:
+        """Whether full disks keep this leader from serving reads for too long. One with a shorter log may do better."""
+        return now >= leadership.space.give_up_at and self.log.commit < leadership.reads_from
+
+    def _leave_slow_disk(self, leadership: Leadership, now: float) -> None:
+        if leadership.is_slowed_by_disk(now) and leadership.accepting:
+            self._emit(DiskStalled(self.transfer_leadership(None, now)))
 
     def next_deadline(self) -> float | None:
         """The earliest time at which L{wake} has work, in seconds, or None."""
@@ -112,6 +119,8 @@ class RaftCore(Elections, Follower):
     def take_output(self) -> list[Output]:
         """Return the outputs since the last call. The driver carries them out in this order."""
         if self._leadership is not None:
+            if self._leadership.space.refusals:
+                self._leave_slow_disk(self._leadership, self._now)
             self._leadership.flush(self._now)
         self._emit_persist()
         out = self._out[:]
@@ -137,8 +146,9 @@ class RaftCore(Elections, Follower):
 
         @return: the index of the first entry. L{Commit} reports when entries are committed.
         @raise NoLeader: this server is not the leader, or is transferring its leadership. Nothing was appended.
+        @raise DiskFull: too many servers have a full disk. Nothing was appended.
         """
-        self._require_leadership()
+        self._require_space()
         self._now = now
         first, term = self.log.last + 1, self.term
         self.log.append(
@@ -153,7 +163,8 @@ class RaftCore(Elections, Follower):
         """
         Append an empty entry. When it is applied, all entries before it are applied too.
 
-        @return, raise: as L{propose}.
+        @return: its index.
+        @raise NoLeader: as L{propose}.
         """
         self._require_leadership()
         self._now = now
@@ -171,7 +182,7 @@ class RaftCore(Elections, Follower):
             raise self._no_leader_error()
         self._now = now
         self._tickets += 1
-        index = max(self.log.commit, leadership.term_start)
+        index = max(self.log.commit, leadership.reads_from)
         if self.log.commit >= index and self.members.is_alone(self.id):
             self._emit(ReadReady(self._tickets, index))
         else:
@@ -180,11 +191,11 @@ class RaftCore(Elections, Follower):
 
     def lease_valid(self, now: float) -> bool:
         """
-        Whether this server leads, has committed an entry of its term, and no other server can have been elected by now.
+        Whether this server leads, knows what is committed, and no other server can have been elected by now.
         Then the state up to its commit index is the newest (Raft dissertation 6.4.1).
         """
         leadership = self._leadership
-        return leadership is not None and self.log.commit >= leadership.term_start and leadership.lease_valid(now)
+        return leadership is not None and self.log.commit >= leadership.reads_from and leadership.lease_valid(now)
 
     def follower_delays(self, now: float) -> list[float]:
         """Seconds that this leader waits for each voting follower; the pause between heartbeats does not count."""
@@ -193,8 +204,8 @@ class RaftCore(Elections, Follower):
 
     @property
     def no_space(self) -> bool:
-        """Whether this server leads but cannot commit, because too many followers have a full disk."""
-        return self._leadership is not None and self._leadership.no_space
+        """Whether this server leads but cannot commit, because too many servers have a full disk."""
+        return self._leadership is not None and self._leadership.space.is_lacking
 
     def has_caught_up(self) -> bool:
         """
@@ -232,6 +243,7 @@ class RaftCore(Elections, Follower):
         @raise NoLeader: this server is not the leader, or is transferring its leadership.
         @raise Unavailable: another change, or the first entry of this term, is not committed yet.
         @raise RequestRefused: the configuration would be invalid.
+        @raise DiskFull: too many of the voters would have a full disk.
         """
         return self._reconfigure(lambda latest: changes.with_voter(latest, id, address), now)
 
@@ -253,6 +265,9 @@ class RaftCore(Elections, Follower):
         if self._change_under_way(leadership):
             raise Unavailable("another configuration change is not committed yet")
         configuration = change(self.members.latest)
+        voters = changes.voters_of(configuration)
+        if leadership.space.refusals or (self.no_space and not leadership.has_space_for(voters, now)):
+            raise DiskFull
         self._now = now
         index = self._append_own(EntryType.CONFIGURATION, gomsgpack.encode(configuration), NO_TIME)
         self._adopt_configuration(index, configuration)
@@ -281,9 +296,9 @@ class RaftCore(Elections, Follower):
         @param index: the index in the user's snapshot.
         @return: index and term under which to store it as this server's newest snapshot. The index is higher than all
             in the log, so every follower receives it as a snapshot.
-        @raise NoLeader, Unavailable: as L{add_voter}.
+        @raise NoLeader, Unavailable, DiskFull: as L{add_voter}.
         """
-        leadership = self._require_leadership()
+        leadership = self._require_space()
         if self._change_under_way(leadership):
             raise Unavailable("a configuration change is not committed yet")
         self._now = now
@@ -368,6 +383,14 @@ class RaftCore(Elections, Follower):
             raise self._no_leader_error()
         return leadership
 
+    def _require_space(self) -> Leadership:
+        leadership = self._require_leadership()
+        if leadership.space.is_lacking:
+            raise DiskFull
+        if leadership.space.refusals:  # another server may take over
+            raise NoLeader(f"{NoLeader.text}: {NO_SPACE}")
+        return leadership
+
     # ---- results from the driver ----
 
     def persisted(self, index: int, term: int, now: float) -> None:
@@ -380,7 +403,9 @@ class RaftCore(Elections, Follower):
         self._now = now
         if not self.log.persisted(index, term):
             return
-        if self._leadership is not None:
+        if (leadership := self._leadership) is not None:
+            if leadership.space.refusals and not self.log.refused_from and index == self.log.last:
+                leadership.space.refusals = 0
             self._advance_commit(now)
         else:
             self._commit_to(self._known_commit, now)
@@ -390,21 +415,24 @@ class RaftCore(Elections, Follower):
         Writing to the disk failed: the log store dropped everything after C{index}, the newest durable entry. The
         driver calls this once for all outstanding L{Persist}s.
 
-        The entries are dropped here too, as they were never reported as durable. A leader with followers steps down:
-        they may have entries that it has lost, so the next entry at such an index must have another term (Raft 5.3, log
-        matching). A single server has sent nothing and continues to lead (L{Dropped}). But if it is single only by an
-        uncommitted change, it steps down too, because it has sent that change to the removed servers.
+        A follower drops the entries too, as it has never confirmed them. A leader may have sent them, so it must not
+        put others at their indexes (Raft 5.3, log matching). It keeps them in memory, and retries until they are stored
+        or its leadership ends. A single server has sent nothing, and drops them (L{Dropped}); unless it is single only
+        by an uncommitted change, which it has sent to the removed servers, or the first entry of its term is missing.
         """
         self._now = now
         index = max(index, self.log.durable)
         if index >= self.log.last:
             return
         leadership = self._leadership
-        alone = leadership is not None and not leadership.progress and not self._change_under_way(leadership)
-        if leadership is not None and not alone:
-            self._stop_leading(now)
-        self._truncate(index)
-        if alone:
+        if leadership is None:
+            self._truncate(index)
+        elif leadership.progress or self._change_under_way(leadership):
+            self.log.keep_refused(index)
+            leadership.space.refused(now, is_election=index < leadership.term_start)
+        else:
+            leadership.space.refusals = 0
+            self._truncate(index)
             self._emit(Dropped(index))
 
     def compacted(self, index: int, term: int) -> None:
@@ -447,8 +475,8 @@ class RaftCore(Elections, Follower):
         leadership = self._leadership
         if progress is None or leadership is None:
             return
-        if message.term == self.term and (message.no_space or message.match_index > progress.match):
-            leadership.note_space(progress, not message.no_space)
+        if message.term == self.term and message.match_index > progress.match:
+            leadership.note_space(progress, message, now)
         if message.term > self.term:
             self._become_follower(message.term, now)
         elif message.term == self.term and (message.success or message.no_retry_backoff):

@@ -42,6 +42,7 @@ class RaftLog:
     @ivar base: a snapshot replaces the entries up to this index, whose term is C{base_term}. Some of them may still be
         kept.
     @ivar floor: entries below this index are gone, even if the store still has them.
+    @ivar refused_from: a full disk has refused the entries from this index on, and they are only in memory; else 0.
     """
 
     def __init__(self, store: LogReader, *, snapshot_index: int, snapshot_term: int) -> None:
@@ -51,7 +52,7 @@ class RaftLog:
         self._unsaved: list[Entry] = []
         self.base = self.commit = snapshot_index
         self.base_term = snapshot_term
-        self.floor = 0
+        self.floor = self.refused_from = 0
         self.last = self.durable = store.last
         self.last_term = store.term(store.last) if store.last else 0
         if not store.last:
@@ -126,7 +127,8 @@ class RaftLog:
     def append(self, *entries: Entry) -> None:
         """Append the next entries, at least one. L{take_unsaved} returns them for storage."""
         self._tail += entries
-        self._unsaved += entries
+        if not self.refused_from:
+            self._unsaved += entries
         self.last = entries[-1].index
         self.last_term = entries[-1].term
 
@@ -148,6 +150,16 @@ class RaftLog:
         self.durable = index
         return True
 
+    def keep_refused(self, after: int) -> None:
+        """The store has dropped the entries after this index. Keep them and all later ones until L{retry_refused}."""
+        self.refused_from = after + 1
+        self._unsaved.clear()
+
+    def retry_refused(self, last: int) -> None:
+        """Have L{take_unsaved} return the refused entries up to this index again."""
+        self._unsaved += self._tail[self.refused_from - self.durable - 1 : last - self.durable]
+        self.refused_from = last + 1 if last < self.last else 0
+
     # ---- removing ----
 
     def truncate(self, after: int) -> None:
@@ -159,6 +171,8 @@ class RaftLog:
         self._unsaved = [entry for entry in self._unsaved if entry.index <= after]
         self.durable = min(self.durable, after)
         self.last = after
+        if after < self.refused_from:
+            self.refused_from = 0
 
     def compacted(self, index: int, term: int) -> None:
         """A snapshot replaces everything up to this entry. The entries may be deleted."""
@@ -172,3 +186,4 @@ class RaftLog:
         self._unsaved.clear()
         self.base = self.floor = self.last = self.durable = index
         self.base_term = self.last_term = term
+        self.refused_from = 0

@@ -311,7 +311,7 @@ class TransferFailed(msgspec.Struct, frozen=True):
 
 class DiskStalled(msgspec.Struct, frozen=True):
     """
-    This leader's disk has stored nothing for longer than C{Timing.lease}, while a majority's disks have. Leadership is
+    This leader's disk is full or has stored nothing for longer than C{Timing.lease}, unlike a majority's. Leadership is
     being transferred to the server C{to}. L{TransferFailed} may follow.
     """
 

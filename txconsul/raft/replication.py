@@ -24,6 +24,7 @@ from random import Random
 import msgspec
 
 from txconsul.raft.configuration import Membership
+from txconsul.raft.disk_space import DiskSpace, settled_index
 from txconsul.raft.log import RaftLog
 from txconsul.raft.messages import AppendEntries, AppendEntriesReply, Output, Send, SendSnapshot, TimeoutNow
 from txconsul.raft.reads import Reads, Rounds
@@ -55,7 +56,6 @@ class Progress(msgspec.Struct, eq=False):
     @ivar commit_at: when to send the commit index if no append does so earlier. It is repeated every
         C{Timing.heartbeat}, because a restarted follower has lost it: commit indexes are not stored.
     @ivar refused_at: the value of C{match} when a pipelined append was last refused; -1 before.
-    @ivar has_space: whether its disk had space for the last entries.
     @ivar pause_until: only heartbeats are sent before this time. In L{Mode.SNAPSHOT}: when to try again, if known.
     """
 
@@ -75,14 +75,13 @@ class Progress(msgspec.Struct, eq=False):
     commit_at: float = float("inf")
     pause_until: float = float("-inf")
     refused_at: int = -1
-    has_space: bool = True
 
     def delay(self, now: float) -> float:
         """How long the leader has waited for its last reply, or is waiting for the next one if that is longer."""
         return max(self.response_time, now - self.awaited_since if self.awaited_round > self.round else 0.0)
 
 
-_MATCH, _CONTACT, _ROUND, _HAS_SPACE = map(attrgetter, ("match", "contact", "round", "has_space"))
+_MATCH, _CONTACT, _ROUND = map(attrgetter, ("match", "contact", "round"))
 
 
 class DiskWatch:
@@ -116,11 +115,12 @@ class Leadership:
 
     @ivar address: this server's address, kept while it leads a group that it has left.
     @ivar term_start: index of the first entry of this term.
+    @ivar reads_from: reads are served once this index is committed. It is C{term_start}, or lower with full disks.
     @ivar lease_until: until when no other server can have been elected.
     @ivar transfer: the current leadership transfer, or None.
     @ivar restoring: whether a user's snapshot is being restored.
     @ivar disk: detects whether this server's disk stalls.
-    @ivar no_space: whether so many servers have a full disk that no majority remains.
+    @ivar space: which disks are full.
     @ivar may_lease: False once a successor was requested to start an election, because it does not wait for the lease
         to end.
     """
@@ -145,11 +145,12 @@ class Leadership:
         self.progress: dict[str, Progress] = {}
         self.transfer: Transfer | None = None
         self.restoring = False
-        self.term_start = log.last + 1
+        self.term_start = self.reads_from = log.last + 1
+        self._settled_index = settled_index(log)
         self.disk = DiskWatch(log, now)
         self.lease_until = float("-inf")
         self.may_lease = True
-        self.no_space = False
+        self.space = DiskSpace(timing)
         self._log = log
         self._members = members
         self._rounds = rounds
@@ -175,6 +176,7 @@ class Leadership:
         self.address = self._members.address(self.id) or self.address
         for id in [id for id in self.progress if id not in self._members]:
             self._send_removal(self.progress.pop(id), now)
+            self.space.full_followers.discard(id)
         for id in others:
             if id not in self.progress:
                 self.progress[id] = Progress(id, self._log.last + 1, now + self._timing.heartbeat / 10)
@@ -184,7 +186,6 @@ class Leadership:
             self._since = now
         self._voting_followers = [progress for id, progress in self.progress.items() if id in self._voters]
         self._renew_lease()
-        self._count_space()
 
     def _send_removal(self, progress: Progress, now: float) -> None:
         """Send a removed server the change that removed it, once, so that it does not start elections."""
@@ -212,11 +213,14 @@ class Leadership:
 
     def is_slowed_by_disk(self, now: float) -> bool:
         """
-        Whether this server's disk has stored nothing for longer than a lease while the others could have committed more
-        without this server. Then another leader would be better.
+        Whether this server's disk is full, or has stored nothing for longer than a lease, while the others could have
+        committed more without this server. Then another leader would be better.
         """
         durable = self._log.durable
-        return self.disk.stalled_for(now) > self._timing.lease and durable < self.quorum(float("-inf"), _MATCH)
+        if self.disk.stalled_for(now) > self._timing.lease:
+            return durable < self.quorum(float("-inf"), _MATCH)
+        # Full disks, too, store the entries up to the first of this term.
+        return self.space.refusals > 0 and max(durable, self.term_start) < self.quorum(float("-inf"), _MATCH)
 
     def may_commit(self, index: int) -> bool:
         """
@@ -225,14 +229,42 @@ class Leadership:
         """
         return index >= self.term_start
 
-    def note_space(self, progress: Progress, has_space: bool) -> None:
-        """A follower has stored entries, or refused them because its disk is full."""
-        if progress.has_space is not has_space:
-            progress.has_space = has_space
-            self._count_space()
+    # ---- full disks ----
 
-    def _count_space(self) -> None:
-        self.no_space = self.quorum(1.0, _HAS_SPACE) < 1.0
+    def note_space(self, progress: Progress, reply: AppendEntriesReply, now: float) -> None:
+        """A follower has stored more entries, or refused them. Those up to C{term_start} may be in its reserve."""
+        if reply.no_space:
+            self.space.full_followers.add(progress.id)
+        elif reply.success and self.space.full_followers:
+            self.space.made_progress(now)
+            if reply.match_index > self.term_start or reply.match_index == self._log.last:
+                self.space.full_followers.discard(progress.id)
+
+    def has_space_for(self, voters: frozenset[str], now: float) -> bool:
+        """Whether these voters could commit a write, as far as their disks are concerned. Silent ones do not count."""
+        recently = now - self._timing.lease
+        reachable = [id for id, progress in self.progress.items() if max(progress.contact, self._since) > recently]
+        refusals = self.space.refusals
+        return refusals < 2 and self.space.has_majority(voters, reachable if refusals else [self.id, *reachable])
+
+    def _count_space(self, now: float) -> None:
+        space = self.space
+        has_full_voter = space.refusals > 0 or not space.full_followers.isdisjoint(self._voters)
+        space.set_lacking(has_full_voter and not self.has_space_for(self._voters, now), now)
+        if space.is_lacking:
+            self.reads_from = self._settled_index
+
+    def _retry_refused(self, now: float) -> None:
+        """Offer the refused entries to this server's disk again: first those that may use its reserve."""
+        log = self._log
+        if log.refused_from:
+            log.retry_refused(self.term_start if log.refused_from <= self.term_start else log.last)
+        self.space.retry_at = now + self._timing.retry if log.refused_from else float("inf")
+
+    def _last_to_send(self, progress: Progress) -> int:
+        """A full disk first gets only the entries that may use its reserve, since it refuses a message as a whole."""
+        is_limited = progress.match < self.term_start and progress.id in self.space.full_followers
+        return self.term_start if is_limited else self._log.last
 
     # ---- the lease ----
 
@@ -268,6 +300,8 @@ class Leadership:
 
     def flush(self, now: float) -> None:
         """Send what can be sent: new entries, a round for waiting reads, the request to a successor."""
+        if self.space.refusals or self.space.full_followers or self.space.is_lacking:
+            self._count_space(now)
         if self.reads.wants_round():
             self._start_read_round(now)
         for progress in self.progress.values():
@@ -315,8 +349,9 @@ class Leadership:
                 count = self._timing.entries_max if progress.hint else int(progress.next == 1)
                 self._append(progress, count, now)
         elif progress.mode is Mode.PIPELINE:
-            while progress.next <= self._log.last and len(progress.in_flight) < self._timing.in_flight_max:
-                self._append(progress, self._timing.entries_max, now)
+            last = self._last_to_send(progress)
+            while progress.next <= last and len(progress.in_flight) < self._timing.in_flight_max:
+                self._append(progress, min(self._timing.entries_max, last + 1 - progress.next), now)
                 if progress.mode is not Mode.PIPELINE:
                     break
 
@@ -451,12 +486,15 @@ class Leadership:
         """The follower's log now starts after this index."""
         if progress.mode is Mode.SNAPSHOT:
             progress.match = max(progress.match, min(index, self._log.last))
+            self.space.full_followers.discard(progress.id)
             self._pipeline_from(progress, progress.match + 1)
 
     # ---- time ----
 
     def wake(self, now: float) -> None:
         """Do what is due: heartbeats, commit indexes, and appends and snapshots without a reply."""
+        if now >= self.space.retry_at:
+            self._retry_refused(now)
         for progress in self.progress.values():
             if now >= progress.heartbeat_at:
                 self._heartbeat(progress, now)
@@ -483,7 +521,7 @@ class Leadership:
 
     def next_deadline(self) -> float:
         """When L{wake} has work, the leadership times out, or a transfer times out."""
-        deadline = self.lost_at
+        deadline = min(self.lost_at, self.space.retry_at)
         if self.transfer is not None:
             deadline = min(deadline, self.transfer.deadline)
         for progress in self.progress.values():

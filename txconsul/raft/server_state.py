@@ -177,13 +177,15 @@ class ServerState:
             self._emit(LeaderChanged(leader, address))
 
     def _end_role(self, role: Role) -> None:
-        """End the old role and drop its state."""
+        """End the old role and drop its state. Only a leader keeps entries that its disk has refused."""
         self._campaign = None
         if self._leadership is not None:
             for ticket in self._leadership.reads.take_all():
                 self._emit(ReadFailed(ticket))
             self._leadership = None
         self._change_role(role)
+        if self.log.refused_from:
+            self._truncate(self.log.refused_from - 1)
 
     def _become_follower(self, term: int, now: float) -> None:
         """A newer term was seen, or the leader of this one (Raft 5.1)."""
@@ -291,8 +293,10 @@ class ServerState:
         if leadership.may_commit(index):
             self._commit_to(index, now)
         if self._leadership is not None and leadership.reads.in_round:
-            for ticket, read_index in leadership.reads.confirmed(leadership.confirmed_round(), self.log.commit):
-                self._emit(ReadReady(ticket, read_index))
+            commit = self.log.commit
+            reached = max(commit, leadership.term_start) if commit >= leadership.reads_from else commit
+            for ticket, read_index in leadership.reads.confirmed(leadership.confirmed_round(), reached):
+                self._emit(ReadReady(ticket, min(read_index, commit)))
 
     def _commit_to(self, index: int, now: float) -> None:
         """

@@ -57,6 +57,7 @@ class Facts:
     @ivar votes: for each voter and term, the candidate.
     @ivar pre_votes: for each candidate and term, the servers that would vote for it.
     @ivar entries: for each index and term, the entry's data and the previous term.
+    @ivar sent: for each index and term, the entry that a leader has sent.
     @ivar applied: for each index, the data that was applied there, and the first server that did so.
     @ivar newest: the newest known committed entry: index and term.
     @ivar places: for each key, epoch and length, the checksum and the value that was appended there.
@@ -70,6 +71,7 @@ class Facts:
         self.votes: dict[tuple[str, int], tuple[str, float]] = {}
         self.pre_votes: dict[tuple[str, int], set[str]] = {}
         self.entries: dict[tuple[int, int], tuple[int, bytes | None, int]] = {}
+        self.sent: dict[tuple[int, int], Entry] = {}
         self.applied: dict[int, tuple[bytes, str]] = {}
         self.newest: tuple[int, int] = (0, 0)
         self.places: dict[tuple[str, int, int], tuple[int, int]] = {}
@@ -227,6 +229,17 @@ def log_matching(facts: Facts, server: str, entries: Iterable[Entry], previous: 
         previous = entry.term
 
 
+def sent_entries_stay(facts: Facts, server: str, entries: Iterable[Entry]) -> None:
+    """Leader append-only: a leader never replaces an entry that it has sent, even if no disk has stored it."""
+    for entry in entries:
+        if facts.sent.setdefault((entry.index, entry.term), entry) != entry:
+            raise InvariantViolated(
+                "sent_entries_stay",
+                f"{server} sends another entry {entry.term}/{entry.index} than was sent before",
+                (server,),
+            )
+
+
 def committed_is_on_a_majority(
     server: str, index: int, term: int | None, voters: frozenset[str], disks: Mapping[str, MemoryDisk]
 ) -> None:
@@ -376,6 +389,20 @@ def alive_after_healing(written: bool, laggards: Iterable[str], seconds: float) 
             "alive_after_healing",
             f"{', '.join(laggards)} did not catch up within {seconds:g} s after all faults had ended",
             laggards,
+        )
+
+
+def reads_continue_with_full_disks(leader: str, serving: str) -> None:
+    """
+    While most disks are full, one leader serves reads and keeps the timers of the sessions, without a gap.
+
+    @param leader: the server that did so at first; C{serving} does so now. Empty if none does.
+    """
+    if not serving or serving != leader:
+        raise InvariantViolated(
+            "reads_continue_with_full_disks",
+            f"most disks are full, and {leader or 'any new leader'} does not serve reads and renewals",
+            (leader,) if leader else (),
         )
 
 

@@ -8,7 +8,8 @@ seeds give equal transcripts.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from random import Random
 
 from txconsul.consensus import SnapshotPolicy
@@ -21,6 +22,7 @@ from txconsul.simulation.failure_report import Transcript
 from txconsul.simulation.invariants import Facts, InvariantViolated
 from txconsul.simulation.network import Network
 from txconsul.simulation.raft_faults import Faults
+from txconsul.simulation.raft_full_disks import FullDisks
 from txconsul.simulation.server import SimulatedServer
 from txconsul.testing.clock import SimulatedClock
 
@@ -28,6 +30,10 @@ from txconsul.testing.clock import SimulatedClock
 _HEALING_SECONDS = 10.0
 #: The interval between two checks of the servers.
 _CHECK_SECONDS = 0.05
+
+
+class _Interrupted(Exception):
+    """The run has reached the time at which it should stop."""
 
 
 class World:
@@ -156,7 +162,7 @@ class World:
     def _heal(self, end: float) -> None:
         """
         After the faults: the group must respond, every member must catch up, and a returning server must not disturb
-        the others.
+        the others. At last, reads must continue while most disks are full.
         """
         self.trace("*> peace")
         self.faults.stop()
@@ -178,6 +184,15 @@ class World:
         for id in self._members():
             invariants.no_lost_write(self.facts, id, self.servers[id].machine)
         self._check_returning_follower(end)
+        with suppress(_Interrupted):
+            if (leader := self._leader()) is not None:
+                FullDisks(self, self._rng, partial(self._run_for, end)).check(leader)
+
+    def _run_for(self, end: float, seconds: float) -> None:
+        """@raise _Interrupted: the run has reached C{end}."""
+        self._run(min(self.clock.now + seconds, end))
+        if self.clock.now >= end:
+            raise _Interrupted
 
     def _write_count(self) -> int:
         return sum(client.written for client in self.clients)

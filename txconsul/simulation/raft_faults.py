@@ -16,6 +16,7 @@ from txconsul.simulation.fault_injection import FaultInjection
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.server import SimulatedServer
 from txconsul.simulation.state_machine import epoch_stream
+from txconsul.storage.memory import RESERVE_BYTES
 
 if TYPE_CHECKING:
     from txconsul.simulation.raft_cluster import World
@@ -48,6 +49,7 @@ class Faults(FaultInjection[SimulatedServer]):
             self._bad_network,
             self._slow_disk,
             self._full_disk,
+            self._full_disks,
             self._failing_disk,
             self._transfer_leadership,
             self._remove_server,
@@ -129,13 +131,18 @@ class Faults(FaultInjection[SimulatedServer]):
 
         self._start_fault(2.0, f"slow disk at {server.id}", end)
 
-    def _full_disk(self) -> None:
-        server = self._random_process()
-        server.disk.full = True
-        server.disk.full_for_votes = self._rng.random() < 0.3
+    def _full_disks(self) -> None:
+        for server in self._rng.sample(list(self._servers.values()), len(self._servers) - self._rng.randrange(2)):
+            self._full_disk(server)
+
+    def _full_disk(self, server: SimulatedServer | None = None) -> None:
+        disk = (server := server or self._random_process()).disk
+        disk.full = True
+        disk.reserve_bytes = self._rng.choice((0, 1000, RESERVE_BYTES))
+        disk.full_for_votes = self._rng.random() < 0.3
 
         def end() -> None:
-            server.disk.full = server.disk.full_for_votes = False
+            disk.full = disk.full_for_votes = False
 
         self._start_fault(2.0, f"full disk at {server.id}", end)
 

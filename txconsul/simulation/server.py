@@ -14,7 +14,7 @@ from txconsul.consensus import Consensus, Observer, SnapshotPolicy
 from txconsul.driver import TimeSlicer
 from txconsul.errors import DiskFailed, DiskFull, LeadershipLost, TxconsulError
 from txconsul.language.go.time import pack_time
-from txconsul.raft.messages import Message, PreVoteReply, RequestVote, Role, VoteReply
+from txconsul.raft.messages import AppendEntries, Message, PreVoteReply, RequestVote, Role, VoteReply
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Entry, EntryType
 from txconsul.simulation import invariants
@@ -47,6 +47,11 @@ class _Log(MemoryLogStore):
     def append(self, entries: Sequence[Entry]) -> None:
         """See L{ILogStore.append}."""
         super().append(entries)
+        self._server.on_append(entries)
+
+    def append_reserved(self, entries: Sequence[Entry]) -> None:
+        """See L{IReservingLogStore.append_reserved}."""
+        super().append_reserved(entries)
         self._server.on_append(entries)
 
     def truncate_after(self, index: int) -> None:
@@ -113,6 +118,7 @@ class SimulatedServer(Observer):
         self._world = world
         self._log: _Log
         self._elected = (0, 0)
+        self._established = 0
 
     def _sync_duration(self) -> float:
         return self.sync_seconds * (0.5 + self.rng.random())
@@ -131,6 +137,12 @@ class SimulatedServer(Observer):
     def leads(self) -> bool:
         """Whether it leads, as far as it knows."""
         return self.consensus is not None and self.consensus.is_leader
+
+    @property
+    def serves(self) -> bool:
+        """Whether it is an established leader with a lease, which serves default reads and renews sessions."""
+        consensus = self.consensus
+        return consensus is not None and consensus.lease_valid() and self._established == consensus.term
 
     def trace(self, text: str) -> None:
         """Add a line to the transcript."""
@@ -216,6 +228,10 @@ class SimulatedServer(Observer):
         if role is Role.LEADER and consensus is not None:
             with self._world.catch_violation():
                 self._check_election(term, consensus)
+            consensus.establish().addCallbacks(lambda _: setattr(self, "_established", term), self._on_not_established)
+
+    def _on_not_established(self, failure: Failure) -> None:
+        self.trace(f"is not established: {failure.value}")
 
     def _check_election(self, term: int, consensus: Consensus) -> None:
         world = self._world
@@ -235,7 +251,9 @@ class SimulatedServer(Observer):
         world = self._world
         invariants.sent_terms_are_stored(self.id, message, self.disk)
         invariants.claims_are_durable(self.id, message, self.disk)
-        if type(message) is VoteReply:
+        if type(message) is AppendEntries:
+            invariants.sent_entries_stay(world.facts, self.id, message.entries)
+        elif type(message) is VoteReply:
             invariants.votes_are_stored(self.id, to, message, self.disk)
             invariants.one_vote_a_term(world.facts, self.id, to, message, world.clock.now)
         elif type(message) is PreVoteReply:

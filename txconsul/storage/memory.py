@@ -17,12 +17,15 @@ from twisted.internet.interfaces import IReactorTime
 from zope.interface import implementer
 
 from txconsul.errors import DiskFailed, DiskFull, GapInLog
-from txconsul.interfaces import IHistoryStore, ISnapshotSink, ISnapshotStore, IStableStore
+from txconsul.interfaces import IHistoryStore, IReservingLogStore, ISnapshotSink, ISnapshotStore, IStableStore
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Entry
 
 #: Snapshots kept, as in Consul.
 _SNAPSHOTS_KEPT = 2
+#: The space for elections, as in a segment of the default size; and what an entry needs beside its data.
+RESERVE_BYTES = 1 << 20
+_ENTRY_BYTES = 100
 
 
 class _Log:
@@ -38,6 +41,8 @@ class _Log:
         if not self.entries:
             self.base = entries[0].index - 1
         self.entries.extend(entries)
+
+    append_reserved = append
 
     def truncate(self, index: int) -> None:
         del self.entries[max(0, index - self.base) :]
@@ -62,6 +67,7 @@ class MemoryDisk:
     The data that a server's stores keep between its starts, and the faults to inject.
 
     @ivar full: writes fail with L{DiskFull}.
+    @ivar reserve_bytes: what a full disk still has for the entries of elections.
     @ivar full_for_votes: writing term and vote fails too (a store on disk overwrites existing space).
     @ivar failing: all syncs from now on fail with L{DiskFailed}.
     @ivar sync_seconds: returns the duration of a sync. With 0.0 the sync ends within the call.
@@ -72,6 +78,7 @@ class MemoryDisk:
         self.clock = clock
         self.sync_seconds = sync_seconds
         self.full = False
+        self.reserve_bytes = RESERVE_BYTES
         self.full_for_votes = False
         self.failing = False
         self.stable: tuple[int, str] = (0, "")
@@ -96,7 +103,7 @@ class MemoryDisk:
 
     def _write(self, changes: Sequence[_Change]) -> None:
         for name, argument in changes:
-            if name != "append" or argument:
+            if argument != []:
                 getattr(self.log, name)(argument)
 
     def synced(self, count: int) -> None:
@@ -119,7 +126,7 @@ class MemoryDisk:
         self.clock.callLater(seconds, done)
 
 
-@implementer(IHistoryStore)
+@implementer(IHistoryStore, IReservingLogStore)
 class MemoryLogStore:
     """A log that keeps its entries as objects."""
 
@@ -141,14 +148,25 @@ class MemoryLogStore:
         return self._log.base + len(self._log.entries) if self._log.entries else 0
 
     def append(self, entries: Sequence[Entry]) -> None:
+        self._append(entries, "append")
+
+    def append_reserved(self, entries: Sequence[Entry]) -> None:
+        self._append(entries, "append_reserved")
+
+    def _append(self, entries: Sequence[Entry], name: str) -> None:
         if not entries:
             return
         self._check_not_failed()
         if self._log.entries and entries[0].index != self.last + 1:
             raise GapInLog(f"entry {entries[0].index} after {self.last}")
         if self._disk.full:
-            raise DiskFull()
-        self._change("append", list(entries))
+            size = sum(_ENTRY_BYTES + len(entry.data or b"") for entry in entries)
+            if name == "append" or size > self._disk.reserve_bytes:
+                raise DiskFull()
+            self._disk.reserve_bytes -= size
+        else:
+            self._disk.reserve_bytes = RESERVE_BYTES
+        self._change(name, list(entries))
 
     def sync(self) -> Deferred[int]:
         if self._failed:
@@ -226,7 +244,7 @@ class MemoryLogStore:
                 waiting.errback(DiskFailed())
         elif disk.full and any(name == "append" for name, _ in disk.unsynced[:count]):
             done, self._waiting = done + self._waiting, []
-            disk.unsynced = [change for change in disk.unsynced if change[0] != "append"]
+            disk.unsynced = [change for change in disk.unsynced if not change[0].startswith("append")]
             self._log = _Log(disk.log.base, disk.log.entries)
             for name, argument in disk.unsynced:
                 getattr(self._log, name)(argument)

@@ -10,6 +10,8 @@ crash at any moment leaves either the log before or the log after the change.
 Rule 3: the state in memory (C{first}, C{last}, the tail, the terms) is the log as the caller sees it; L{LogIndex} is
 the log as it is on the disk. They differ by the batch that is being written and the next one.
 
+Rule 4: the end of each segment is a reserve, which only L{SegmentLog.append_reserved} and cuts use.
+
 Sources: Raft (Ongaro and Ousterhout, 2014) 5.3 for the requirements; the format is specific to txconsul,
 docs/internals/storage.md.
 """
@@ -28,7 +30,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import DiskFailed, DiskFull, GapInLog
-from txconsul.interfaces import IHistoryStore
+from txconsul.interfaces import IHistoryStore, IReservingLogStore
 from txconsul.records.raft.log import Entry
 from txconsul.storage.defaults import SEGMENT_BYTES
 from txconsul.storage.disk_thread import Worker
@@ -56,6 +58,10 @@ _SLICE_ENTRIES_MAX = 1024
 #: which doubles the time of a sync. With these, only one sync in many pays that.
 _ZEROS_AHEAD_BYTES = 128 * 1024
 _SMALL_BATCH_BYTES = _ZEROS_AHEAD_BYTES // 4
+#: A segment is this many times as large as its reserve.
+_RESERVE_RATIO = 16
+#: Bytes after the first batch of a segment that is created although the disk has no space for one of the usual size.
+_SPARE_BYTES = 32 * 1024
 
 
 class _Flight(msgspec.Struct):
@@ -76,7 +82,7 @@ class _Flight(msgspec.Struct):
     offsets: Sequence[int] = ()
 
 
-@implementer(IHistoryStore)
+@implementer(IHistoryStore, IReservingLogStore)
 class SegmentLog:
     """
     A log in the segments of one directory.
@@ -112,6 +118,7 @@ class SegmentLog:
         self._worker = worker
         self._reads = LimitedWorker(worker)
         self._segment_bytes = segment_bytes
+        self._reserve_bytes = segment_bytes // _RESERVE_RATIO
         self._files = files or Files()
         self._salt = salt
         self._seconds = seconds
@@ -133,6 +140,8 @@ class SegmentLog:
         self._parts: list[bytes] = []
         self._lengths: list[int] = []
         self._pending_first = 0
+        self._reserved_count = 0  # how many of them, from the first on, may use the reserve
+        self._refusing: Segment | None = None  # its preallocated space could not be written
         self._cut: Cut | None = None
         self._waiters: list[Deferred[int]] = []
         self._flight: _Flight | None = None
@@ -170,6 +179,12 @@ class SegmentLog:
         self.last = newest.index
         for entry in entries if entries[0].term != newest.term else entries[:1]:
             self._terms.add(entry.index, entry.term)
+
+    def append_reserved(self, entries: Sequence[Entry]) -> None:
+        before = len(self._lengths)
+        self.append(entries)
+        if self._reserved_count == before:
+            self._reserved_count = len(self._lengths)
 
     def entry(self, index: int) -> Entry:
         self._check_in_log(index)
@@ -250,6 +265,7 @@ class SegmentLog:
 
     def _drop_pending(self, keep: int) -> None:
         del self._parts[3 * keep :], self._lengths[keep:]
+        self._reserved_count = min(self._reserved_count, keep)
 
     def _forget_after(self, index: int) -> None:
         if index < self.first:
@@ -312,10 +328,12 @@ class SegmentLog:
         size = batch_bytes(self._lengths)
         active = segments[-1] if segments else None
         header = b""
-        if active is None or active.end + size > active.capacity:
+        is_reserved = self._reserved_count == len(self._lengths)
+        if active is None or not self._fits(active, size, is_reserved=is_reserved):
             sequence = 1 if active is None else active.sequence + 1
             path = os.path.join(self._directory, segment_name(sequence))
-            segment = Segment(path, sequence, self._salt(8), max(self._segment_bytes, BATCHES_FROM + size))
+            capacity = max(self._segment_bytes, BATCHES_FROM + size + self._reserve_bytes)
+            segment = Segment(path, sequence, self._salt(8), capacity)
             end = 0 if active is None else active.end
             header = encode_segment_header(SegmentHeader(sequence, segment.salt, self._number + 1, end))
         else:
@@ -328,16 +346,22 @@ class SegmentLog:
         data, flight.offsets = encode_batch(
             self._parts, self._lengths, terms, first, self._cut, self._number + 1, segment.salt, segment.end
         )
-        self._parts, self._lengths, self._cut = [], [], None
+        self._parts, self._lengths, self._cut, self._reserved_count = [], [], None, 0
         self._flight = flight
-        work = self._create if header else self._write
+        work = self._write if not header else self._create_any_size if is_reserved else self._create
         self._worker.run(work, segment, header + data).addCallbacks(self._on_written, self._on_write_failed)
+
+    def _fits(self, segment: Segment, size: int, *, is_reserved: bool) -> bool:
+        if is_reserved:
+            return segment.end + size <= segment.capacity and segment is not self._refusing
+        return segment.end + size <= segment.capacity - self._reserve_bytes
 
     def _on_written(self, _: None) -> None:
         """A batch is durable: update the index, start the next batch, and fire the Deferreds."""
         flight, self._flight = self._flight, None
         assert flight is not None
         self._number += 1
+        self._refusing = None
         self._counts.count_batch(flight.count, flight.size)
         if flight.new:
             self._count_rotation()
@@ -371,6 +395,8 @@ class SegmentLog:
         waiters = flight.waiters + self._waiters
         self._waiters = []
         if isinstance(failure.value, DiskFull):
+            if not flight.new:
+                self._refusing = flight.segment
             self._drop_pending(0)
             self._cut = _merge_cuts(flight.cut, self._cut)
             durable = self._durable_index()
@@ -413,6 +439,14 @@ class SegmentLog:
             closed.callback(None)
 
     # ---- in the thread ----
+
+    def _create_any_size(self, segment: Segment, data: bytes) -> None:
+        """Create a segment of the usual size or, without space for that, a small one that is all reserve."""
+        try:
+            self._create(segment, data)
+        except DiskFull:
+            segment.capacity = len(data) + min(_SPARE_BYTES, self._reserve_bytes)
+            self._create(segment, data)
 
     def _create(self, segment: Segment, data: bytes) -> None:
         """Create a segment with its header and first batch. It gets its final name when it is durable."""

@@ -11,16 +11,19 @@ NO_SPACE = "no space left on device"
 
 
 class FullDiskTests(SynchronousTestCase):
-    """Three servers."""
+    """Three servers and a client agent."""
 
     def setUp(self) -> None:
-        self.cluster = MemoryCluster(servers=3, configuration={"performance": {"raft_multiplier": 1}}).start()
+        self.cluster = MemoryCluster(servers=3, clients=1, configuration={"performance": {"raft_multiplier": 1}})
+        self.cluster.start()
         leader = self.cluster.leader()
         assert leader is not None
         self.leader = leader
         self.followers = [one for one in self.cluster.servers if one is not leader]
         self.assertEqual(self.write(leader), (200, "true"))
         self.cluster.advance(20.0)
+        self.session = leader.ask("PUT", "/v1/session/create", {"TTL": "10s", "NodeChecks": []}).json()["ID"]
+        self.cluster.advance(1.0)
 
     def write(self, server: MemoryAgent) -> tuple[int, str]:
         """The answer to a write, which comes within the hold timeout."""
@@ -36,19 +39,32 @@ class FullDiskTests(SynchronousTestCase):
             one.disk.full_for_votes = full and votes
 
     def assertRefused(self) -> None:
-        """Writes fail at every server, with the reason. Reads succeed."""
-        for server in (self.leader, *self.followers, self.leader):
-            status, text = self.write(server)
-            self.assertEqual(status, 500)
-            self.assertIn(NO_SPACE, text)
-            self.assertEqual(server.ask("GET", "/v1/kv/key?stale&raw").text, "value")
+        """For longer than a session lives, writes fail at every agent with the reason. Reads and renewals succeed."""
+        for _ in range(3):
+            for agent in [agent for agent in (*self.cluster.servers, *self.cluster.clients) if agent.is_up]:
+                status, text = self.write(agent)
+                self.assertEqual(status, 500)
+                self.assertIn(NO_SPACE, text)
+                before = self.cluster.clock.now
+                for mode in ("", "&stale", "&consistent"):
+                    self.assertEqual(agent.ask("GET", f"/v1/kv/key?raw{mode}").text, "value")
+                self.assertEqual(agent.ask("PUT", f"/v1/session/renew/{self.session}").status, 200)
+                self.assertLess(self.cluster.clock.now - before, 1.0)
+            self.cluster.advance(8.0)
+
+    def elect(self) -> None:
+        """Wait for the next leader."""
+        self.cluster.until(lambda: self.cluster.leader() is not None, 30.0)
+        self.cluster.advance(1.0)
 
     def assertGoesOn(self) -> None:
         """Free the disks, and check that all servers accept writes."""
         self.fill(*self.cluster.servers, full=False)
         self.cluster.advance(15.0)
         for server in self.cluster.servers:
-            self.assertEqual(self.write(server), (200, "true"))
+            if server.is_up:
+                self.assertEqual(self.write(server), (200, "true"))
+        self.session = self.cluster.clients[0].ask("PUT", "/v1/session/create", {"TTL": "10s"}).json()["ID"]
 
     def test_all(self) -> None:
         """No server has space for log entries, with or without space for votes."""
@@ -64,6 +80,48 @@ class FullDiskTests(SynchronousTestCase):
         self.assertIs(self.cluster.leader(), self.leader)
         self.assertEqual(self.leader.ask("GET", "/v1/kv/key?consistent&raw").text, "value")
         self.assertGoesOn()
+
+    def test_leaderAndFollower(self) -> None:
+        """The leader stays. When it is lost, the follower with space brings its last entry into the other's reserve."""
+        self.fill(self.leader, self.followers[0])
+        self.assertRefused()
+        self.assertIs(self.cluster.leader(), self.leader)
+        self.leader.kill()
+        self.elect()
+        self.assertRefused()
+        self.assertGoesOn()
+
+    def test_restarts(self) -> None:
+        """All disks are full. The leader restarts, then all servers."""
+        self.fill(*self.cluster.servers)
+        for restarted in ([self.leader], self.cluster.servers):
+            self.write(self.leader)
+            for server in restarted:
+                server.kill()
+                server.start()
+            self.elect()
+            self.assertRefused()
+        self.assertGoesOn()
+
+    def test_withoutReserve(self) -> None:
+        """One follower is behind by more than a reserve holds, when the other disks fill up and the leader is lost."""
+        self.fill(self.followers[0])
+        self.assertEqual(self.write(self.leader), (200, "true"))
+        self.cluster.advance(1.0)
+        self.fill(*self.cluster.servers)
+        for server in self.cluster.servers:
+            server.disk.reserve_bytes = 0
+        self.leader.kill()
+        self.elect()
+        self.assertRefused()
+        self.assertGoesOn()
+
+    def test_fullAndSilent(self) -> None:
+        """One disk is full, and another server is silent."""
+        self.fill(self.followers[0])
+        self.followers[1].kill(silent=True)
+        self.assertIn(NO_SPACE, self.write(self.leader)[1])
+        self.assertEqual(self.leader.ask("GET", "/v1/kv/key?raw").text, "value")
 
     def test_leader(self) -> None:
         """Another server leads; the old one does not hold up what is passed on to it."""

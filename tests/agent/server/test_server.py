@@ -156,16 +156,16 @@ class ServerTests(SynchronousTestCase):
         self.assertEqual(self.one.get(b"k"), b"3")
 
     def test_diskIsFullAtTheStart(self) -> None:
-        """A server that starts on a full disk leads as soon as there is room."""
+        """A server that starts on a full disk serves reads, and accepts writes as soon as there is room."""
         self.one.put(b"k", b"1")
         self.one.kill()
         self.one.disk.full = True
         self.one.start()
-        self.assertFalse(self.one.server.context.status.is_leader)
-        self.one.disk.full = False
-        self.one.clock.advance(20)
-        self.assertTrue(self.one.server.context.status.is_leader)
         self.assertEqual(self.one.get(b"k"), b"1")
+        self.assertRaises(DiskFull, self.one.put, b"k", b"2")
+        self.one.disk.full = False
+        self.one.put(b"k", b"3")
+        self.assertEqual(self.one.get(b"k"), b"3")
 
     def test_diskFails(self) -> None:
         """A disk that fails ends the server, once."""

@@ -63,7 +63,7 @@ from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
 
 _NANOSECONDS = 1_000_000_000
-#: Seconds before a new leader with a full disk tries again to commit its first entry.
+#: Seconds before a new leader tries again to establish its leadership.
 ESTABLISH_RETRY_SECONDS = 1.0
 #: Seconds for snapshots, restores and deferred work of the state together, in one turn of the reactor.
 BACKGROUND_SECONDS = 0.005
@@ -355,7 +355,7 @@ class Server(ReportingMultiService, Observer):
     def _establish(self, term: int) -> None:
         """Wait until all committed entries are applied; only then may the leader respond."""
         if self._is_leader_in(term):
-            self.consensus.barrier().addCallbacks(
+            self.consensus.establish().addCallbacks(
                 self._start_leading,
                 self._retry_establish,
                 callbackArgs=(term, self._clock.seconds()),
