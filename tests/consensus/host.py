@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import BinaryIO
 
@@ -15,7 +15,7 @@ from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.consensus.startup import Recovery
 from txconsul.driver import TimeSlicer
 from txconsul.errors import Conflict, Corrupt
-from txconsul.interfaces import IStateMachine
+from txconsul.interfaces import ISnapshotStore, IStateMachine
 from txconsul.raft.messages import Role
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Entry, Server
@@ -124,6 +124,7 @@ class Host:
         self.log: CountingLog
         self.watcher = Watcher()
         self.vote_worker: Worker | None = None
+        self.snapshot_store: Callable[[], ISnapshotStore] = lambda: MemorySnapshotStore(self.disk)
         self.consensus: Consensus
 
     def start(self, *servers: str, recovery: Recovery | None = None) -> Deferred[None]:
@@ -135,7 +136,7 @@ class Host:
             self.id,
             log_store=self.log,
             stable_store=MemoryStableStore(self.disk),
-            snapshot_store=MemorySnapshotStore(self.disk),
+            snapshot_store=self.snapshot_store(),
             machine=self.machine,
             transport=Transport(self.network, self.id),
             clock=self.clock,

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.cluster import TIMING, Cluster, configuration, entry, log_of
 from tests.raft.disk import ListLog
-from txconsul.errors import DiskFull, Corrupt, NoLeader, RequestRefused, Unavailable
+from txconsul.errors import Corrupt, DiskFull, NoLeader, RequestRefused, Unavailable
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import (
     AppendEntries,

@@ -481,6 +481,12 @@ class Consensus(Status):
             return fail(Unavailable("the server is still starting"))
         return self._snapshot_transfer.take()
 
+    def open_snapshot(self) -> Deferred[tuple[SnapshotMeta, BinaryIO]]:
+        """Like L{snapshot}, but the result also has the state's bytes as a file, which the caller closes."""
+        if self._driver is None:
+            return fail(Unavailable("the server is still starting"))
+        return Deferred.fromCoroutine(self._snapshot_transfer.open_current())
+
     def change_policy(self, policy: SnapshotPolicy) -> None:
         """Change when snapshots are written. This takes effect at the next check."""
         self._policy = policy

@@ -2,21 +2,25 @@
 When a server writes, sends, receives and installs snapshots, and the effect on its log (Raft 7).
 
 Only one snapshot replaces the state at a time. If a snapshot of the old state is being written then, it is cancelled.
+
+A snapshot that turns out to be damaged when it is read is replaced by a new one of the state in memory.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from random import Random
 from typing import BinaryIO
 
-from twisted.internet.defer import CancelledError, Deferred, fail, succeed
+from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred, succeed
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.consensus.applier import Applier
+from txconsul.consensus.snapshot_reader import open_snapshot
 from txconsul.consensus.snapshots import DiscardedSnapshot, IncomingSnapshot, SnapshotPolicy, Snapshots
 from txconsul.errors import Corrupt, DiskFailed, DiskFull, LeadershipLost, Unavailable
 from txconsul.interfaces import ILogStore, IRaftTransport, ISnapshotReceiver, ISnapshotSink
@@ -69,6 +73,7 @@ class SnapshotTransfer:
         self._disk_full = disk_full
         self._saving: Deferred[SnapshotMeta] | None = None
         self._saving_index = 0
+        self._damaged: SnapshotMeta | None = None  # until a later snapshot is durable
         self._joined: list[Deferred[SnapshotMeta]] = []
         self._sending: dict[str, Deferred[None]] = {}
         self._offered: InstallSnapshot | None = None
@@ -99,18 +104,22 @@ class SnapshotTransfer:
 
     def _take_if_due(self) -> None:
         self._schedule_check()
-        if self._applier.applied - self.meta.index >= self.policy.threshold and self._replacing is None:
-            taking = self._job.track(self.take())
-            taking.addErrback(lambda failure: self.log.warn("Cannot write a snapshot: {why}", why=failure.value))
+        is_due = self._applier.applied - self.meta.index >= self.policy.threshold or self._damaged is self.meta
+        if is_due and self._replacing is None:
+            self._take_in_background()
         else:
             self._job.idle()
+
+    def _take_in_background(self) -> None:
+        taking = self._job.track(self.take())
+        taking.addErrback(lambda failure: self.log.warn("Cannot write a snapshot: {why}", why=failure.value))
 
     def take(self) -> Deferred[SnapshotMeta]:
         index = self._applier.applied
         if self._stopped or self._replacing is not None or self._applier.keeps_state:
             return fail(Unavailable("the state is being replaced"))
         if self._saving is None:
-            if index and index == self.meta.index:
+            if self._is_current(index):
                 return succeed(self.meta)
             try:
                 term = self._core.log.term(index)
@@ -123,16 +132,28 @@ class SnapshotTransfer:
             self._saving = saving = self._snapshots.save(index, term, configuration, configuration_index)
             saving.addCallbacks(self._on_saved, self._on_save_failed)
         if self._saving is None:  # it was finished at once
-            return succeed(self.meta) if self.meta.index == index else fail(DiskFull())
+            return succeed(self.meta) if self._is_current(index) else fail(DiskFull())
         joined: Deferred[SnapshotMeta] = Deferred()
         self._joined.append(joined)
         # A snapshot started before the newest write does not include it. Write another one, as the caller may need that
         # write.
         return joined if self._saving_index == index else joined.addCallback(lambda _: self.take())
 
+    def _is_current(self, index: int) -> bool:
+        """Whether the newest snapshot ends with this entry, and is not known to be damaged."""
+        return 0 < index == self.meta.index and self._damaged is not self.meta
+
+    def _use(self, meta: SnapshotMeta) -> None:
+        """Another snapshot is durable. A damaged one is deleted only now: the log before it may be gone."""
+        self.meta, damaged, self._damaged = meta, self._damaged, None
+        if damaged is not None and damaged.id != meta.id:
+            maybeDeferred(self._snapshots.store.discard, damaged.id).addErrback(
+                lambda failure: self.log.warn("Cannot delete the damaged snapshot: {why}", why=failure.value)
+            )
+
     def _on_saved(self, meta: SnapshotMeta) -> None:
         self._saving = None
-        self.meta = meta
+        self._use(meta)
         core = self._core
         core.compacted(meta.index, meta.term)
         keep_from = min(meta.index, core.log.last - self.policy.trailing)
@@ -154,6 +175,25 @@ class SnapshotTransfer:
         if self._saving is not None:
             self._saving.cancel()
 
+    # ---- reading ----
+
+    async def open_current(self) -> tuple[SnapshotMeta, BinaryIO]:
+        """Open a snapshot of the present state. One that exists already is read once before, to find any damage."""
+        if self._is_current(self._applier.applied):
+            with suppress(Corrupt), self._open(self.meta) as stream:
+                await self._snapshots.read_through(stream)
+        meta = await self.take()
+        return meta, self._open(meta)
+
+    def _open(self, meta: SnapshotMeta) -> BinaryIO:
+        return open_snapshot(self._snapshots.store, meta, partial(self._on_damaged, meta))
+
+    def _on_damaged(self, meta: SnapshotMeta, error: Corrupt) -> None:
+        if meta is self.meta and self._damaged is not meta and not self._stopped:
+            self.log.error("Writing a new snapshot, because {error}", error=error)
+            self._damaged = meta
+            self._take_in_background()
+
     # ---- sending ----
 
     def send(self, output: SendSnapshot) -> None:
@@ -161,11 +201,15 @@ class SnapshotTransfer:
         to = output.to
         if to in self._sending:
             self._sending.pop(to).cancel()
-        meta = self._snapshots.newest()
-        if meta is None or meta.index < output.reaching:
+        meta = self.meta
+        if meta.index < max(output.reaching, 1) or meta is self._damaged:
             self._send_later(output)
             return
-        meta, stream = self._snapshots.store.open(meta.id)
+        try:
+            stream = self._open(meta)
+        except Corrupt:
+            self._report(partial(self._core.snapshot_failed, to))
+            return
         message = InstallSnapshot(
             output.term,
             output.leader,
@@ -177,7 +221,7 @@ class SnapshotTransfer:
             output.round,
         )
         self.log.info("Sending snapshot id={id} to server={to}", id=meta.id, to=to)
-        sending: Deferred[None] = self._transport.send_snapshot(to, output.address, message, stream)
+        sending: Deferred[None] = maybeDeferred(self._transport.send_snapshot, to, output.address, message, stream)
         self._sending[to] = sending
         sending.addCallbacks(partial(self._on_sent, to, sending), partial(self._on_send_failed, to, sending))
 
@@ -187,7 +231,7 @@ class SnapshotTransfer:
         self._schedule_drain()
 
     def _send_later(self, output: SendSnapshot) -> None:
-        """Write a newer snapshot first, because none goes far enough."""
+        """Write a newer snapshot first, because none goes far enough or is intact."""
 
         def on_written(meta: SnapshotMeta) -> None:
             if meta.index < output.reaching:
@@ -267,7 +311,7 @@ class SnapshotTransfer:
                 self._applier.resume()
                 self._report(self._core.snapshot_refused)
                 return
-            self.meta = meta
+            self._use(meta)
             self._applier.restored(meta.index)
             self._report(self._core.snapshot_installed)
 
@@ -320,7 +364,7 @@ class SnapshotTransfer:
             self._replacing = None
         if self._stopped:
             raise LeadershipLost()
-        self.meta = restored_meta
+        self._use(restored_meta)
         core.restored(self._clock.seconds())
         applier.replace(index, swap)
         self._schedule_drain()

@@ -122,6 +122,10 @@ class Snapshots:
 
         return Deferred.fromCoroutine(work())
 
+    def read_through(self, stream: BinaryIO) -> Deferred[None]:
+        """Read a snapshot to its end, in slices."""
+        return self._slices.run(iter(lambda: stream.read(_PIECE_BYTES), b""))
+
     def take_over(
         self,
         stream: BinaryIO,

@@ -97,6 +97,9 @@ class SnapshotSink:
         self._path = os.path.join(self._directory, STATE_NAME)
         self._descriptor: int | None = None
         try:
+            if not self._files.is_directory(store.directory):  # it was deleted while the server ran
+                self._files.make_directory(store.directory)
+                self._files.sync_directory(os.path.dirname(store.directory))
             self._files.make_directory(self._directory)
             self._descriptor = self._files.open(self._path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
         except OSError as error:
@@ -184,7 +187,7 @@ class SnapshotStore:
         @param worker: does the syncs. It must not be the log's, because commits must not wait for a snapshot.
         @param kept: how many snapshots are kept.
         @param wall: the wall clock in Unix seconds, for the third part of an id.
-        @raise DiskFailed: the directory cannot be read or cleaned.
+        @raise DiskFailed: the directory cannot be read.
         """
         self.directory = directory
         self.worker = worker
@@ -197,7 +200,10 @@ class SnapshotStore:
         with DiskErrors(directory):
             for name in self.files.list(directory):
                 if name.endswith(_TEMPORARY) and _ID.fullmatch(name.removesuffix(_TEMPORARY)):
-                    self.remove_tree(os.path.join(directory, name))
+                    try:
+                        self.remove_tree(os.path.join(directory, name))
+                    except OSError as error:
+                        self.log.warn("Cannot delete an old snapshot: {reason}", reason=error)
 
     def set_aside_damaged(self, log: ILogStore) -> None:
         """
@@ -299,6 +305,8 @@ class SnapshotStore:
     def _discard(self, id: str) -> None:
         """In the thread: delete a snapshot durably."""
         path = os.path.join(self.directory, id)
+        if not self.files.is_directory(path):
+            return
         with DiskErrors(path):
             self._delete(path)
             self.files.sync_directory(self.directory)

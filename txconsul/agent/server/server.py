@@ -231,7 +231,7 @@ class Server(ReportingMultiService, Observer):
             hold_timeout=settings.hold_timeout,
             node_name=group.name_of,
             introspection=introspection,
-            snapshots=SnapshotArchives(self.consensus, stores.snapshots, slices, self._on_restore),
+            snapshots=SnapshotArchives(self.consensus, slices, self._on_restore),
             metrics=metrics,
             budget=self._budget,
             own_name=settings.name,

@@ -17,7 +17,6 @@ from txconsul.consensus import Consensus
 from txconsul.door.server_context import SnapshotDownload
 from txconsul.driver import TimeSlicer
 from txconsul.errors import Corrupt, InvalidRequest
-from txconsul.interfaces import ISnapshotStore
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.snapshot_archive import ArchiveReader, write_archive
 
@@ -30,21 +29,18 @@ _PIECE_BYTES = 1 << 16
 class SnapshotArchives:
     """Saves and restores archives; see L{txconsul.door.server_context.SnapshotArchives}."""
 
-    def __init__(
-        self, consensus: Consensus, snapshots: ISnapshotStore, slices: TimeSlicer, restored: Callable[[], object]
-    ) -> None:
+    def __init__(self, consensus: Consensus, slices: TimeSlicer, restored: Callable[[], object]) -> None:
         """@param restored: called when the state was replaced."""
         self._consensus = consensus
-        self._snapshots = snapshots
         self._slices = slices
         self._restored = restored
 
     def save(self) -> Deferred[SnapshotDownload]:
         """Take a snapshot now, and return it as an archive."""
-        return self._consensus.snapshot().addCallback(self._open_archive)
+        return self._consensus.open_snapshot().addCallback(self._open_archive)
 
-    def _open_archive(self, snapshot: SnapshotMeta) -> SnapshotDownload:
-        meta, stream = self._snapshots.open(snapshot.id)
+    def _open_archive(self, snapshot: tuple[SnapshotMeta, BinaryIO]) -> SnapshotDownload:
+        meta, stream = snapshot
         return SnapshotDownload(meta.index, _close_after(write_archive(meta, stream, int(time.time())), stream))
 
     def restore(self, archive: BinaryIO) -> Deferred[None]:
