@@ -139,6 +139,12 @@ class Unavailable(TxconsulError):
     """The request may succeed later, or on another server."""
 
 
+class Cancelled(Unavailable):
+    """The work for a request was cancelled, although its client still waits. It may or may not have taken effect."""
+
+    text = "the request was cancelled, because the agent or a part of it is stopping"
+
+
 class NoLeader(Unavailable):
     """The group has no leader now. The request was not proposed."""
 

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, TypeVar
 
 import msgspec
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
 from twisted.internet.protocol import DatagramProtocol, Factory, connectionDone
 from twisted.logger import Logger
@@ -201,7 +201,8 @@ class DNSServer:
         return query.packet[:2] + response
 
     def _on_failure(self, failure: Failure, query: Query) -> bytes:
-        self._log.failure("unhandled error while answering a DNS query", failure)
+        if not failure.check(CancelledError):
+            self._log.failure("unhandled error while answering a DNS query", failure)
         return query.packet[:2] + encode(refusal(query.decoded, query.form, SERVFAIL))[2:]
 
     def _look_up(self, query: Query, entry: Entry | None) -> _Response:

@@ -13,6 +13,7 @@ from enum import IntEnum
 from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
+from twisted.internet.defer import CancelledError
 from twisted.internet.interfaces import IAddress, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
 from twisted.internet.protocol import connectionDone
@@ -22,6 +23,7 @@ from zope.interface import implementer
 
 from txconsul.driver import FairQueue
 from txconsul.errors import (
+    Cancelled,
     PeerMisbehaved,
     PermissionDenied,
     RequestRefused,
@@ -249,6 +251,8 @@ class Stream(HTTP2Stream):
         """End the call with the status of an error."""
         if isinstance(error, StatusError):
             self.end(error.code, str(error))
+        elif isinstance(error, CancelledError):
+            self.fail(Cancelled())
         elif isinstance(error, TxconsulError):
             self.end(next(status for kind, status in _STATUSES if isinstance(error, kind)), str(error))
         else:

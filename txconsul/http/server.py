@@ -7,14 +7,14 @@ from collections import deque
 from collections.abc import Callable
 from email.utils import formatdate
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.interfaces import IAddress, IDelayedCall, IProtocol, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import TooManyRequests, TxconsulError
+from txconsul.errors import Cancelled, TooManyRequests, TxconsulError
 from txconsul.http.connection import HTTPConnection
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.deadlines import Deadlines
@@ -244,7 +244,9 @@ class HTTPFactory:
         return prefix
 
     def failed(self, request: Request, failure: Failure) -> Response:
-        """The response to an error that the application should have handled."""
+        """The response to an error that the application should have handled, or to a cancellation within it."""
+        if failure.check(CancelledError):
+            return plain(Cancelled.status, Cancelled.text)
         _log.failure(
             "Request failed: method={method!r} target={target!r}", failure, method=request.method, target=request.target
         )

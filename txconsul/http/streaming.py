@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -111,7 +111,8 @@ class Streaming:
     def _on_failure(self, failure: Failure) -> None:
         self._awaited = None
         if not self._closed:
-            _log.failure("Response aborted", failure)
+            if not failure.check(CancelledError):
+                _log.failure("Response aborted", failure)
             self._abort()
 
     def _write(self, piece: bytes) -> bool:

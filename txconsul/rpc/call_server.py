@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
 from twisted.internet.protocol import connectionDone
@@ -23,7 +23,7 @@ from zope.interface import implementer
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.driver import FairQueue
-from txconsul.errors import NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod
+from txconsul.errors import Cancelled, NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.interfaces import IStreamTransport
@@ -141,7 +141,7 @@ class CallServer:
 
     def report_failure(self, failure: Failure, method: str, peer: IAddress) -> str:
         """Count a failed call, log it if it is not an ordinary error, and return the text for its client."""
-        error = failure.value
+        error = Cancelled() if failure.check(CancelledError) else failure.value
         self.requests.add()
         if not isinstance(error, TxconsulError):
             self.warnings.failure("call of {method} failed", failure, method=method)

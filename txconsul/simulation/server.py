@@ -294,6 +294,8 @@ class SimulatedServer(Observer):
             return
         if consensus.core.term > self.disk.stable[0]:
             return  # the disk is full for its term, so outputs for the log wait too
+        if consensus.core.log.refused_from:
+            return  # the end of a leader's log is only in its memory
         in_log = self.configurations[-1] if self.configurations else 0
         invariants.configuration_is_the_newest(self.id, consensus.core.members.latest_index, in_log)
 

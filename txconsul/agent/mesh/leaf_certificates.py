@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import LoopingCall, deferLater
 from twisted.logger import Logger
@@ -36,7 +36,7 @@ from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
 from txconsul.door.method_registry import CacheStatus, ReadResponse, call_method
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
-from txconsul.errors import TxconsulError
+from txconsul.errors import Cancelled, TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -161,6 +161,7 @@ class LeafCertificates(Service):
         self._sizes: SizedCache[Subject, None] = SizedCache("certificates", budget or Budget())
         self._requesting = ConcurrencyLimit(REQUESTS_MAX, signing_context.clock)
         self._roots = IndexedCARoots()
+        self._is_stopped = False
         self._watching: Deferred[None] | None = None
         self._offset = self._clock_offset()
         self._clock_check = LoopingCall(self._adjust_to_wall_clock)
@@ -184,6 +185,7 @@ class LeafCertificates(Service):
     def stopService(self) -> None:
         """Stop all requests, and respond to blocking queries with the current certificates."""
         super().stopService()
+        self._is_stopped = True
         if self._clock_check.running:
             self._clock_check.stop()
         cancel(self._watching)
@@ -193,7 +195,8 @@ class LeafCertificates(Service):
                 if leaf.life.valid(self._clock.seconds()):
                     self._respond(leaf, done)
                 else:
-                    done.cancel()
+                    self._remove_waiter(leaf, done)
+                    done.errback(Cancelled())
 
     def _clock_offset(self) -> float:
         """Return the difference between the wall clock and the monotonic clock, in seconds."""
@@ -220,6 +223,8 @@ class LeafCertificates(Service):
         @param seconds: the maximum duration, after which the current certificate is returned; 0 for the default.
         @return: the response includes whether it was cached. It fails if no certificate can be issued.
         """
+        if self._is_stopped:
+            return fail(Cancelled())
         self._adjust_to_wall_clock()
         now = self._clock.seconds()
         leaf = self._get_or_add(subject)

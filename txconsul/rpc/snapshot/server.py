@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from typing import IO
 from typing import Protocol as Interface
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
@@ -23,7 +23,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.codec import gomsgpack
-from txconsul.errors import RequestRefused, RetryElsewhere, TooLarge, TxconsulError
+from txconsul.errors import Cancelled, RequestRefused, RetryElsewhere, TooLarge, TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.net.fair_quota import FairQuota
@@ -224,7 +224,7 @@ class _Operation(TimeoutMixin, Protocol):
         self._pending_response = None
         if self._lost:
             return
-        error = failure.value
+        error = Cancelled() if failure.check(CancelledError) else failure.value
         if not isinstance(error, TxconsulError):
             _log.failure("a snapshot failed peer={peer}", failure, peer=format_address(self._peer))
             error = TxconsulError()
