@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable, Iterator
 from random import Random
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.internet.protocol import Factory
 from twisted.logger import formatEvent, globalLogPublisher
 
@@ -18,6 +18,10 @@ from tests.agent.grpc_services import messages
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase, Responses
 from tests.api.route_samples import AGENT_DATA, DATA, SAMPLES, Request
 from tests.dns.asking import question, responses
+from txconsul.dns.message import SERVFAIL, decode
+from txconsul.door.dispatcher import Door
+from txconsul.door.method_registry import Endpoint
+from txconsul.errors import Cancelled
 from txconsul.grpc.client import Call
 from txconsul.grpc.server import Status
 from txconsul.net.http.http1 import Response
@@ -179,6 +183,26 @@ class StoppingTests(GRPCTestCase):
     def test_client(self) -> None:
         """Requests wait for silent servers."""
         self.check("client", self.silent_servers, 0.1)
+
+    def test_cancelledWithin(self) -> None:
+        """Whatever part of an agent cancels a request, each protocol responds with an ordinary error."""
+        self.start(1, ports={"grpc": GRPC_PORT, "dns": 8600})
+        route = Door._route
+
+        def cancelling(door: Door, endpoint: Endpoint, *arguments: object) -> object:
+            if door.context.status.is_server and endpoint.name in ("KVS.Get", "Catalog.NodeServices", "ACL.Login"):
+                return fail(CancelledError())
+            return route(door, endpoint, *arguments)
+
+        self.patch(Door, "_route", cancelling)
+        for agent in self.cluster.agents.values():
+            response = agent.ask("GET", "/v1/kv/a")
+            self.assertEqual(response.status, 500)
+            self.assertIn(Cancelled.text, response.text)
+            sent = responses(agent.agent.listeners.dns, question("one.node.consul"))
+            self.cluster.advance(1.0)
+            self.assertEqual(decode(sent[0]).rcode, SERVFAIL)
+            self.assertIn(Cancelled.text, self.finish(agent, messages.LOGIN, auth_method="pods").text)
 
     @long_search
     def test_otherMoments(self) -> None:

@@ -28,6 +28,8 @@ from txconsul.records.query import Context, QueryOptions
 
 #: Seconds until a failed query is repeated.
 RETRY_SECONDS = 15.0
+#: The least time between two queries. A server that stops responds to each one at once.
+QUERY_SECONDS_MIN = 0.05
 #: Wait time of the blocking queries for another node's checks and services.
 WAIT = 60 * SECOND
 
@@ -167,9 +169,10 @@ class NodeAlias:
         checks: ReadResponse | None = None
         with suppress(CancelledError):
             while self._running:
+                started = self._clock.seconds()
                 try:
                     checks = await self._report_and_wait(checks)
-                    pause = 0.0  # so that immediate responses do not occupy the reactor
+                    pause = max(0.0, started + QUERY_SECONDS_MIN - self._clock.seconds())
                 except Exception as error:
                     if not self._running:
                         return
