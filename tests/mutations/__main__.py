@@ -9,10 +9,10 @@ import time
 
 from twisted.logger import globalLogBeginner
 
-from tests.mutations.hunt import README, hunt, write_table
+from tests.mutations.hunt import README, hunt, recorded, write_table
 from tests.mutations.mistakes import MISTAKES
 
-#: Seeds that are tried for one mistake.
+#: Seeds that are tried for one mistake, before the one that found it last time.
 SEEDS = 600
 
 
@@ -23,7 +23,7 @@ def main() -> int:
     missed = 0
     for name in sys.argv[1:] or MISTAKES:
         began = time.process_time()
-        found = hunt(name, range(SEEDS))
+        found = hunt(name, [*range(SEEDS), recorded().get(name, SEEDS)])
         search = time.process_time() - began
         rows.append((name, found, search))
         missed += found is None

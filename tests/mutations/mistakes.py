@@ -136,7 +136,15 @@ def read_before_own_commit() -> Any:
 @mistake("a leader with a full disk drops the refused entries, and continues to lead")
 def sent_entry_replaced() -> Any:
     """Raft 5.3."""
-    return patch.object(RaftLog, "keep_refused", RaftLog.truncate)
+
+    def persist_failed(self: Any, index: int, now: float) -> None:
+        if max(index, self.log.durable) < self.log.last:
+            self._truncate(max(index, self.log.durable))
+            if self._leadership is not None:
+                for progress in self._leadership.progress.values():
+                    self._leadership.lost(progress, now)
+
+    return patch.object(RaftCore, "persist_failed", persist_failed)
 
 
 @mistake("a new leader with full disks serves reads although its log has commands that may be committed")

@@ -28,8 +28,8 @@ from txconsul.records.query import Context, QueryOptions
 
 #: Seconds until a failed query is repeated.
 RETRY_SECONDS = 15.0
-#: The least time between two queries. A server that stops responds to each one at once.
-QUERY_SECONDS_MIN = 0.05
+#: The pause after a blocking query that ends without a change. A server that stops ends each one at once.
+UNCHANGED_SECONDS = 0.1
 #: Wait time of the blocking queries for another node's checks and services.
 WAIT = 60 * SECOND
 
@@ -169,10 +169,9 @@ class NodeAlias:
         checks: ReadResponse | None = None
         with suppress(CancelledError):
             while self._running:
-                started = self._clock.seconds()
                 try:
                     checks = await self._report_and_wait(checks)
-                    pause = max(0.0, started + QUERY_SECONDS_MIN - self._clock.seconds())
+                    pause = 0.0  # so that immediate responses do not occupy the reactor
                 except Exception as error:
                     if not self._running:
                         return
@@ -203,7 +202,12 @@ class NodeAlias:
     def _query(self, method: Method[NodeSpecificRequest, ReadResponse[T]], index: int = 0) -> Deferred[ReadResponse[T]]:
         options = QueryOptions(min_query_index=index, max_query_time=WAIT)
         request = NodeSpecificRequest(datacenter=self._datacenter, node=self._node, options=options)
-        return call_method(self._door.call, method, request, self._context)
+
+        def pause_if_unchanged(response: ReadResponse[T]) -> ReadResponse[T] | Deferred[ReadResponse[T]]:
+            is_unchanged = 0 < index == response.index
+            return deferLater(self._clock, UNCHANGED_SECONDS, lambda: response) if is_unchanged else response
+
+        return call_method(self._door.call, method, request, self._context).addCallback(pause_if_unchanged)
 
     def _missing_output(self, services: ReadResponse) -> str:
         if not self._service_id:
