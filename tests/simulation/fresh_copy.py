@@ -51,7 +51,7 @@ class Answer(NamedTuple):
 
 
 def http_answer(target, status, body, is_filtered):
-    """Of errors only the status counts. The order of instances does not if it is random or by distance."""
+    """Of errors only the status counts. The order of instances does not if it is random, cached or streamed."""
     if re.search("health/.*(tag|node-meta)=.*(cached|index=)", target):
         is_filtered = False  # a subscription only knows whether any instance of the service is hidden
     if status != 200:
@@ -63,7 +63,7 @@ def http_answer(target, status, body, is_filtered):
     if "/execute" in target:
         nodes = content["Nodes"]
         content["Nodes"] = len(nodes) if "limit=" in target else sorted(nodes, key=repr)
-    elif "near=" in target and ("cached" in target or "index=" in target):
+    elif re.search("near=|health/connect/", target) and ("cached" in target or "index=" in target):
         content = sorted(content, key=repr)
     return Answer(status, content, is_filtered)
 

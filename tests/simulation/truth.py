@@ -409,7 +409,7 @@ class TruthWorld:
 
     def _check_current(self, read, is_settled=False):
         """A default or consistent read shows a state that the leader had between its start and its end."""
-        first = len(self._states) - 1
+        first = 0 if is_settled else len(self._states) - 1
 
         def check(response):
             if is_settled or (read.mode in _CURRENT and not _ALWAYS_STALE.match(read.target)):
@@ -453,6 +453,7 @@ class TruthWorld:
     def _check_settled(self):
         """Every read shows the present state. @return: the responses."""
         self._states = [self._copy()]
+        self.cluster.advance(_SPREADING_SECONDS)  # a stale read may lack what the agents write by themselves just now
         checks = [self._check_current(read, True) for read in self.reads]
         responses = self.cluster.result(gatherResults([*checks, *map(self._check_question, self._questions())]))
         return dict(zip(self.reads, responses, strict=False))
@@ -487,7 +488,7 @@ class TruthWorld:
         )
 
     def _check_question(self, question):
-        packet, agent, first = self._packet(question), question.agent, len(self._states) - 1
+        packet, agent = self._packet(question), question.agent
 
         def expected(state):
             state = state.others["dc2"] if agent is self.secondary else state
@@ -495,7 +496,7 @@ class TruthWorld:
 
         def check(response):
             self.compared["dns"] += 1
-            if all(dns_answer(response) != expected(state) for state in self._states[first:]):
+            if all(dns_answer(response) != expected(state) for state in self._states):
                 self._report(str(question), _difference(expected(self._states[-1]), dns_answer(response)))
 
         if ".dc2." in question.name and not self.is_joined:

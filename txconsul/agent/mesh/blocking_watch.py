@@ -14,7 +14,7 @@ from txconsul.agent.timers import in_background
 from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import PermissionDenied, TxconsulError
 
-#: Pause in seconds after a failed query, or after a response without a change.
+#: Pause in seconds after a failed query; also the least time from a query without a change to the next one.
 PAUSE_SECONDS = 5.0
 
 T = TypeVar("T")
@@ -57,6 +57,7 @@ class BlockingWatch(Generic[T]):
     async def _repeat_query(self) -> None:
         index = 0
         while not self._is_stopped:
+            next_at = self._clock.seconds() + PAUSE_SECONDS
             try:
                 result = self._query(index)
                 response = result if isinstance(result, ReadResponse) else await result
@@ -73,7 +74,7 @@ class BlockingWatch(Generic[T]):
                 self.value, self.error = response.value, None
                 self._changed()
             elif not is_new:
-                await deferLater(self._clock, PAUSE_SECONDS)
+                await deferLater(self._clock, max(0.0, next_at - self._clock.seconds()))
 
     def _record_failure(self, error: Exception) -> None:
         """Store and report the first error of an outage. L{PermissionDenied} counts apart, and discards the value."""
