@@ -55,7 +55,7 @@ _CACHEABLE = re.compile(
     r"|connect/intentions/match"
 )
 #: Reads that are never current: they always use the agent's cache or any server, or they ask other datacenters.
-_ALWAYS_STALE = re.compile("agent/connect/|.*(authorize|dc2|global|far|nearest)|operator/usage")
+_ALWAYS_STALE = re.compile("agent/connect/|acl/templated|.*(authorize|dc2|global|far|nearest)|operator/usage")
 #: Beside the samples.
 _MORE_READS = (
     *(f"query/{name}/execute" for name in ("far", "nearest", "imported", "mesh", "trusted", "any.db")),
