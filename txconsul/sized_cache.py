@@ -17,7 +17,7 @@ K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 
 #: The default budget of a client agent.
-CLIENT_BYTES = 76 << 20
+CLIENT_BYTES = 74 << 20
 #: The default budget of a server, and by how much it grows for each service instance, so that a view and a DNS response
 #: of each service fit.
 SERVER_BYTES, SERVER_BYTES_PER_INSTANCE = 128 << 20, 3000

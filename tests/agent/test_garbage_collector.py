@@ -20,6 +20,7 @@ from txconsul.agent.garbage_collector import (
     PeriodicFreezer,
     configure_collector,
 )
+from txconsul.system.memory import release_free_memory
 from txconsul.testing import MemoryCluster
 
 TIMES = 5
@@ -81,6 +82,17 @@ class FreezerTests(SynchronousTestCase):
         self.assertLess(len(gc.get_objects()), len(objects))
         freezer.stopService()
         self.assertEqual(clock.getDelayedCalls(), [])
+
+    def test_release(self) -> None:
+        """Free memory is released only after some work."""
+        clock, cpu_seconds, released = Clock(), [0.0], []
+        self.addCleanup(gc.unfreeze)
+        freezer = PeriodicFreezer(clock, lambda: cpu_seconds[0], lambda: released.append(release_free_memory()))
+        freezer.startService()
+        for cpu_seconds[0], count in ((0.1, 0), (0.3, 1), (0.4, 1), (0.6, 2)):
+            clock.advance(COUNT_SECONDS)
+            self.assertEqual(len(released), count)
+        freezer.stopService()
 
     def test_calmed(self) -> None:
         """The process's collector looks rarely, and not at what was there before."""

@@ -33,6 +33,8 @@ COUNT_SECONDS, COUNT_CPU_SECONDS = 0.1, 0.02
 UNFROZEN_MAX = 15_000
 #: Fewer objects are frozen when the counts add up to this, because counting them again and again takes time too.
 COUNTED_MAX = 10 * UNFROZEN_MAX
+#: The CPU time between two releases of free memory.
+RELEASE_CPU_SECONDS = 0.25
 
 
 class GarbageCollector:
@@ -85,11 +87,20 @@ class PeriodicFreezer(Service):
 
     Python's thresholds count new objects minus freed ones. A full cache frees an object for each new one, and one long
     reply is freed while the next is decoded. All new objects would wait for a single collection of 130 ms.
+
+    @param release: returns free memory to the system. It is called while the process is busy.
     """
 
     jobs = NoJob("it works in memory, and cannot fail")
 
-    def __init__(self, clock: IReactorTime, cpu_seconds: Callable[[], float] = time.thread_time) -> None:
+    def __init__(
+        self,
+        clock: IReactorTime,
+        cpu_seconds: Callable[[], float] = time.thread_time,
+        release: Callable[[], object] = lambda: None,
+    ) -> None:
+        self._release = release
+        self._released_at = 0.0
         self._alarm = Alarm(clock, self._count_objects)
         self._cpu_seconds = cpu_seconds
         self._counted_at = 0.0
@@ -114,6 +125,9 @@ class PeriodicFreezer(Service):
             gc.collect()
             gc.freeze()
         self._counted_at = self._cpu_seconds()
+        if self._counted_at - self._released_at >= RELEASE_CPU_SECONDS:
+            self._released_at = self._counted_at
+            self._release()
 
 
 def configure_collector(freezer: GarbageCollector) -> None:

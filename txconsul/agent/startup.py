@@ -27,6 +27,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
 from txconsul.system.host import ID_FILES, machine_id
+from txconsul.system.memory import release_free_memory
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration
@@ -185,7 +186,9 @@ def assemble(
 
     def on_made(agent: Agent) -> None:
         LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
-        PeriodicFreezer(reactor).setServiceParent(agent)
+        # The heap of a server may be so large that a release would delay requests.
+        release = (lambda: None) if configuration.server else release_free_memory
+        PeriodicFreezer(reactor, release=release).setServiceParent(agent)
 
     network = DirectNetwork(reactor, early=early)
     return open_agent(

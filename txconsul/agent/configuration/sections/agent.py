@@ -120,7 +120,7 @@ class CacheLimits(Section, frozen=True, kw_only=True):
 
     max_bytes: Size = setting(
         "Memory for all [caches](internals/caching.md) of the agent, in bytes; 0 switches them off.",
-        otherwise="76 MiB; for a server 128 MiB, and 3 KB for each service instance",
+        otherwise="74 MiB; for a server 128 MiB, and 3 KB for each service instance",
         reload=True,
     )
     grows_with_catalog: bool = computed_field("")
