@@ -77,7 +77,7 @@ FIELDS: dict[str, list[Fields]] = {
     "Catalog.ListNodes": _with({}, _META, _NEAR, _OF_PEER, _filter(f'Address == "{ADDRESSES[0]}"')),
     "Catalog.ListServices": _with({}, _META, _OF_PEER, _filter('NodeMeta.rack == "a"')),
     "Catalog.NameWithSuffix": [*_each("kind", "node", "query", suffix="rack"), {"suffix": "rack", **_OF_PEER}],
-    "Catalog.NodeServiceList": _with({"node": "n1"}, _MERGED, _OF_PEER),
+    "Catalog.NodeServiceList": [*_with({"node": "n1"}, _MERGED, _OF_PEER), {"node": "40x"}],
     "Catalog.NodeServices": [*_with({"node": "n1"}, _MERGED, _OF_PEER), *_with({"node": NODE_IDS["n1"][:8]}, _MERGED)],
     "Catalog.ReverseLookup": _each("address", ADDRESSES[0], "10.1.0.1"),
     "Catalog.ServiceNodes": [*_INSTANCES, {"service_address": "10.1.0.1"}, {"service_address": "10.1.0.1", **_MERGED}],

@@ -11,6 +11,7 @@ from tests import long_search, tries
 from tests.endpoints.mistakes import MISTAKES
 from tests.endpoints.test_model import hold
 from tests.state.sequences import COMMANDS
+from txconsul.testing import read_check
 
 #: Sequences that are tried for one mistake.
 SEQUENCES = 400
@@ -18,6 +19,9 @@ SEQUENCES = 400
 
 class MistakeTests(SynchronousTestCase):
     """The model detects errors in the implementation."""
+
+    def setUp(self) -> None:
+        self.patch(read_check, "ROWS_MAX", -1)  # the check of watch keys would find some of them before the model
 
     def test_none(self) -> None:
         """Without a mistake nothing is found."""

@@ -8,8 +8,11 @@ from dataclasses import replace
 from inspect import unwrap
 from random import Random
 
+from msgspec import structs
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import tries
+from tests.endpoints.command_samples import IDS, INGRESS
 from tests.endpoints.following import Server
 from tests.endpoints.read_samples import requests
 from tests.endpoints.serving import evaluated
@@ -54,6 +57,21 @@ class ReadCheckTests(SynchronousTestCase):
             self.assertIn(f"{method} does not declare", complaint)
         unchecked = {name for name, m in METHODS.items() if type(m) is Read and not hasattr(m.function, "is_checked")}
         self.assertEqual(unchecked, WITHOUT_INDEX)
+
+    def test_unusualRequests(self):
+        """The declarations also hold if any one field of a request has an unusual value."""
+        unusual = {
+            str: ("", "*", "WEB", "bar", "N1", IDS[0].upper(), INGRESS, "ingress-gateway", "terminating-gateway"),
+            bytes: (b"", b"a", b"a/c/", b"z", b"\xff", b"a\xff"),
+            bool: (True,),
+        }
+        complaints = set()
+        for method, request in Random(1).sample(requests(), min(len(requests()), tries(200))):
+            for field in set(request.__struct_fields__) - {"datacenter", "token"}:
+                for value in unusual.get(type(getattr(request, field)), ()):
+                    if complaint := self.undeclared(method, structs.replace(request, **{field: value})):
+                        complaints.add(f"{field}={value!r}: {complaint}")
+        self.assertEqual(complaints, set())
 
     def test_missingTable(self):
         """The UI's list of services reads the entries of gateways."""

@@ -8,7 +8,6 @@ Source: Consul's documentation of the catalog and health HTTP APIs.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
@@ -32,6 +31,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import Filter
 from txconsul.records.health import ANY, CRITICAL, PASSING, HealthCheck
 from txconsul.state.db import watches
+from txconsul.state.db.uuid_keys import digits_of_id
 from txconsul.state.db.watches import Key, table
 from txconsul.state.schema.gateways import INGRESS
 
@@ -100,14 +100,10 @@ def _instances_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
     return (watches.mesh_instances(name) if request.connect else watches.instances(name),)
 
 
-#: A name that could also be the prefix of a node's ID.
-_ID_PREFIX = re.compile("[0-9a-fA-F-]{2,36}")
-
-
 def _node_watch_keys(request: NodeSpecificRequest) -> tuple[Key, ...]:
     """The watch keys of a node's services. If the name could be the prefix of an ID, all nodes count."""
     named = (watches.node_services(request.node),)
-    return (*named, table("nodes"), table("services")) if _ID_PREFIX.fullmatch(request.node) else named
+    return (*named, table("nodes"), table("services")) if digits_of_id(request.node) else named
 
 
 def _entry_keys_of_service(store: Store, request: ServiceSpecificRequest) -> Iterable[Key]:

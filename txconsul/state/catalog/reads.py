@@ -6,7 +6,6 @@ Source: Consul's documentation of the catalog and health HTTP APIs and of blocki
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 
 from txconsul.language.ip_addresses import canonical_address
@@ -25,6 +24,7 @@ from txconsul.state.catalog.registrations import (
     service_index,
 )
 from txconsul.state.db.sorted_rows import Range
+from txconsul.state.db.uuid_keys import digits_of_id
 from txconsul.state.schema.gateways import INGRESS
 from txconsul.state.schema.names import PEER
 from txconsul.state.schema.tables import Pair, Tables
@@ -36,12 +36,8 @@ Placed = tuple[Node, NodeService]
 FEW_ROWS = 500
 #: This many instances are sorted and built in one step.
 _FEW_INSTANCES = 10
-#: A node can be found by the first characters of its id.
-_ID_CHARACTERS_MAX = 36
-_ID_DASHES_MAX = 4
 #: The names of the tables' indexes.
 _NODES, _SERVICES, _CHECKS = PEER + "nodes", PEER + "services", PEER + "checks"
-_WHOLE_BYTES = re.compile(r"([0-9a-f]{2})+")
 
 
 class Catalog:
@@ -92,7 +88,7 @@ class Catalog:
         node = tables.nodes.rows.get(name_or_id.lower())
         index = self._index(node_index(name_or_id))
         if node is None:
-            digits = _digits_of_id(name_or_id)
+            digits = digits_of_id(name_or_id)
             nodes = tables.nodes.rows.values() if digits else ()
             named = [node for node in nodes if node.id.lower().replace("-", "").startswith(digits)]
             if len(named) != 1:
@@ -312,16 +308,3 @@ class Catalog:
 def _has_tags(service: NodeService, tags: set[str]) -> bool:
     """Whether a service has all of these tags, which are in lower case."""
     return tags <= {tag.lower() for tag in service.tags or ()}
-
-
-def _digits_of_id(text: str) -> str:
-    """
-    The hexadecimal digits at the start of an id, or an empty string if the text is not a valid prefix. Dashes may be
-    anywhere. If the number of characters, with dashes, is odd, the last one is ignored; the digits must then be whole
-    bytes.
-    """
-    even = text[: len(text) // 2 * 2]
-    if len(even) > _ID_CHARACTERS_MAX or even.count("-") > _ID_DASHES_MAX:
-        return ""
-    digits = even.replace("-", "").lower()
-    return digits if _WHOLE_BYTES.fullmatch(digits) else ""

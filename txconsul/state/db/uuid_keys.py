@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+
 from txconsul.errors import InvalidRequest
 
 _UUID_BYTES = 36
 _DASHES_MAX = 4
 _DIGITS_AND_DASH = frozenset(b"0123456789abcdefABCDEF-")
+_WHOLE_BYTES = re.compile(r"([0-9a-f]{2})+")
 
 
 def digits(id: str) -> str:
@@ -47,3 +50,16 @@ def query_key(id: str) -> str:
     @raise InvalidRequest: the id is not a UUID; the text is Consul's.
     """
     return uuid_key(id, "failed prepared query lookup")
+
+
+def digits_of_id(text: str) -> str:
+    """
+    The hexadecimal digits at the start of an id, or an empty string if the text is not a valid prefix. Dashes may be
+    anywhere. If the number of characters, with dashes, is odd, the last one is ignored; the digits must then be whole
+    bytes.
+    """
+    even = text[: len(text) // 2 * 2]
+    if len(even) > _UUID_BYTES or even.count("-") > _DASHES_MAX:
+        return ""
+    digits = even.replace("-", "").lower()
+    return digits if _WHOLE_BYTES.fullmatch(digits) else ""
