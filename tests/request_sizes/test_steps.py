@@ -51,6 +51,14 @@ class StepTests(SynchronousTestCase):
         """Method, path, number of parameters, headers, chunks and pipelining."""
         self.check(case for case in self.cases if case.request == "any route" and case.part != "headers")
 
+    def test_segments(self) -> None:
+        """No lines run for each segment of a path. One that copies the path would take quadratic time."""
+        cases = [case for case in self.cases if case.part == "path" and case.shape in ("slashes", "escaped slashes")]
+        for case in (*cases[:4], *sample(cases[4:], 10)):
+            self.agents.measure(case, 100, "none")
+            longest = self.agents.measure(case, 64_000, "none", during=self.counter.counting).turn
+            self.assertLess(longest * StepCounter.LINES_PER_SECOND, 20_000, case[:3])
+
     def test_filters(self) -> None:
         """The shapes of filters, at one route."""
         cases = [case for case in self.cases if case[:2] == ("GET catalog/nodes?filter=Node==one", "filter")]
