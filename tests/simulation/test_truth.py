@@ -8,6 +8,7 @@ from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search
+from tests.simulation.random_writes import RULE_SETS
 from tests.simulation.truth import TruthWorld
 from txconsul.agent.requests import agent_cache
 from txconsul.agent.requests.default_token import DefaultToken
@@ -49,6 +50,20 @@ class TruthTests(SynchronousTestCase):
                 world.round(change)
             world.round(lambda: world.set_rules({"app": "", "dns": ""}))
             world.round(world.change_agents)
+        self.assertRight(world)
+
+    def test_protocols(self):
+        """The UI's list follows the protocol that decides whether a gateway's wildcard includes a service."""
+        listeners = [{"Port": 80, "Protocol": "http", "Services": [{"Name": "*"}]}]
+        entries = (
+            {"Kind": "ingress-gateway", "Name": "edge", "Listeners": listeners},
+            {"Kind": "service-resolver", "Name": "web", "Redirect": {"Service": "db"}},
+            {"Kind": "service-defaults", "Name": "db", "Protocol": "http"},
+        )
+        with TruthWorld(0, "ui/services$|^web.ingress") as world:
+            world.round(lambda: world.set_rules({"app": RULE_SETS[1]}))
+            for entry in entries:
+                world.round(partial(world.write, ("PUT", "config", entry)))
         self.assertRight(world)
 
     @long_search

@@ -55,7 +55,10 @@ _CACHEABLE = re.compile(
     r"|connect/intentions/match"
 )
 #: Reads that are never current: they always use the agent's cache or any server, or they ask other datacenters.
-_ALWAYS_STALE = re.compile("agent/connect/|acl/templated|.*(authorize|dc2|global|far|nearest)|operator/usage")
+#: The summary of what fails continues with the present rows after each pause.
+_ALWAYS_STALE = re.compile(
+    "agent/connect/|acl/templated|.*(authorize|dc2|global|far|nearest)|operator/usage|.*/failing"
+)
 #: Beside the samples.
 _MORE_READS = (
     *(f"query/{name}/execute" for name in ("far", "nearest", "imported", "mesh", "trusted", "any.db")),
@@ -445,8 +448,10 @@ class TruthWorld:
         is_of_acls = all(" acl/" in change for change in self._changes)
         if not results and (old != new if is_of_acls else old[:2] != new[:2]):  # hidden rows need not wake it
             self._report(f"still waiting: {read}", _difference(new, old))
-        elif results and all(
-            change.startswith(("PUT catalog/register ", "PUT kv", "PUT config")) for change in self._changes
+        elif (
+            results
+            and "/failing" not in read.target
+            and all(change.startswith(("PUT catalog/register ", "PUT kv", "PUT config")) for change in self._changes)
         ):
             self._compare("woken", read, results[0], self._states)
 

@@ -235,6 +235,6 @@ class GatewayTests(SynchronousTestCase):
             counts = {one.name: one.gateway_config.associated_service_count for one in kept}
             seen.append((linked, counts.get("in"), counts.get("out")))
         self.assertEqual(seen[3], (["web"], 1, None))
-        self.assertEqual(seen[7], (["bank", "shop", "web"], 1, 1))
-        self.assertEqual(seen[9], (["bank", "mail", "shop", "web"], 1, 2))
+        self.assertEqual(seen[7], (["bank", "web"], 1, 1))  # the listener does not have the protocol of shop
+        self.assertEqual(seen[9], (["bank", "mail", "web"], 1, 2))
         self.assertEqual(seen[11], ([], 0, None))

@@ -24,6 +24,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
@@ -94,7 +95,18 @@ class Gateways:
 
     def is_linked(self, service: str) -> bool:
         """Whether any running gateway has a service, by its name in lower case."""
-        return any(self.instances(kind, service) for kind in (INGRESS, TERMINATING))
+        tables = self._tables
+        running = [name for name in self.names(INGRESS, service) if name in tables.services_by_name]
+        return bool(self.instances(TERMINATING, service)) or any(self._listens_for(name, service) for name in running)
+
+    def _listens_for(self, gateway: str, service: str) -> bool:
+        """Whether an ingress gateway names a service, or has a wildcard with its protocol."""
+        if (INGRESS, gateway) in self._tables.gateways_by_service.keys((INGRESS, service)):
+            return True
+        entry, protocol = self._tables.config_entries.rows[INGRESS, gateway], self.protocol(service)
+        assert isinstance(entry, IngressGatewayConfigEntry)
+        listeners = [listener for listener in entry.listeners or () if listener.protocol == protocol]
+        return any(routed.name == ANY for listener in listeners for routed in listener.services or ())
 
     def names_for_entry(self, entry: ConfigEntry | None) -> Iterator[str]:
         """The gateways and services, in lower case, whose lists change with an entry."""
@@ -102,8 +114,18 @@ class Gateways:
             yield entry.name.lower()
             named = {name for _, name in linked_services(entry)}
             yield from named | self._wildcard_services(entry.KIND).keys() if ANY in named else named
-        elif isinstance(entry, (ServiceConfigEntry, ProxyConfigEntry)):
+        elif isinstance(entry, (ServiceConfigEntry, ProxyConfigEntry, ServiceResolverConfigEntry)):
             yield from self._wildcard_gateways()
+            if not isinstance(entry, ProxyConfigEntry):
+                yield entry.name.lower()
+            if (INGRESS, ANY) in self._tables.gateways_by_service:
+                yield from self._sharing_protocol(entry)
+
+    def _sharing_protocol(self, entry: ConfigEntry) -> Iterable[str]:
+        """The other services, in lower case, whose protocol an entry may change. Resolvers can redirect to it."""
+        if isinstance(entry, ProxyConfigEntry):
+            return self._tables.names_of_kind("connect-enabled")
+        return [name for _, name in self._tables.config_entries_by_kind.keys(ServiceResolverConfigEntry.KIND)]
 
     def names_for_instance(self, service: NodeService) -> Iterator[str]:
         """The gateways and services, in lower case, whose lists change when an instance is added or removed."""
