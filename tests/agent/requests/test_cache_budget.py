@@ -55,6 +55,17 @@ class BudgetTests(SynchronousTestCase):
         self.assertEqual(self.client.agent.budget.limit, CLIENT_BYTES)
         self.assertEqual(self.server.agent.budget.limit, SERVER_BYTES + instances * SERVER_BYTES_PER_INSTANCE)
 
+    def test_reload(self) -> None:
+        """A reload switches the caches off, and empties them."""
+        self.start()
+        for agent in (self.client, self.server):
+            agent.ask("GET", "/v1/health/service/web?cached")
+            agent.configuration = {**agent.configuration, "cache": {"max_bytes": 0}}
+            self.assertEqual(agent.ask("PUT", "/v1/agent/reload").status, 200)
+            self.cluster.advance(1)
+            self.assertEqual(self.names(agent) - {"acl_tokens"}, set())
+            self.assertEqual(agent.ask("GET", "/v1/health/service/web?cached").headers["x-cache"], "MISS")
+
     def test_flood(self) -> None:
         """Varied reads stay within the budget, and the queries of evicted entries end at the server."""
         self.start(max_bytes=SMALL)
