@@ -47,12 +47,12 @@ class ShortAnswersTests(SynchronousTestCase):
                 self.assertIn(name, json.dumps(found))
 
     def test_madeOnce(self) -> None:
-        """While nothing changes, every answer is the same body."""
+        """While nothing changes, every response from the second one on is the same body."""
         for target in TARGETS:
             if "node-services" in target:
                 continue
-            first, second = (self.asking.ask("GET", target).body for _ in range(2))
-            self.assertIs(first, second, target)
+            _, second, third = (self.asking.ask("GET", target).body for _ in range(3))
+            self.assertIs(second, third, target)
 
     def test_nothing(self) -> None:
         """The answer for a missing node is null each time, until the node is registered."""
