@@ -1,7 +1,7 @@
 """
 Whether the work for a request is small and linear in the size of each of its parts.
 
-    python -m benchmarks.request_sizes [--only TEXT]... [--token none|limited] [--client] [--every N] [--all]
+    python -m benchmarks.request_sizes [--only TEXT]... [--token NAME] [--client] [--every N] [--all]
 
 Each part of each route's sample, and of DNS, gRPC and RPC requests, grows tenfold up to its limit and beyond, in
 several shapes (see C{tests/request_sizes}). A server and a client agent with default deny run in this process, on a
@@ -32,7 +32,7 @@ NEGLIGIBLE_SECONDS = 0.001
 #: The agents are replaced after they have accepted a write with this cost, since it would slow down later cases.
 LARGE_WRITE_SECONDS = 0.1
 #: One of so many cases runs by default. With a token, large requests are carried out, which takes long.
-EVERY = {"none": 1, "limited": 7}
+EVERY = {"none": 1, "service": 5, "limited": 11}
 #: Larger sizes have the same outcome.
 REFUSALS = ("413", "414", "431", "closed")
 
@@ -111,7 +111,7 @@ def group_of(case: Case) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", action="append", help="only cases with this text in their request, part or shape")
-    parser.add_argument("--token", choices=("none", "limited"), help="only with this token")
+    parser.add_argument("--token", choices=EVERY, help="only with this token")
     parser.add_argument("--client", action="store_true", help="send HTTP and DNS to the client agent")
     parser.add_argument("--every", type=int, help=f"only one of so many cases; by default {EVERY}")
     parser.add_argument("--all", action="store_true", help="list all cases")
@@ -121,7 +121,7 @@ def main() -> None:
     gc.disable()
     gc.freeze()
     print_header("token", "request", "part", "shape", "size", "outcome", "longest turn", "growth")
-    for token in [options.token] if options.token else ["none", "limited"]:
+    for token in [options.token] if options.token else EVERY:
         runner = Runner(token, options.client)
         for case in cases[:: options.every or (1 if options.only else EVERY[token])]:
             result = runner.run(case)

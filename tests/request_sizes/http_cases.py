@@ -112,9 +112,10 @@ _RULES = repeated('key \\"a\\" { policy = \\"read\\" }\\n', '"', '"')
 #: Fields and parameters that the route samples lack.
 _CHECK = {"Name": "c", "TTL": "1h", "Notes": "n", "Header": {"a": ["b"]}}
 _PROXY = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 1}], "Config": {}}
-_SERVICE = {"Name": "web-more", "Kind": "connect-proxy", "Port": 1, "Tags": [], "Meta": {}, "Proxy": _PROXY}
+_SERVICE = {"Name": "web-sidecar-proxy", "Kind": "connect-proxy", "Port": 1, "Tags": [], "Meta": {}, "Proxy": _PROXY}
 _TEMPLATE = {"Type": "name_prefix_match", "Regexp": "a"}
 _SOURCE = {"Name": "db", "Permissions": [{"Action": "allow", "HTTP": {"PathRegex": "a"}}]}
+_MATCH = {"PathRegex": "a"}
 _MORE = [
     Sample("PUT", "agent/service/register", {**_SERVICE, "Checks": [_CHECK]}),
     Sample("PUT", "agent/check/warn/ttl?note=a"),
@@ -122,6 +123,8 @@ _MORE = [
     Sample("PUT", "catalog/register", {"Node": "five", "Address": "a", "Checks": [{"Name": "c", "Output": "o"}]}),
     Sample("PUT", "session/create", {"LockDelay": "1s", "ServiceChecks": []}),
     Sample("PUT", "config", {"Kind": "service-intentions", "Name": "web-more", "Sources": [_SOURCE]}),
+    Sample("PUT", "config", {"Kind": "service-router", "Name": "web", "Routes": [{"Match": {"HTTP": _MATCH}}]}),
+    Sample("PUT", "config", {"Kind": "service-resolver", "Name": "web", "Subsets": {"a": {"Filter": ""}}}),
     Sample("PUT", "config", {"Kind": "proxy-defaults", "Name": "global", "Config": {}}),
     Sample("POST", "query", {"Name": "web-t$N", "Template": _TEMPLATE, "Service": {"Service": "web"}}),
     Sample("POST", "txconsul/acl/explain", {"Rules": ""}),

@@ -138,7 +138,7 @@ class Agents:
     """
     A server and a client agent with default deny, and the data of the route samples.
 
-    @ivar tokens: C{none}, and C{limited} with the rules of the samples.
+    @ivar tokens: C{none}, that of the C{service} web, and C{limited} with the rules of the samples, such as C{acl:write}.
     """
 
     def __init__(self, meter: Callable[[], float]) -> None:
@@ -172,7 +172,8 @@ class Agents:
         self._write(("PUT", "acl/policy", {"Name": "limited", "Rules": RULES}))
         limited = self._write(("PUT", "acl/token", {"Policies": [{"Name": "limited"}]}))["SecretID"]
         self._variables["$LIMITED"] = limited
-        self.tokens = {"none": "", "limited": limited}
+        service = self._write(("PUT", "acl/token", {"ServiceIdentities": [{"ServiceName": "web"}]}))["SecretID"]
+        self.tokens = {"none": "", "service": service, "limited": limited}
 
     def close(self) -> None:
         """End the agents."""

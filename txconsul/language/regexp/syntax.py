@@ -48,7 +48,10 @@ class Members(NamedTuple):
         """Return whether the character is in the ranges or the category, before negation."""
         if self.category and category(letter).startswith(self.category):
             return True
-        return any(low <= letter <= high for low, high in self.ranges)
+        for low, high in self.ranges:  # noqa: SIM110 - a loop takes a third of the time of a generator
+            if low <= letter <= high:
+                return True
+        return False
 
 
 class Chars(NamedTuple):
@@ -65,8 +68,10 @@ class Chars(NamedTuple):
     def has(self, letter: str) -> bool:
         """Return whether the character is in the class."""
         letters = _cases(letter) if self.fold else (letter,)
-        within = any(any(map(member.has, letters)) is not member.negated for member in self.members)
-        return within is not self.negated
+        for member in self.members:
+            if any(map(member.has, letters)) is not member.negated:
+                return not self.negated
+        return self.negated
 
 
 class Anchor(NamedTuple):
