@@ -138,7 +138,7 @@ class Agents:
     """
     A server and a client agent with default deny, and the data of the route samples.
 
-    @ivar tokens: C{none}, that of the C{service} web, and C{limited} with the rules of the samples, such as C{acl:write}.
+    @ivar tokens: C{none}, that of the C{service} web, and C{limited} with the samples' rules, such as C{acl:write}.
     """
 
     def __init__(self, meter: Callable[[], float]) -> None:
