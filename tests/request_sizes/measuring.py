@@ -104,7 +104,8 @@ class _MeteredClock(SimulatedClock):
 
     @property
     def now(self) -> float:
-        return self._now if self._started is None else self._now + self._meter() - self._started
+        elapsed = 0.0 if self._started is None else self._meter() - self._started
+        return self._now + elapsed  # in another order, rounding could keep it just before a deadline for ever
 
     @now.setter
     def now(self, value: float) -> None:
