@@ -13,7 +13,7 @@ from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.driver import finish
 from txconsul.rpc.call import request
 from txconsul.rpc_api.config_entry_bodies import CHANGE
-from txconsul.rpc_api.large_requests import LARGE, check_large, find_token, is_small
+from txconsul.rpc_api.large_requests import ITEMS_MAX, LARGE, check_large, find_token, is_small, needs_administration
 from txconsul.rpc_api.methods import SERVED
 
 TOO_LARGE_FOR_TOKEN = "A request of this size needs a permission to write."
@@ -70,6 +70,20 @@ class HTTPTests(SynchronousTestCase):
                 lambda reply: reply.decode("latin-1"),
             )
             self.assertIn(outcome.decode("latin-1"), self.agents.measure(case, 0, token).outcome)
+
+    def test_largestRPC(self) -> None:
+        """A service's token cannot send more by RPC than by HTTP. An administrator's can."""
+        meta = {f"k{number}": "" for number in range(ITEMS_MAX + 1)}
+
+        def send(_, secret):
+            return b"\0" + request(1, "Catalog.Register", pack({"NodeMeta": meta, "Token": secret}))
+
+        case = Case("", "", "", (), RPC, send, lambda reply: reply.decode("latin-1"))
+        self.assertIn(TOO_LARGE_FOR_TOKEN, self.agents.measure(case, 0, "service").outcome)
+        self.assertIn("Must provide node", self.agents.measure(case, 0, "limited").outcome)
+        for text, expected in ("a" * (3 << 20), False), ("a" * (5 << 20), True):
+            body = pack(pack("service-defaults") + pack({"Entry": {"Name": text}}))
+            self.assertEqual(needs_administration(CHANGE, body), expected)
 
     def test_largeReads(self) -> None:
         """The longest transaction of reads needs no permission to write, with all fields that a result has."""

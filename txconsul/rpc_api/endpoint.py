@@ -19,7 +19,14 @@ from txconsul.records.query import Context, Relayed
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RawReply
 from txconsul.rpc_api.body_cache import BodyCache
-from txconsul.rpc_api.large_requests import UNCHECKED_BYTES_MAX, check_large, find_token, is_small
+from txconsul.rpc_api.large_requests import (
+    ADMINISTRATION,
+    UNCHECKED_BYTES_MAX,
+    check_large,
+    find_token,
+    is_small,
+    needs_administration,
+)
 from txconsul.rpc_api.methods import SERVED, Method
 from txconsul.rpc_api.result_chunks import encode_changes
 from txconsul.sized_cache import Budget
@@ -73,7 +80,10 @@ class RPCEndpoint:
             token = self._do_long(find_token(row.request, body))
             context = Context(token=await token if isinstance(token, Deferred) else token, source=source)
             await maybeDeferred(self._door.call, authorize_large.name, LargeRequest(), context)
-            check_large(row.request, body)
+            if needs_administration(row.request, body):
+                check_large(row.request, body)
+                request = LargeRequest(resources=ADMINISTRATION)
+                await maybeDeferred(self._door.call, authorize_large.name, request, context)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         reply = self._call(row, method, body, source)

@@ -31,11 +31,17 @@ SMALL_BYTES_MAX = 384 << 10
 SMALL_VALUES_BYTES_MAX = 1 << 20
 #: The limit of large bodies.
 LARGE = Size(values=500_000, containers=50_000)
+#: Above L{LARGE}, or above so many items in one list or map, a body needs the permission to write one of these. No HTTP
+#: request of another token leads to more.
+ITEMS_MAX = 50_000
+ADMINISTRATION = ("acl", "intention", "mesh", "operator")
 #: A body of up to this size cannot be large.
 UNCHECKED_BYTES_MAX = SMALL.containers
 #: Fields of a large request. Consul's have up to 30.
 FIELDS_MAX = 256
 
+#: A longer config entry needs L{ADMINISTRATION}.
+_ENTRY_BYTES_MAX = 4 << 20
 #: Bytes that are skipped in one step.
 _STEP_BYTES = 1 << 16
 #: By the first byte of a string: the bytes before its content.
@@ -51,7 +57,7 @@ def _content(form: RequestForm, body: bytes) -> memoryview:
     return memoryview(body)[start:]
 
 
-def _fits(data: bytes | memoryview, limit: Size) -> bool:
+def _fits(data: bytes | memoryview, limit: Size, items_max: int = LARGE.values) -> bool:
     """Whether one value is well-formed and within a limit. Its parts are not kept in memory."""
     values, containers = limit
 
@@ -61,7 +67,7 @@ def _fits(data: bytes | memoryview, limit: Size) -> bool:
         if values < 0 or containers < 0:
             raise OverflowError
 
-    most = min(values, len(data))
+    most = min(values, len(data), items_max)
     try:
         msgpack.unpackb(
             data,
@@ -81,14 +87,23 @@ def is_small(method: str, form: RequestForm, body: bytes) -> bool:
     """Whether a body may be decoded for any token."""
     if len(body) > (SMALL_VALUES_BYTES_MAX if method.startswith("KV") else SMALL_BYTES_MAX):
         return False
+    return _body_fits(form, body, SMALL)
+
+
+def needs_administration(form: RequestForm, body: bytes) -> bool:
+    """Whether a large body needs one of the permissions in L{ADMINISTRATION}."""
+    return (form is CHANGE and len(body) > _ENTRY_BYTES_MAX) or not _body_fits(form, body, LARGE)
+
+
+def _body_fits(form: RequestForm, body: bytes, limit: Size) -> bool:
     content = _content(form, body)
     if form is not CHANGE:
-        return _fits(content, SMALL)
-    if not _fits(b"\x92" + content, SMALL):  # the kind and the request, as a list
+        return _fits(content, limit, ITEMS_MAX)
+    if not _fits(b"\x92" + content, limit, ITEMS_MAX):  # the kind and the request, as a list
         return False
     fields = unpack(unpack_first(bytes(content))[1])
     entry = fields.get(b"Entry") if type(fields) is dict else None
-    return type(entry) is not bytes or _fits(entry, SMALL)  # one kind is encoded twice
+    return type(entry) is not bytes or _fits(entry, limit, ITEMS_MAX)  # one kind is encoded twice
 
 
 def check_large(form: RequestForm, body: bytes) -> None:
