@@ -112,6 +112,9 @@ class Model:
         names = sorted({row[0] for row in self.services.values()})
         return self.index("services"), names, (self.rows(self.services), self.rows(self.nodes))
 
+    def ask_all_instances(self, _: None) -> tuple[int, Any, Any]:
+        return self.index("services"), self.rows(self.services), self.rows(self.services)
+
     def ask_node(self, name: str) -> tuple[int, Any, Any]:
         node = self.named(name)
         if node is None:  # for the prefix of an id, any new or removed node may match

@@ -54,7 +54,7 @@ WATCHED: dict[watches.Key, tuple[str, Any]] = {
     **{watches.service_checks(name): ("service_checks", name) for name in ALL_NAMES},
     **{watches.checks_in_state(status): ("state", status) for status in set(STATUSES)},
     watches.table("nodes"): ("nodes", None),
-    watches.table("services"): ("services", None),
+    watches.table("services"): ("all_instances", None),
     watches.table("checks"): ("state", "any"),
     watches.table("sessions"): ("sessions", None),
     watches.table("coordinates"): ("places", None),

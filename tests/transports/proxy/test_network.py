@@ -72,7 +72,10 @@ class ProxiedNetworkTests(SynchronousTestCase):
         start = "dial tcp 10.2.0.1:8300: proxy http://proxy:3128: "
         self.assertEqual(
             [formatEvent(event) for event in events],
-            [f"{start}403 Forbidden", f"{start}dial tcp proxy:3128: connect: connection refused"],
+            [
+                f"{start}403 Forbidden",
+                f"{start}dial tcp proxy:3128: connect: connection refused (similar lines left out: 1)",
+            ],
         )
 
     def test_reloadWithoutTLS(self) -> None:
