@@ -197,6 +197,14 @@ class RaftCore(Elections, Follower):
         leadership = self._leadership
         return leadership is not None and self.log.commit >= leadership.reads_from and leadership.lease_valid(now)
 
+    def can_confirm_reads(self, now: float) -> bool:
+        """
+        Whether this server leads, knows what is committed, and has a majority that replies. Unlike a lease, this also
+        holds after a failed transfer of the leadership. Each read then waits for a round of heartbeats.
+        """
+        leadership = self._leadership
+        return leadership is not None and self.log.commit >= leadership.reads_from and now < leadership.lease_until
+
     def follower_delays(self, now: float) -> list[float]:
         """Seconds that this leader waits for each voting follower; the pause between heartbeats does not count."""
         progress = [] if self._leadership is None else self._leadership.progress.values()

@@ -140,9 +140,11 @@ class SimulatedServer(Observer):
 
     @property
     def serves(self) -> bool:
-        """Whether it is an established leader with a lease, which serves default reads and renews sessions."""
+        """Whether it is an established leader that serves default reads and renews sessions."""
         consensus = self.consensus
-        return consensus is not None and consensus.lease_valid() and self._established == consensus.term
+        if consensus is None or not consensus.is_leader or self._established != consensus.term:
+            return False
+        return consensus.core.can_confirm_reads(self.clock.seconds())
 
     def trace(self, text: str) -> None:
         """Add a line to the transcript."""
