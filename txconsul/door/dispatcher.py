@@ -174,8 +174,12 @@ class Door:
         stale = rule is _READ and request.options.allow_stale
         if stale and request.options.max_stale_duration and type(context) is not Relayed and endpoint.group.max_stale:
             return self._read_with_max_stale(endpoint, request, context, retry)
-        if rule is _PRIMARY and self.context.status.is_server:  # the server must see what a client's request names
-            request = replace(request, datacenter=self.context.primary)
+        # A redirect must see the datacenter that a client agent's request names.
+        if rule is _PRIMARY and (endpoint.redirect is None or self.context.status.is_server):
+            primary = self.context.primary
+            if primary and request.datacenter != primary and type(context) is Relayed:
+                context = Context(token=context.token, source=context.source)  # its body names this datacenter
+            request = replace(request, datacenter=primary)
         where = place(rule, request.datacenter, stale, self.context.status)
         if where is _HERE:
             try:

@@ -7,6 +7,7 @@ from typing import Any
 from twisted.logger import formatEvent, globalLogPublisher
 
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
+from txconsul.door.dispatcher import Door
 from txconsul.endpoints.acl import object_writes
 from txconsul.testing import Response
 
@@ -52,6 +53,21 @@ class WriteTests(GRPCTestCase):
             self.assertEqual(self.http("GET", EXPORTS)["Services"][0]["Name"], agent)
             self.assertEqual(self.ask(agent, "DELETE", EXPORTS + query).status, 200)
             self.assertEqual(self.ask("server1", "GET", EXPORTS).status, 404)
+
+    def test_namesPrimary(self) -> None:
+        """A write reaches the primary datacenter under that name. Consul's servers would otherwise send it back."""
+        call, named = Door.call, []
+
+        def record(door, method, request, context):
+            if method in ("ACL.PolicySet", "ConfigEntry.Apply") and door.context.status.datacenter == "dc1":
+                named.append(request.datacenter)
+            return call(door, method, request, context)
+
+        self.patch(Door, "call", record)
+        self.start(1, 1, ("dc1", "dc2"))
+        for path, body in ("acl/policy", {"Name": "a"}), ("config", {"Kind": "service-defaults", "Name": "a"}):
+            self.assertEqual(self.ask("dc2-client1", "PUT", f"{path}?dc=dc2", body).status, 200)
+        self.assertEqual(named, ["dc1", "dc1"])
 
     def test_bootstrapExports(self) -> None:
         """The bootstrap entries of a secondary datacenter are not written."""
