@@ -18,6 +18,7 @@ from twisted.names.client import Resolver
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.waiting import eventually
+from txconsul import __version__
 from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.configuration.decode import decode
 from txconsul.language.hcl import values as hcl
@@ -115,6 +116,19 @@ class LinkTests(SynchronousTestCase):
                 if not any(hasattr(module, name) for module in public):
                     wrong.append(f"extending.md: {modules}: {name}")
         self.none_of(wrong)
+
+
+class VersionTests(SynchronousTestCase):
+    """The version and the changelog."""
+
+    def test_betweenReleases(self) -> None:
+        """The version is the changelog's newest, or a later one with C{.dev0} while news are waiting."""
+        if not (ROOT / "CHANGELOG.md").is_file():
+            self.skipTest("there is no documentation beside the tests")
+        released = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+        if list((ROOT / "docs" / "news").glob("[!.]*")) or __version__ != released[0]:
+            self.assertRegex(__version__, r"^\d+\.\d+\.\d+\.dev0$")
+            self.assertNotIn(__version__.removesuffix(".dev0"), released)
 
 
 class EventsTests(TestCase):

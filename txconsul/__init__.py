@@ -1,8 +1,9 @@
 """Consul, built anew in Python on Twisted."""
 
-__version__ = "0.2.0"
+#: Between releases, the next one with C{.dev0}.
+__version__ = "0.3.0.dev0"
 
-#: When this release was made ready; it goes with the version.
+#: The date of the last release.
 RELEASE_DATE = "2026-12-26T00:00:00Z"
 
 #: The release of Consul whose clients, tools and bytes this program works with.

@@ -118,7 +118,9 @@ class OwnTagsTests(ConfigurationTestCase):
         found = server_of(member(**server_tags(it, ID)))
         assert found is not None
         self.assertEqual((found.expect, found.bootstrap, found.raft_version), (3, False, 3))
-        self.assertEqual((found.build, ".".join(map(str, found.release))), ((1, 21, 4), __version__))
+        self.assertEqual(
+            (found.build, ".".join(map(str, found.release))), ((1, 21, 4), __version__.partition(".dev")[0])
+        )
         self.assertEqual((found.wan_join_port, found.grpc_tls_port), (8302, 8503))
         self.assertEqual(found.flags, dict.fromkeys(("fs", "si", *FEATURES), 1))
 
