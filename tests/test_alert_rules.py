@@ -11,7 +11,7 @@ from subprocess import run
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.test_monitoring_files import RULES
+from tests.sources import RULES
 from txconsul.metrics.jobs import KINDS
 
 #: Series with their values in promtool's notation, one for each minute.

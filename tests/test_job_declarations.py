@@ -10,7 +10,7 @@ from functools import cache
 from twisted.application.service import Service
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.test_layers import PACKAGE, modules, package
+from tests.sources import PACKAGE, modules, package
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.metrics.jobs import KINDS, Job, NoJob
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-PACKAGE = Path(__file__).resolve().parent.parent / "txconsul"
+from tests.sources import PACKAGE, modules, package
 
 #: The packages of each layer. A module outside of packages counts as one.
 PACKAGES = {
@@ -70,20 +70,6 @@ THIRD_PARTY = {
     0: {"msgspec", "msgpack", "zope", "google"},
     1: {"msgspec", "msgpack", "zope", "cryptography", "httptools"},
 }
-
-
-def modules() -> dict[str, Path]:
-    """Every module of the package, by its dotted name."""
-    found = {}
-    for path in sorted(PACKAGE.rglob("*.py")):
-        parts = path.relative_to(PACKAGE.parent).with_suffix("").parts
-        found[".".join(parts[:-1] if parts[-1] == "__init__" else parts)] = path
-    return found
-
-
-def package(module: str) -> str:
-    """The package below C{txconsul} that a module is in; empty for C{txconsul} itself."""
-    return module.partition(".")[2].partition(".")[0]
 
 
 def layer(module: str) -> int:

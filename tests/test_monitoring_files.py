@@ -6,16 +6,14 @@ import json
 import os
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.sources import CONTRIB, RULES
 from txconsul.metrics.jobs import KINDS
 from txconsul.testing import MemoryCluster
 
-CONTRIB = Path(__file__).resolve().parent.parent / "contrib"
-RULES = CONTRIB / "prometheus" / "txconsul.rules.yml"
 DASHBOARD = CONTRIB / "grafana" / "txconsul.json"
 _SERIES = re.compile(r"(consul_\w+)(?:\{([^}]*)\})?")
 _LABELS = re.compile(r'(\w+)="([^"]*)"')

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.test_layers import modules, package
+from tests.sources import modules, package
 
 #: Functions and constants that one of the systems lacks, or that mean less there.
 NAMES = re.compile(

@@ -10,7 +10,7 @@ from twisted.logger import formatEvent, globalLogPublisher
 from twisted.python.components import proxyForInterface
 from zope.interface import alsoProvides, implementer
 
-from tests.agent.certificates.test_internal_tls import SERVER, VERIFIED, Files
+from tests.agent.certificates.issued import SERVER, VERIFIED, Files
 from txconsul.interfaces import INetwork, ISecureNetwork, ITransportProvider
 from txconsul.net.reactor import parse_description
 from txconsul.testing import MemoryAgent, MemoryCluster

@@ -5,32 +5,26 @@ from __future__ import annotations
 from typing import Any
 
 from twisted.internet.defer import Deferred
-from twisted.internet.protocol import Factory
 from twisted.internet.task import deferLater
-from twisted.logger import formatEvent, globalLogPublisher
-from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.cluster.test_proxies import ANONYMOUS, PATH, PORTS, SECRET, Calling
-from tests.xds.envoy import Envoy
+from tests.agent.cluster.envoys import ANONYMOUS
+from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase
 from txconsul.agent.mesh import update_rate
 from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.agent.mesh.xds_stream import RESUME_SECONDS
 from txconsul.connect import envoy_validation
 from txconsul.driver import TimeSlicer
-from txconsul.errors import CallLost, Unavailable
+from txconsul.errors import Unavailable
 from txconsul.grpc.client import Call, CallFailed
 from txconsul.grpc.server import Status
-from txconsul.testing import MemoryCluster
 from txconsul.xds.builders import endpoints
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
-PUBLIC = "public_listener:0.0.0.0:21000"
 EXT_AUTHZ = {
     "Name": "builtin/ext-authz",
     "Arguments": {"ProxyType": "connect-proxy", "Config": {"GrpcService": {"Target": {"URI": "127.0.0.1:9191"}}}},
 }
 LOOKAHEAD = "/(?!public).*"
-ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": SECRET, "agent": SECRET}}
 
 
 def rules_of(listener: Any, chain: int = 0) -> Any:
@@ -44,72 +38,6 @@ def named_sources(listener: Any) -> list[str]:
     policy = rules_of(listener).get("policies", {}).get("consul-intentions-layer4", {})
     patterns = [id["authenticated"]["principal_name"]["safe_regex"]["regex"] for id in policy.get("principals", ())]
     return [pattern.rpartition("/")[2].removesuffix("$") for pattern in patterns]
-
-
-class MeshTestCase(SynchronousTestCase):
-    """A server, and a client agent with the proxies."""
-
-    def start(self, datacenters: tuple[str, ...] = ("dc1",), **configuration: Any) -> None:
-        """Start the cluster, and record its log."""
-        self.cluster = MemoryCluster(1, 1, datacenters=datacenters, configuration={**PORTS, **configuration}).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(3)
-        self.calls: list[Call] = []
-        log: list[str] = []
-        self.log = log
-
-        def observe(event: Any) -> None:
-            log.append(formatEvent(event))
-
-        globalLogPublisher.addObserver(observe)
-        self.addCleanup(globalLogPublisher.removeObserver, observe)
-
-    def ask(self, method: str, path: str, body: Any = b"", status: int = 200) -> Any:
-        """Send a request to the client agent, with the management token."""
-        response = self.cluster["client1"].ask(method, f"/v1/{path}", body, {"X-Consul-Token": SECRET})
-        self.assertEqual(response.status, status, response.body)
-        return response
-
-    def write(self, kind: str, name: str, **fields: Any) -> None:
-        """Write a config entry."""
-        self.ask("PUT", "config", {"Kind": kind, "Name": name, **fields})
-
-    def deny(self, source: str, destination: str = "web") -> None:
-        """Replace the intentions of a service, and wait a moment."""
-        self.write("service-intentions", destination, Sources=[{"Name": source, "Action": "deny"}])
-        self.cluster.advance(1)
-
-    def sidecar(self, *upstreams: str, **config: Any) -> None:
-        """Register C{web} with a sidecar."""
-        rows = [{"DestinationName": name, "LocalBindPort": 9000 + at} for at, name in enumerate(upstreams)]
-        sidecar = {"Proxy": {"Upstreams": rows, "Config": config}}
-        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}})
-
-    def gateway(self, kind: str, **config: Any) -> None:
-        """Register a gateway with its kind as its name."""
-        service = {"Kind": kind, "Name": kind, "Port": 8443, "Proxy": {"Config": config}}
-        self.ask("PUT", "agent/service/register", service)
-
-    def connect(self, id: str = "web-sidecar-proxy", listeners: dict[str, str] | None = None) -> tuple[Envoy, Call]:
-        """Connect an Envoy without a token. @param listeners: the versions that it has already."""
-        calling = Calling(id, listeners)
-        call = Call(PATH, "agent", calling.begin)
-        factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
-        self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
-        self.cluster.client.connect(f"tcp:{self.cluster['client1'].address}:8502", factory)
-        self.cluster.advance(4)
-        self.calls.append(call)
-        return calling.envoy, call
-
-    def disconnect(self) -> None:
-        """End all streams, so that later ones do not share their queries."""
-        while self.calls:
-            self.calls.pop().ended.addErrback(lambda _: None).cancel()
-        self.cluster.advance(1)
-
-    def logged(self, text: str) -> int:
-        """Return how many lines of the log have a text."""
-        return sum(text in line for line in self.log)
 
 
 class FailedQueryTests(MeshTestCase):

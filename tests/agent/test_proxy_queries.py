@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.agent.test_proxy_failures import ACL, MeshTestCase
+from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.xds.envoy import Envoy
 from tests.xds.snapshots import found
 from txconsul.agent.mesh.prepared_queries import POLL_SECONDS

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.internet.task import Clock
 
-from tests.agent.certificates.test_internal_tls import SERVER, Files
+from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.configuring import ConfigurationTestCase
 from tests.endpoints.serving import Served
 from txconsul.agent import reloading

@@ -20,7 +20,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from tests.agent.server.test_server import OneServer
+from tests.agent.server.one_server import OneServer
 from txconsul.codec import json
 from txconsul.errors import TxconsulError
 from txconsul.records.base import Record

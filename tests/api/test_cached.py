@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.caching import CachedServer
-from tests.api.test_request_dispatch import settings
+from tests.api.asking import settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import ReadDefaults
 from txconsul.api.route_table import ROUTES

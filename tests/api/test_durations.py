@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.api.agent.test_services import AgentTestCase
+from tests.api.agent.agent_api import AgentTestCase
 
 SECONDS = 1_000_000_000
 

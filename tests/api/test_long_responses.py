@@ -10,7 +10,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from tests.http.controlled import ROOT, Controlled
 from txconsul.codec.json import indent
 from txconsul.errors import TakesTooLong

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from txconsul.api.request_target import cache_control
 from txconsul.errors import BadRequest
 

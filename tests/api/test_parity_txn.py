@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import asdict
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.field_declarations import Kind, Shape, fields_of
 from txconsul.records.health import HealthCheck

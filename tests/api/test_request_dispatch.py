@@ -8,72 +8,15 @@ from base64 import b64encode
 from ipaddress import ip_network
 from typing import Any
 
-from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import Served
+from tests.api.asking import Asking, settings
 from txconsul.api.body_limits import Bodies, Spool
-from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import ReadDefaults
 from txconsul.api.responses import accepts_gzip
 from txconsul.api.route_table import ROUTES
-from txconsul.api.settings import HTTPSettings
-from txconsul.http.parser import HeaderBlock
-from txconsul.http.request import BodyTooLarge, Head, Request
+from txconsul.http.request import BodyTooLarge, Request
 from txconsul.http.response import Response
 from txconsul.records.query import Context
-
-
-def settings(**changes: Any) -> HTTPSettings:
-    """The settings of an agent with an empty configuration."""
-    given: dict[str, Any] = {
-        "node_name": "a",
-        "datacenter": "dc1",
-        "response_headers": {},
-        "blocked": (),
-        "write_networks": (),
-        "default_policy": "allow",
-        "translate_wan_addrs": False,
-        "read_defaults": ReadDefaults(),
-        "kv_max_value_size": 1000,
-        "txn_max_req_len": 2000,
-        "always_pretty": False,
-        "keep_unprintable": False,
-    }
-    return HTTPSettings(**{**given, **changes})
-
-
-class Asking:
-    """An API and the door behind it."""
-
-    def __init__(self, **changes: Any) -> None:
-        self.served = Served()
-        self.api = API(self.served.door, settings(**changes), ROUTES)
-        self._heads: dict[str, Head] = {}
-
-    def head(self, method: bytes, target: bytes, lines: dict[bytes, bytes]) -> Head:
-        """The same object for the same request, as from a connection."""
-        return self._heads.setdefault(repr((method, target, lines)), Head(method, target, HeaderBlock(lines)))
-
-    def raw(self, method: str, target: str, body: bytes = b"", **headers: str) -> Any:
-        """Return the response, or a Deferred."""
-        lines = {name.replace("_", "-").encode(): value.encode() for name, value in headers.items()}
-        head = self.head(method.encode(), target.encode(), lines)
-        return self.api(Request(method.encode(), target.encode(), lines, "127.0.0.1:4000", body=body, head=head))
-
-    def ask(self, method: str, target: str, body: bytes = b"", **headers: str) -> Response:
-        """The answer, which must be there by now."""
-        answer = self.raw(method, target, body, **headers)
-        if isinstance(answer, Deferred):
-            found: list[Any] = []
-            answer.addBoth(found.append)
-            answer = found[0]
-        assert isinstance(answer, Response), answer
-        return answer
-
-    def get(self, target: str) -> Any:
-        """A body, parsed."""
-        return json.loads(self.ask("GET", target).body)  # type: ignore[arg-type]
 
 
 class RoutingTests(SynchronousTestCase):

@@ -6,7 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import settings
+from tests.api.asking import settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.route_table import ROUTES_WITH_ACL

@@ -6,7 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 
 TARGETS = (
     "/v1/kv/few/?recurse",

@@ -9,7 +9,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from txconsul.api.catalog import nodes_and_services as routes_catalog_health
 from txconsul.http.response import Response
 

@@ -3,17 +3,9 @@
 from __future__ import annotations
 
 from tests.browser.browser import BrowserTestCase, task
+from tests.browser.scripts import refusing
 
 EVIL = "<img src=x onerror=document.title='bad'>"
-
-
-def refusing(path: str, status: int) -> str:
-    """JavaScript after which each request with this in its path gets a status."""
-    return f"""{{
-        const ask = fetch;
-        window.fetch = async (path, options) =>
-            String(path).includes('{path}') ? new Response('', {{status: {status}}}) : ask(path, options);
-    }}"""
 
 
 class CatalogTests(BrowserTestCase):

@@ -6,7 +6,7 @@ import json
 import tarfile
 
 from tests.browser.browser import MANAGER, BrowserTestCase, task
-from tests.browser.test_catalog import refusing
+from tests.browser.scripts import refusing
 from tests.real.process import until
 
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}

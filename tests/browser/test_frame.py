@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64encode
 
 from tests.browser.browser import BrowserTestCase
-from tests.browser.test_pages import AXE, FAULTS
+from tests.browser.scripts import AXE, FAULTS
 
 FIRST_PAGE_BYTES_MAX = 150_000
 #: The modifier in Chromium's protocol.

@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.browser.browser import task
 from tests.browser.meshes import MeshBrowserTestCase
-from tests.browser.test_pages import AXE, FAULTS
+from tests.browser.scripts import AXE, FAULTS
 from tests.mesh.harness.agent import certificate_files
 from txconsul.records.config_entry.kinds import KINDS
 

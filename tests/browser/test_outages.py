@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.browser import outages
 from tests.browser.browser import WindowTestCase, task
 from tests.browser.outages import SERVICE, Condition, Datacenter, Fault, View, call, look
-from tests.browser.test_pages import AXE, COLOURS, FAULTS
+from tests.browser.scripts import AXE, COLOURS, FAULTS
 from tests.real.process import until
 
 #: Quicker than the defaults, and still slow enough for a busy machine.

@@ -6,10 +6,8 @@ from typing import Any
 from unittest import SkipTest
 
 from tests.browser.browser import MANAGER, BrowserTestCase
-from tests.real.process import ROOT
+from tests.browser.scripts import AXE, COLOURS, FAULTS
 
-#: Where script/npm-packages puts axe-core.
-AXE = ROOT / ".ci" / "npm" / "node_modules" / "axe-core" / "axe.min.js"
 #: The ID of nothing.
 UNKNOWN = "00000000-0000-0000-0000-00000000abcd"
 
@@ -78,15 +76,6 @@ WITH_ACCESS_CONTROL = {
 }
 #: What cannot be found. The browser notes such a failed request as an error, by itself.
 MISSING = ("/node/n9", "/auth-method/unknown", UNKNOWN)
-
-#: What axe-core calls serious or critical: the rule, the element, and how to mend it.
-FAULTS = """
-const done = arguments[arguments.length - 1];
-axe.run({resultTypes: ["violations"]}).then(({violations}) => done(violations
-  .filter((one) => ["serious", "critical"].includes(one.impact))
-  .flatMap((one) => one.nodes.map((node) => `${one.id}: ${node.html}\\n${node.failureSummary}`))), done);
-"""
-COLOURS = "document.documentElement.dataset.theme = arguments[0]"
 
 
 class PageTests(BrowserTestCase):

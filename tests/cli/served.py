@@ -5,7 +5,7 @@ from __future__ import annotations
 from io import BytesIO
 
 from tests.agent.local_agent import LocalAgent
-from tests.api.test_request_dispatch import Asking, settings
+from tests.api.asking import Asking, settings
 from tests.cli.invoking import Outcome, invoke
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES

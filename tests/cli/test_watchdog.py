@@ -7,7 +7,7 @@ import ssl
 import threading
 from http.server import ThreadingHTTPServer
 
-from tests.cli.test_api_client import Handler, ServedTestCase
+from tests.cli.echo_server import Handler, ServedTestCase
 from txconsul.cli import transport, watchdog
 from txconsul.cli.api_client import ApiError
 from txconsul.net.http.agent_settings import Settings

@@ -5,12 +5,11 @@ from __future__ import annotations
 import re
 import signal
 import sys
-from pathlib import Path
 from typing import Any
 
+from tests.client.manual import PAGE
 from tests.client.real import AgentTestCase, RealConsul
 
-PAGE = Path(__file__).resolve().parent.parent.parent / "docs" / "client.md"
 #: What a program prints, as comments behind its calls of print.
 _PRINTED = re.compile(r"^ *print\(.*\)  # (.*)$", re.MULTILINE)
 

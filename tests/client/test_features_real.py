@@ -8,8 +8,8 @@ import signal
 import sys
 from collections.abc import Callable
 
+from tests.client.manual import PAGE
 from tests.client.real import AgentTestCase, RealConsul
-from tests.client.test_documentation import PAGE
 from tests.real.process import Process
 from txconsul.client import Blocking, BlockingClient, Lock, NotAcquired, Unsupported
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 
-from tests.client import test_cancellation
+from tests.client.cancelling import CancellationTestCase
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import (
     ClientError,
@@ -217,7 +217,7 @@ class ArgumentTests(ClientTestCase):
         self.assertRaises(ValueError, self.client.kv.events, "", after=0)
 
 
-class CancellationTests(test_cancellation.CancellationTestCase):
+class CancellationTests(CancellationTestCase):
     """Cancellation at each await."""
 
     def test_semaphore(self) -> None:

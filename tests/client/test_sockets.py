@@ -16,7 +16,7 @@ from typing import Any
 from cryptography.hazmat.primitives import serialization
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.test_contexts import authority
+from tests.net.tls.issued import authority
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import BlockingClient, ClientError, Unreachable
 

@@ -6,7 +6,7 @@ import json
 import logging
 import subprocess
 import sys
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import timedelta
 from enum import Enum, IntEnum
 from pathlib import Path
@@ -14,81 +14,19 @@ from typing import Annotated, Any, Generic, Literal, NotRequired, TypedDict, Typ
 
 import msgspec
 import pydantic
-from pydantic import AliasChoices, AliasPath, BaseModel, ConfigDict, Field, RootModel, SecretStr, field_validator
+from pydantic import AliasPath, BaseModel, ConfigDict, Field, RootModel, SecretStr
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.client.settings_types import Cache, Colour, Database, Login, Model, Settings
 from txconsul.client import InvalidValue
 from txconsul.client.typed_values import WARNINGS_MAX, ConfigDecoder
 
 T = TypeVar("T")
 
 
-class Colour(Enum):
-    RED = "r"
-    BLUE = "b"
-
-
 class Level(IntEnum):
     OFF = 0
     HIGH = 2
-
-
-@dataclass
-class Database:
-    host: str
-    port: Annotated[int, msgspec.Meta(gt=0)] = 5432
-    timeout: timedelta | None = None
-
-    def __post_init__(self) -> None:
-        if self.host.startswith("bad"):
-            raise ValueError(f"{self.host!r} is no host")
-        if self.host.startswith("bug"):
-            raise KeyError(self.host)
-
-
-class Cache(msgspec.Struct, rename="kebab", forbid_unknown_fields=True):
-    max_age: timedelta = timedelta(0)
-
-
-class Login(BaseModel):
-    user: str = Field(alias="user-name")
-    password: SecretStr = SecretStr("")
-    retries: int = Field(1, gt=0, validation_alias=AliasChoices("retries", "tries"))
-
-    @field_validator("password")
-    @classmethod
-    def is_long(cls, password: SecretStr) -> SecretStr:
-        if len(password) < 8:
-            raise ValueError(f"{password.get_secret_value()} is too short")
-        return password
-
-
-@dataclass
-class Settings:
-    workers: int = 4
-    debug: bool = False
-    hosts: list[str] = field(default_factory=list)
-    colour: Colour | None = None
-    root: Path | None = None
-    database: Database | None = None
-    replicas: dict[str, Database] = field(default_factory=dict)
-    cache: Cache | None = None
-    login: Login | None = None
-    extra: Any = None
-
-
-class Model(BaseModel):
-    model_config = ConfigDict(arbitrary_types_allowed=True, strict=True)
-    workers: int = 4
-    debug: bool = False
-    hosts: list[str] = []
-    colour: Colour | None = None
-    root: Path | None = None
-    database: Database | None = None
-    replicas: dict[str, Database] = {}
-    cache: Cache | None = None
-    login: Login | None = None
-    extra: Any = None
 
 
 def decode(kind: object, keys: dict[str, str]) -> Any:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from base64 import b64encode
 
+from tests.client.settings_types import Model, Settings
 from tests.client.simulated import ClientTestCase
-from tests.client.test_typed_values import Model, Settings
 
 
 class RunningWatchTests(ClientTestCase):

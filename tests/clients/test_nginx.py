@@ -6,27 +6,8 @@ from typing import Any
 from urllib.request import Request, urlopen
 
 from tests.clients.discovering import DiscoveryTestCase, needs
+from tests.clients.nginx_configuration import CONFIGURATION
 from tests.real.process import DEADLINE_SECONDS
-
-#: Only what is needed to run in the foreground, and in a directory of its own.
-CONFIGURATION = """
-daemon off;
-master_process off;
-pid nginx.pid;
-events {{}}
-http {{
-  access_log off;
-  client_body_temp_path temporary;
-  proxy_temp_path temporary;
-  fastcgi_temp_path temporary;
-  scgi_temp_path temporary;
-  uwsgi_temp_path temporary;
-  server {{
-    listen {site};
-    location / {{ proxy_pass http://{agent}; }}
-  }}
-}}
-"""
 
 
 class NginxTests(DiscoveryTestCase):

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.codec.test_json_pieces import ENTRIES, INSTANCES
+from tests.codec.listings import ENTRIES, INSTANCES
 from txconsul.codec import json_pieces, msgpack_pieces
 from txconsul.codec.gomsgpack import BadMessage, decode, encode, pack
 from txconsul.codec.msgpack_pieces import STEP_BYTES, StepReader, encode_record, pieces

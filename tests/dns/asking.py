@@ -180,3 +180,11 @@ class Asking:
     def answers(self, name: str, kind: str = "A", **more: Any) -> list[str]:
         """The answers to a question, in order of their text."""
         return sorted(map(show, self.ask(name, kind, **more).answer))
+
+
+def many(count: int, **settings: Any) -> Asking:
+    """A service with many instances."""
+    asking = Asking(**settings)
+    for number in range(count):
+        asking.service(f"n{number:02}", f"10.7.{number >> 8}.{number & 255}", "many")
+    return asking

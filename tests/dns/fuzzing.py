@@ -18,7 +18,7 @@ from typing import Any
 from twisted.internet.testing import StringTransport
 from twisted.logger import globalLogPublisher
 
-from tests.agent.server.test_server import OneServer
+from tests.agent.server.one_server import OneServer
 from tests.dns.asking import NOW, TYPES, FakeNetwork
 from txconsul.dns.message import EDNS, Malformed, Message, Question, decode, encode, make_name
 from txconsul.dns.server import DNSServer

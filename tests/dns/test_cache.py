@@ -10,9 +10,8 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.dns.asking import Asking, question, show
+from tests.dns.asking import Asking, many, question, show
 from tests.dns.fuzzing import mutated, questions
-from tests.dns.test_server import many
 from txconsul.dns.authoritative_responses import Responder
 from txconsul.dns.cache import FORMS_MAX, VARIANTS, AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, NXDOMAIN, decode, decode_question

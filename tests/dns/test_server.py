@@ -10,7 +10,7 @@ from twisted.internet.defer import maybeDeferred
 from twisted.internet.testing import StringTransportWithDisconnection
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.dns.asking import Asking, FakePlace, question, show
+from tests.dns.asking import Asking, FakePlace, many, question, show
 from txconsul.dns.catalog_lookups import STALE_SECONDS
 from txconsul.dns.message import (
     BADVERS,
@@ -29,14 +29,6 @@ from txconsul.dns.message import (
 from txconsul.dns.recursor import RECURSOR_QUERIES_MAX
 from txconsul.dns.server import CONNECTIONS_MAX, IDLE_SECONDS
 from txconsul.errors import NoLeader
-
-
-def many(count: int, **settings: Any) -> Asking:
-    """A service with many instances."""
-    asking = Asking(**settings)
-    for number in range(count):
-        asking.service(f"n{number:02}", f"10.7.{number >> 8}.{number & 255}", "many")
-    return asking
 
 
 class TrimmingTests(SynchronousTestCase):

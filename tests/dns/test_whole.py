@@ -15,7 +15,7 @@ from twisted.names.client import Resolver
 from twisted.names.error import DNSNameError
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from tests.agent.server.test_server import OneServer
+from tests.agent.server.one_server import OneServer
 from tests.dns.asking import NOW, Asking, FakeNetwork, question, responses, show
 from tests.dns.fuzzing import Edge, attack
 from txconsul.dns.message import decode

@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.door.key_requests import get, put
 from tests.endpoints.serving import SECOND, Served
 from txconsul.codec.gomsgpack import decode
 from txconsul.door.method_registry import ReadResponse, Rule
@@ -29,16 +30,6 @@ from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry, KeyListRequest, KeyRequest, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
 from txconsul.records.query import Context, QueryOptions
-
-
-def put(key: bytes, value: bytes = b"v", op: str = "set", **more: Any) -> KVSRequest:
-    """A change of a key."""
-    return KVSRequest(datacenter="dc1", op=op, dir_ent=DirEntry(key=key, value=value, **more))
-
-
-def get(key: bytes, **options: Any) -> KeyRequest:
-    """A question for a key."""
-    return KeyRequest(datacenter="dc1", key=key, options=QueryOptions(**options))
 
 
 class PlaceTests(SynchronousTestCase):

@@ -6,7 +6,7 @@ import weakref
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.door.test_token_resolver import Guarded, an_id
+from tests.door.guarded import Guarded, an_id
 from txconsul.acl.authorizer_cache import NEWEST_CACHED
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.records.acl.objects import ACLServiceIdentity, ACLTokenBatchDeleteRequest

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from tests.endpoints.serving import Served
 from txconsul.errors import TxconsulError
 from txconsul.language.bexpr_grammar import BadExpression

@@ -9,7 +9,7 @@ from twisted.trial.unittest import FailTest, SynchronousTestCase
 
 from tests import long_search, tries
 from tests.endpoints.mistakes import MISTAKES
-from tests.endpoints.test_model import hold
+from tests.endpoints.model_comparison import hold
 from tests.state.sequences import COMMANDS
 from txconsul.testing import read_check
 

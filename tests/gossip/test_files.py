@@ -13,7 +13,7 @@ from twisted.internet.defer import inlineCallbacks
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.gossip.test_pool import KEY, QUICK, PoolCase
+from tests.gossip.pools import KEY, QUICK, PoolCase
 from tests.waiting import eventually
 from txconsul.errors import DiskFailed
 from txconsul.gossip.files import SnapshotFile

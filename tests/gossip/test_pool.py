@@ -11,9 +11,9 @@ from twisted.internet import reactor
 from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory, Protocol
-from twisted.trial.unittest import TestCase
 
-from tests.waiting import eventually, working_seconds
+from tests.gossip.pools import KEY, QUICK, PoolCase
+from tests.waiting import eventually
 from txconsul.driver import finish
 from txconsul.gossip import GossipPool
 from txconsul.gossip import protocol as protocols
@@ -26,40 +26,6 @@ from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import ErrorMessage
 from txconsul.swim.packet import Wrapping
 from txconsul.swim.stream import StreamReader
-from txconsul.swim.timing import Timing
-
-KEY = bytes(range(32))
-#: Fast timing, for tests that wait for an event.
-QUICK = Timing(probe_interval=0.2, probe_timeout=0.1, gossip_interval=0.02, push_pull_interval=5.0, stream_timeout=2.0)
-
-
-class PoolCase(TestCase):
-    """Pools on loopback."""
-
-    def setUp(self) -> None:
-        self.patch(reactor, "seconds", working_seconds)
-        self.pools: list[GossipPool] = []
-        self.random = Random(4)
-
-    @inlineCallbacks
-    def tearDown(self) -> Any:
-        for pool in self.pools:
-            yield pool.stopService()
-
-    @inlineCallbacks
-    def open(self, name: str, **options: Any) -> Any:
-        """Open a node in its own pool."""
-        settings = Settings(timing=QUICK, leave_propagate_delay=0.1)
-        pool = GossipPool(
-            DirectNetwork(reactor), name, settings=settings, random=Random(self.random.random()), **options
-        )
-        self.pools.append(pool)
-        yield pool.open()
-        return pool
-
-    def alive(self, pool: GossipPool) -> set[str]:
-        """Return the members that a node considers alive."""
-        return {one.name for one in pool.core.members if one.status is Status.ALIVE}
 
 
 class GossipTests(PoolCase):

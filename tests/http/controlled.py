@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.door.token_resolver import StateTokenResolver

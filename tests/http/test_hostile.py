@@ -13,11 +13,11 @@ from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.internet.protocol import Factory
 from twisted.trial.unittest import TestCase
 
-from tests.net.test_networks import Collector
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import DirectNetwork
+from txconsul.testing.contracts.networks import Collector
 
 #: SO_LINGER of zero seconds: closing resets the connection.
 RESET = b"\1\0\0\0\0\0\0\0"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
 
 from msgspec.structs import replace
@@ -10,10 +9,8 @@ from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
-from txconsul.acl.authorizer import Authorizer as Decision
-from txconsul.acl.rules import read_rules
+from tests.leader.restricting import restrict
 from txconsul.codec.config_entry import entry_from
-from txconsul.door.authorizer import TokenAuthorizer
 from txconsul.errors import NoPathToDatacenter
 from txconsul.leader.mesh.config_entry_replication import ConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
@@ -30,14 +27,6 @@ INGRESS = {
     "Name": "edge",
     "Listeners": [{"Port": 80, "Protocol": "http", "Services": [{"Name": "web"}]}],
 }
-
-
-def restrict(served: Served, rules: str) -> None:
-    """Give every token only these permissions."""
-    decision = Decision((read_rules(rules),), default=False)
-    served.context.token_resolver = SimpleNamespace(
-        authorizer=lambda secret: TokenAuthorizer("a", decision, secret=secret)
-    )
 
 
 class ReplicatorTests(SynchronousTestCase):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
+from tests.mesh.envoy_json import envoy_address
 from tests.mesh.harness import MeshTestCase
-from tests.mesh.test_extensions import envoy_address
-from tests.mesh.test_jwt import Issuer, requiring
+from tests.mesh.jwt_issuer import Issuer, requiring
 from txconsul.xds.envoy_protobuf import URLS
 
 SCRIPT = """

@@ -7,6 +7,7 @@ import json
 import socket
 from typing import Any
 
+from tests.mesh.envoy_json import envoy_address
 from tests.mesh.harness import Address, Application, MeshTestCase, Request, Response, Service, examples, new_address
 from tests.mesh.harness.messages import GRPC, grpc_frame
 from tests.mesh.wasm_module import MODULE
@@ -21,11 +22,6 @@ ALLOWED, DENIED = b"\x0a\x00", b"\x0a\x02\x08\x07"
 def grpc_response(message: bytes) -> Response:
     """A successful call."""
     return Response(200, {"content-type": GRPC}, grpc_frame(message), {"grpc-status": "0"})
-
-
-def envoy_address(address: Address) -> dict[str, Any]:
-    """Envoy's C{Address}."""
-    return {"socket_address": {"address": address.host, "port_value": address.port}}
 
 
 def script(word: str, kind: str = "", **fields: str) -> dict[str, Any]:

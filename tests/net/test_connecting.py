@@ -17,8 +17,8 @@ from twisted.internet.error import (
 from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.test_networks import Nobody
-from tests.net.test_poller import Reactor
+from tests.net.fake_pollers import Reactor
+from tests.net.protocols import Nobody
 from txconsul.net.connecting import ConnectionAttempt, parse_destination
 from txconsul.net.direct import DirectNetwork
 

@@ -6,7 +6,8 @@ import gc
 
 from twisted.internet.protocol import Protocol
 
-from tests.agent.certificates.test_internal_tls import SERVER, Files
+from tests.agent.certificates.issued import SERVER, Files
+from tests.net.live_objects import count
 from txconsul.errors import Unreachable
 from txconsul.net.dialing import TLSHandshake
 from txconsul.net.http.http2_state import HTTP2State
@@ -18,11 +19,6 @@ from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.stream_link import StreamLink
 from txconsul.testing import MemoryCluster
 from txconsul.yamux.connection import Multiplex
-
-
-def count(kind: type) -> int:
-    """The number of objects of a class."""
-    return sum(type(instance) is kind for instance in gc.get_objects())
 
 
 class ConnectionTests(Files):

@@ -18,62 +18,17 @@ from twisted.internet.error import (
     NoProtocol,
     TimeoutError,
 )
-from twisted.internet.interfaces import IHalfCloseableProtocol, IPullProducer, IPushProducer, ITCPTransport
-from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
+from twisted.internet.interfaces import IPullProducer, IPushProducer, ITCPTransport
+from twisted.internet.protocol import DatagramProtocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 from zope.interface.verify import verifyObject
 
+from tests.net.protocols import HalfSide, Side, Sides
 from txconsul.net.memory import Conditions, MemoryNetwork, Wire
 from txconsul.net.memory_stream import GIVE_UP_SECONDS, WINDOW_BYTES
 from txconsul.testing.clock import ProcessClock, SimulatedClock
-
-
-class Side(Protocol):
-    """Records the received data and the end."""
-
-    transport: Any
-
-    def __init__(self) -> None:
-        self.data = b""
-        self.times: list[float] = []
-        self.reason: Any = None
-        self.now: Callable[[], float] = lambda: 0.0
-
-    def dataReceived(self, data: bytes) -> None:
-        self.data += data
-        self.times.append(self.now())
-
-    def connectionLost(self, reason: Any = None) -> None:
-        self.reason = reason.type
-
-
-@implementer(IHalfCloseableProtocol)
-class HalfSide(Side):
-    """A protocol that continues after the other side has ended its half."""
-
-    read_lost = False
-
-    def readConnectionLost(self) -> None:
-        self.read_lost = True
-
-    def writeConnectionLost(self) -> None:
-        """Record the end of the own half."""
-
-
-class Sides(Factory):
-    """Makes sides, and keeps them."""
-
-    noisy = False
-
-    def __init__(self, kind: Callable[[], Any] = Side) -> None:
-        self.kind = kind
-        self.made: list[Any] = []
-
-    def buildProtocol(self, addr: Any) -> Any:
-        self.made.append(self.kind())
-        return self.made[-1]
 
 
 class Packets(DatagramProtocol):

@@ -15,6 +15,7 @@ from twisted.internet.protocol import Factory
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
+from tests.net.protocols import Nobody
 from txconsul.net.direct import ACCEPT_PAUSE_SECONDS, TURN_ACCEPTS_MAX, DirectNetwork, DirectPort
 from txconsul.net.listeners import open_listener
 from txconsul.net.memory import Wire
@@ -131,23 +132,6 @@ class Listener:
 
     def close(self) -> None:
         self.closed = True
-
-
-class Nobody(Factory):
-    """Wants no connection, and counts them."""
-
-    def __init__(self) -> None:
-        self.offered = 0
-        self.running = 0
-
-    def doStart(self) -> None:
-        self.running += 1
-
-    def doStop(self) -> None:
-        self.running -= 1
-
-    def buildProtocol(self, address: Any) -> Any:
-        self.offered += 1
 
 
 class AcceptTests(SynchronousTestCase):

@@ -9,25 +9,12 @@ from unittest import skipUnless
 
 from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import IReadDescriptor
-from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
+from tests.net.fake_pollers import Reactor
 from txconsul.net.poller import TURN_EVENTS_MAX, TURN_SECONDS_MAX, EpollPoller, ReactorPoller, poller_for
-
-
-class Reactor(Clock):
-    """A clock that records the watched descriptors."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.readers: set[Any] = set()
-        self.writers: set[Any] = set()
-        self.addReader = self.readers.add
-        self.removeReader = self.readers.discard
-        self.addWriter = self.writers.add
-        self.removeWriter = self.writers.discard
 
 
 class Descriptor:

@@ -13,70 +13,14 @@ from twisted.internet.interfaces import (
     IReadWriteDescriptor,
     ITCPTransport,
 )
-from twisted.internet.protocol import Protocol
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 from zope.interface.verify import verifyObject
 
+from tests.net.fake_pollers import Poller, Producer, Recorder
 from txconsul.net.stream import WRITE_BYTES_HELD_MAX, Stream
-
-
-class Poller:
-    """Records the watched events, and calls the descriptors like a poller."""
-
-    def __init__(self) -> None:
-        self.watched: dict[Any, tuple[bool, bool]] = {}
-        self.changes = 0
-        self.sending: list[Any] = []
-
-    def add(self, descriptor: Any) -> None:
-        self.watched[descriptor] = (True, False)
-
-    def change(self, descriptor: Any, reading: bool, writing: bool) -> None:
-        self.watched[descriptor] = (reading, writing)
-        self.changes += 1
-
-    def remove(self, descriptor: Any) -> None:
-        del self.watched[descriptor]
-
-    def send(self, descriptor: Any) -> None:
-        self.sending.append(descriptor)
-
-    def read(self, descriptor: Any) -> None:
-        self.lost(descriptor, descriptor.doRead())
-        self.end_turn()
-
-    def write(self, descriptor: Any) -> None:
-        self.lost(descriptor, descriptor.doWrite())
-        self.end_turn()
-
-    def end_turn(self) -> None:
-        sending, self.sending = self.sending, []
-        for descriptor in sending:
-            self.lost(descriptor, descriptor.flush())
-
-    def lost(self, descriptor: Any, why: Any) -> None:
-        if why is not None:
-            descriptor.connectionLost(Failure(why))
-
-
-class Recorder(Protocol):
-    """Records its calls; C{react} is called with data."""
-
-    def __init__(self) -> None:
-        self.data = b""
-        self.reason: Any = None
-        self.react: Any = None
-
-    def dataReceived(self, data: bytes) -> None:
-        self.data += data
-        if self.react is not None:
-            self.react(data)
-
-    def connectionLost(self, reason: Failure = Failure(ConnectionDone())) -> None:  # noqa: B008
-        self.reason = reason.type
 
 
 @implementer(IHalfCloseableProtocol)
@@ -89,25 +33,6 @@ class HalfRecorder(Recorder):
         self.read_lost += 1
 
     def writeConnectionLost(self) -> None: ...
-
-
-class Producer:
-    """Records its calls."""
-
-    def __init__(self) -> None:
-        self.calls: list[str] = []
-        self.on_resume: Any = None
-
-    def pauseProducing(self) -> None:
-        self.calls.append("pause")
-
-    def resumeProducing(self) -> None:
-        self.calls.append("resume")
-        if self.on_resume is not None:
-            self.on_resume()
-
-    def stopProducing(self) -> None:
-        self.calls.append("stop")
 
 
 class StreamTests(SynchronousTestCase):

@@ -10,7 +10,7 @@ from twisted.internet.error import NoProtocol
 from twisted.internet.interfaces import IProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.test_memory import HalfSide, Side, Sides
+from tests.net.protocols import HalfSide, Side, Sides
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.memory import Wire
 from txconsul.net.protocol_switch import ProtocolSwitch

@@ -6,12 +6,13 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 from cryptography import x509
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from zope.interface import implementer
 
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import read_certificate, read_key
 from txconsul.connect.spiffe import AuthorityID
+from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.interfaces import (
     IAuthMethod,
@@ -25,6 +26,8 @@ from txconsul.interfaces import (
 from txconsul.metrics.metrics import Reported
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.ca_context import CAContext
+from txconsul.providers.identity_schema import IdentitySchema
+from txconsul.records.acl.objects import ACLAuthMethod
 
 
 def hang(*_: object) -> Deferred[Any]:
@@ -194,3 +197,34 @@ class ListFactory:
         exporter = ListExporter(self.intervals)
         vars(exporter).update(self._faults)
         return exporter
+
+
+def account(name: str) -> Identity:
+    """The identity of a service account."""
+    names = ["serviceaccount.name", "serviceaccount.namespace"]
+    return IdentitySchema(dict.fromkeys(names, str), names[:1]).identity(
+        dict(zip(names, (name, "default"), strict=True))
+    )
+
+
+class Believing:
+    """An auth method that accepts any identity."""
+
+    async def validate_type(self, name: str) -> None:
+        """There is one type."""
+        if name != "word":
+            raise InvalidRequest("Type should be one of: [word]")
+
+    def check(self, method: ACLAuthMethod) -> Deferred[None]:
+        """Accept a method without configuration."""
+        if method.config:
+            raise InvalidRequest("nothing is to be configured")
+        return succeed(None)
+
+    async def empty_identity(self, method: ACLAuthMethod) -> Identity:
+        """Without a name."""
+        return account("")
+
+    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
+        """Accept the bearer token as the name."""
+        return succeed(account(bearer_token))

@@ -6,7 +6,6 @@ import json
 from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import to_builtins
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from tests.providers.jwt_keys import KEY, PUBLIC
 from txconsul.errors import InvalidRequest
 from txconsul.net.http.http1 import Response
 from txconsul.providers.auth_methods import AuthMethods
@@ -30,8 +30,6 @@ except ImportError:  # installed before it was needed
     jwt = None  # type: ignore[assignment]
 
 NOW = 1_800_000_000
-KEY = ec.generate_private_key(ec.SECP256R1())
-PUBLIC = KEY.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
 
 
 class Publishing:

@@ -5,10 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from twisted.internet.defer import Deferred
-from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.providers import test_contracts
 from tests.providers.sample_plugins import LabelledCAFactory, PasswordFactory, returning
 from txconsul.errors import Unavailable
 from txconsul.plugins import AUTH_METHODS, PluginKind
@@ -108,20 +106,3 @@ class ThreadTests(SynchronousTestCase):
         (search,) = self.worker.tasks
         search.callback(None)
         self.assertIs(self.successResultOf(second), plugin)
-
-
-class ContractTests(SynchronousTestCase):
-    """The contracts find faults."""
-
-    def test_faults(self) -> None:
-        """An authority that signs nothing, and an auth method that accepts every token."""
-        authority, passwords = LabelledCAFactory(), PasswordFactory()
-        authority.faults = {"sign": returning("")}
-        passwords.faults = {"identify": returning({})}
-        for case, factory in (
-            (test_contracts.PluginCATests("test_sign"), authority),
-            (test_contracts.PluginAuthMethodTests("test_invalidTokens"), passwords),
-        ):
-            case.make_factory, result = lambda factory=factory: factory, TestResult()
-            case.run(result)
-            self.assertFalse(result.wasSuccessful())

@@ -8,10 +8,11 @@ from typing import Any
 
 import jwt
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
-from twisted.trial.unittest import TestCase
+from twisted.trial.reporter import TestResult
+from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from tests.providers.sample_plugins import LabelledCAFactory, ListFactory, PasswordFactory
-from tests.providers.test_auth_methods import KEY, PUBLIC
+from tests.providers.jwt_keys import KEY, PUBLIC
+from tests.providers.sample_plugins import LabelledCAFactory, ListFactory, PasswordFactory, returning
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.reactor import ReactorNetwork
 from txconsul.plugins import AUTH_METHODS, CA_PROVIDERS, METRIC_EXPORTERS
@@ -141,3 +142,20 @@ class PluginExporterTests(MetricExporterContract, TestCase):
 
     def received(self) -> str:
         return " ".join(metric.name for interval in self.factory.intervals for metric in interval)
+
+
+class ContractTests(SynchronousTestCase):
+    """The contracts find faults."""
+
+    def test_faults(self) -> None:
+        """An authority that signs nothing, and an auth method that accepts every token."""
+        authority, passwords = LabelledCAFactory(), PasswordFactory()
+        authority.faults = {"sign": returning("")}
+        passwords.faults = {"identify": returning({})}
+        for case, factory in (
+            (PluginCATests("test_sign"), authority),
+            (PluginAuthMethodTests("test_invalidTokens"), passwords),
+        ):
+            case.make_factory, result = lambda factory=factory: factory, TestResult()
+            case.run(result)
+            self.assertFalse(result.wasSuccessful())

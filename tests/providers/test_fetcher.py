@@ -7,8 +7,8 @@ from typing import Any
 from twisted.internet.protocol import Factory, Protocol
 
 from tests.agent.checks.peers import PeerCase
-from tests.net.http.test_proxy_settings import Proxy
-from tests.net.tls.test_contexts import CA, authority, certificate_pem, key_pem
+from tests.net.http.forward_proxy import Proxy
+from tests.net.tls.issued import CA, authority, certificate_pem, key_pem
 from txconsul.errors import InvalidRequest
 from txconsul.net.tls.certificates import pair
 from txconsul.net.tls.contexts import server_options, wrap

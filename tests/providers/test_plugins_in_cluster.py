@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred, fail
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.cluster.test_jobs import statuses
+from tests.agent.cluster.job_statuses import statuses
 from tests.connect.making import key
 from tests.providers.sample_plugins import (
     LabelledCAFactory,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SkipTest
 
-from tests.agent.certificates.test_internal_tls import SERVER, Files
+from tests.agent.certificates.issued import SERVER, Files
 from tests.real.process import AGENT, COMMAND, TWIST, Process, ProcessTestCase, fetch, until
 from tests.waiting import DEADLINE_SECONDS
 

@@ -12,7 +12,7 @@ import ssl
 import subprocess
 from unittest import SkipTest
 
-from tests.net.tls.test_contexts import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
+from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, environment
 
 REQUEST = b"GET /v1/kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\n"

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
-from tests.net.tls.test_contexts import CA, SERVER, certificate_pem, key_pem
+from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from tests.real.process import DEADLINE_SECONDS, ROOT, ProcessTestCase
 
 WARNING = "lacks private names"

@@ -7,7 +7,7 @@ import socket
 import ssl
 
 from tests.dns.asking import question, show
-from tests.net.tls.test_contexts import CA, CLIENT, SERVER, certificate_pem, key_pem
+from tests.net.tls.issued import CA, CLIENT, SERVER, certificate_pem, key_pem
 from tests.real.process import DEADLINE_SECONDS, Process, ProcessTestCase
 from txconsul.dns.message import decode
 

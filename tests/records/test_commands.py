@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
+from tests.records.ordering import in_order
 from tests.records.strategies import records
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import decode, encode, pack, unpack
@@ -88,13 +88,6 @@ SNAPSHOT_RECORDS: dict[int, type[Record]] = {
 }
 #: Bodies in protobuf, not msgpack.
 PROTOBUF = {*range(35, 41), 42}
-
-
-def in_order(value: Any) -> Any:
-    """Return the same value with sorted keys in every map: Go writes maps in random order."""
-    if isinstance(value, dict):
-        return {key: in_order(one) for key, one in sorted(value.items())}
-    return [in_order(one) for one in value] if isinstance(value, list) else value
 
 
 class VectorTests(SynchronousTestCase):

@@ -12,7 +12,7 @@ from twisted.logger import LogLevel, globalLogPublisher
 
 from tests import tries
 from tests.rpc.wire import Raw, WireCase
-from tests.yamux.test_session import data, frame, frames
+from tests.yamux.framing import data, frame, frames
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import TakesTooLong
 from txconsul.rpc.call import EMPTY, Reply, ReplyReader, reply, request

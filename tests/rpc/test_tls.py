@@ -9,8 +9,8 @@ from OpenSSL import SSL, crypto
 from twisted.internet.defer import Deferred
 from twisted.internet.ssl import CertificateOptions
 
-from tests.net.tls.test_contexts import CA, SERVER, STRANGER
-from tests.rpc.snapshot.test_transfer import PIECE, Door
+from tests.net.tls.issued import CA, SERVER, STRANGER
+from tests.rpc.snapshot.fake_door import PIECE, Door
 from tests.rpc.wire import CLIENT, PEER, Raw, WireCase
 from txconsul.errors import CallLost, Unreachable
 from txconsul.net.tls.certificates import Identity

@@ -9,6 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc.linked import Agent, Known, datacenter
+from tests.rpc_api.key_requests import get, put
 from txconsul.codec.config_entry import entry_from
 from txconsul.codec.gomsgpack import pack
 from txconsul.door.method_registry import ReadResponse
@@ -32,21 +33,11 @@ from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteReques
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.operator.raft import TransferLeaderRequest
 from txconsul.records.query import Context, QueryOptions, Relayed
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import SERVED
-
-
-def put(key: bytes = b"a", value: bytes = b"v", **more: Any) -> KVSRequest:
-    """Return a request that writes a key."""
-    return KVSRequest(op="set", dir_ent=DirEntry(key=key, value=value), **more)
-
-
-def get(key: bytes = b"a", datacenter: str = "", **options: Any) -> KeyRequest:
-    """Return a request that reads a key."""
-    return KeyRequest(key=key, datacenter=datacenter, options=QueryOptions(**options))
 
 
 class LeaderTests(SynchronousTestCase):

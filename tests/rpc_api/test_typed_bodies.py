@@ -14,8 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.records.strategies import records
 from tests.rpc.linked import Agent, datacenter
-from tests.rpc_api.test_forwarder import get, put
-from tests.rpc_api.test_long_replies import VALUES
+from tests.rpc_api.key_requests import get, put
+from tests.rpc_api.long_values import VALUES
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.door.method_registry import ReadResponse

@@ -2,35 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from hypothesis import given
-from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
+from tests.serf.positions import POSITIONS, position
 from txconsul.codec.gomsgpack import decode, encode
 from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
-from txconsul.serf.coordinate import DIMENSIONS, FARTHEST, ORIGIN, closest_segment, distance, have_same_dimensions
-
-SECONDS = st.floats(-10, 10)
-POSITIONS = st.builds(
-    Position,
-    adjustment=SECONDS,
-    error=SECONDS,
-    height=st.floats(1e-5, 1),
-    vec=st.tuples(*[SECONDS] * DIMENSIONS),
-)
-
-
-def position(recorded: dict[str, Any]) -> Position:
-    """Return a coordinate from a vector."""
-    return Position(
-        adjustment=recorded["Adjustment"],
-        error=recorded["Error"],
-        height=recorded["Height"],
-        vec=tuple(map(float, recorded["Vec"])),
-    )
+from txconsul.serf.coordinate import FARTHEST, ORIGIN, closest_segment, distance, have_same_dimensions
 
 
 class DistanceTests(SynchronousTestCase):

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
-from tests.serf.test_coordinate import POSITIONS, position
+from tests.serf.positions import POSITIONS, position
 from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.coordinate import ERROR_MAX, HEIGHT_MIN, ORIGIN, distance
 from txconsul.serf.vivaldi import BadMeasurement, Vivaldi

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from tests.records.test_commands import in_order
+from tests.records.ordering import in_order
 from tests.state.acl_commands import AccessControlled, uuid
 from tests.state.driving import Driven, rows
 from tests.vectors import data, load

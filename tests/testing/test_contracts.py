@@ -15,8 +15,8 @@ from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 from zope.interface import implementer
 
-from tests.agent.checks.test_plugins import Redis
-from tests.agent.joining.test_discovery import Page
+from tests.agent.checks.peers import Redis
+from tests.agent.joining.address_page import Page
 from tests.transports.proxy.fake_proxy import FakeProxy
 from txconsul.interfaces import INetwork, ITransportProvider
 from txconsul.plugins import TRANSPORTS

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking, settings
+from tests.api.asking import Asking, settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.responses import UI_DISABLED
 from txconsul.api.route_table import ROUTES

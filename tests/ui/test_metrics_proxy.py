@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking, settings
+from tests.api.asking import Asking, settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
 from txconsul.ui.metrics_proxy import metrics_route

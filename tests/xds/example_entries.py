@@ -6,7 +6,7 @@ import json
 from base64 import b64encode
 from typing import Any
 
-from tests.net.tls.test_contexts import CLIENT, SERVER, certificate_pem, key_pem
+from tests.net.tls.issued import CLIENT, SERVER, certificate_pem, key_pem
 
 Entry = dict[str, Any]
 

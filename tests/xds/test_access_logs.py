@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.connect.chains import HTTP, compiled
 from tests.xds.reading import pieces
 from tests.xds.snapshots import configuration, found, generated, known, reach
 from txconsul.connect.envoy_validation import validate_entry

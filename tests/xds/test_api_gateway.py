@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.connect.test_discovery_chain import HTTP, compiled
-from tests.connect.test_key_pair_validation import certificate
+from tests.connect.chains import HTTP, compiled
+from tests.connect.key_pairs import certificate
 from tests.xds.snapshots import LEAF, configuration, found, generated, proxy_of, reach
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.api_gateways import listeners_by_port

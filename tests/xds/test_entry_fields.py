@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from tests.agent.test_proxy_failures import MeshTestCase
+from tests.agent.cluster.memory_mesh import MeshTestCase
 from tests.xds.example_entries import BASE, EXAMPLES, EXCEPTIONS, SERVICES, VALUES, Entry
 from tests.xds.record_fields import Field, fields_of, object_at, places
 from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream

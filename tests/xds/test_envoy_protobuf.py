@@ -14,7 +14,7 @@ from google.protobuf.message_factory import GetMessageClass
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 import txconsul.xds
-from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.connect.chains import HTTP, compiled
 from tests.xds.reading import content, decode
 from tests.xds.rules import HAS_RULES, real_descriptor
 from tests.xds.snapshots import configuration, generated, instance, known, reach

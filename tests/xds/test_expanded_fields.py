@@ -13,8 +13,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.cluster.test_proxies import ANONYMOUS
-from tests.agent.test_proxy_failures import ACL, MeshTestCase
+from tests.agent.cluster.envoys import ANONYMOUS
+from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.xds.envoy import Envoy
 from tests.xds.example_entries import BASE, EXAMPLES, SERVICES, WEB, Entry

@@ -10,7 +10,7 @@ from google.protobuf.message_factory import GetMessageClass
 from msgspec.structs import replace
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
-from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.connect.chains import HTTP, compiled
 from tests.xds.reading import content
 from tests.xds.rules import HAS_RULES, real_descriptor
 from tests.xds.snapshots import DB, configuration, found, generated, instance, known, reach

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.connect.chains import HTTP, compiled
 from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated, instance, known, proxy_of, reach
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import (

@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.connect.chains import HTTP, compiled
 from tests.xds.snapshots import LEAF, configuration, found, generated, proxy_of, reach
 from txconsul.codec.config_entry import entry_from
 from txconsul.records.catalog.services import NodeService

@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.connect.chains import HTTP, compiled
 from tests.xds.snapshots import DB, LEAF, ROOTS, instance, known, reach
 from txconsul.driver import finish
 from txconsul.records.mesh.intentions import Intention

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.connect.test_discovery_chain import HTTP, compiled
+from tests.connect.chains import HTTP, compiled
 from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated, instance, proxy_of
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.mesh.intentions import Intention

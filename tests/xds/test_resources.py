@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.connect.test_discovery_chain import ENTRIES, HERE, HTTP, compiled
+from tests.connect.chains import ENTRIES, HERE, HTTP, compiled
 from tests.xds.snapshots import DB, configuration, found, generated, instance, known, reach
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import (

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from tests.connect.test_discovery_chain import compiled
+from tests.connect.chains import compiled
 from tests.xds.snapshots import DB, LEAF, configuration, found, generated, instance, known, proxy_of, reach
 from txconsul.driver import finish
 from txconsul.records.catalog.nodes import CheckServiceNode

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.connect.test_discovery_chain import HERE, HTTP, compiled
+from tests.connect.chains import HERE, HTTP, compiled
 from tests.xds.snapshots import generated, instance, known, reach
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import ExposeConfig, ExposePath, Weights

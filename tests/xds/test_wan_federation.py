@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.test_proxy_failures import MeshTestCase
+from tests.agent.cluster.memory_mesh import MeshTestCase
 from tests.xds.snapshots import found, generated, instance, proxy_of
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService, ServiceAddress

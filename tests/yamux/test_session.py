@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import struct
 from collections.abc import Callable
 from random import Random
 from typing import Any
@@ -13,33 +12,12 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries, vectors
+from tests.yamux.framing import AWAY, DATA, PING, WINDOW, data, frame, frames
 from txconsul.yamux import session as yamux_session
 from txconsul.yamux.session import Broken, Closed, Ended, Flushed, GoneAway, Opened, Received, Send, Session
 from txconsul.yamux.stream import INITIAL_WINDOW, TRANSITIONS, Event, State, Stream
 
 SYN, ACK, FIN, RST = 1, 2, 4, 8
-DATA, WINDOW, PING, AWAY = range(4)
-
-
-def frame(kind: int, flags: int = 0, id: int = 0, length: int = 0, payload: bytes = b"", version: int = 0) -> bytes:
-    """Return one frame."""
-    return struct.pack(">BBHII", version, kind, flags, id, length) + payload
-
-
-def data(id: int, payload: bytes, flags: int = 0) -> bytes:
-    """Return a data frame."""
-    return frame(DATA, flags, id, len(payload), payload)
-
-
-def frames(sent: bytes) -> list[tuple[int, int, int, int, bytes]]:
-    """Decode the sent frames: (kind, flags, id, length, payload)."""
-    found = []
-    while sent:
-        _, kind, flags, id, length = struct.unpack_from(">BBHII", sent)
-        size = length if kind == DATA else 0
-        found.append((kind, flags, id, length, sent[12 : 12 + size]))
-        sent = sent[12 + size :]
-    return found
 
 
 class Side:

@@ -12,8 +12,7 @@ from msgspec.structs import replace
 from twisted.logger import capturedLogs, formatEvent
 
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
-from tests.agent.certificates.test_auto_encrypt import BEHIND
-from tests.agent.certificates.test_internal_tls import SERVER, VERIFIED, Files
+from tests.agent.certificates.issued import BEHIND, SERVER, VERIFIED, Files
 from txconsul.agent.configuration import Configuration
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC, MemoryAgent

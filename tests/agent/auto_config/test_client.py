@@ -11,8 +11,8 @@ from zope.interface import implementer
 
 from tests.agent.auto_config.datacenter import GOSSIP_KEY, ROOT, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import intro_token
-from tests.agent.certificates.test_internal_tls import CA, CLIENT, SERVER
-from tests.net.tls.test_contexts import STRANGER
+from tests.agent.certificates.issued import CA, CLIENT, SERVER
+from tests.net.tls.issued import STRANGER
 from txconsul.agent.auto_config.messages import decode_file
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import IAddressProvider

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
-from tests.agent.certificates.test_auto_encrypt import BEHIND
+from tests.agent.certificates.issued import BEHIND
 from tests.transports.mesh_gateway.datacenters import FederationTestCase, datacenter_of
 from txconsul.testing.memory_agent import BEGAN_UTC
 

@@ -15,7 +15,7 @@ from twisted.web.static import Data
 
 from tests.agent.auto_config.datacenter import ROOT, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import KEY, authorization, intro_token
-from tests.agent.certificates.test_auto_encrypt import BEHIND
+from tests.agent.certificates.issued import BEHIND
 from txconsul.agent.auto_config.messages import Request, Response, decode_response, encode_request
 from txconsul.agent.auto_config.server import FORWARDED_MAX
 from txconsul.agent.certificates.internal_tls import InternalTLS

@@ -13,8 +13,8 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.protocols.tls import TLSMemoryBIOFactory
 from zope.interface import implementer
 
-from tests.agent.certificates.test_internal_tls import CA, SERVER, VERIFIED, Files
-from tests.net.tls.test_contexts import STRANGER
+from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
+from tests.net.tls.issued import STRANGER
 from txconsul.errors import RemoteError
 from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
 from txconsul.net.tls.client import ClientTLS
@@ -23,9 +23,6 @@ from txconsul.rpc.one_shot_call import one_shot_call
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC, MemoryAgent
 
-#: The error of the agents' clocks in seconds, a little less than an hour. OpenSSL uses the real time, at which
-#: certificates that are issued later in these tests must already be valid.
-BEHIND = 3400
 _FIRST_TOKEN = "7d1c0e0a-3b0e-4f0b-9a53-0c9d8f6f1a11"
 
 

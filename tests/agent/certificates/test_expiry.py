@@ -8,7 +8,7 @@ from twisted.internet.task import Clock
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.test_contexts import SERVER
+from tests.net.tls.issued import SERVER
 from txconsul.agent.certificates.expiry import CHECK_SECONDS, CertificateExpiry
 from txconsul.metrics.metrics import Gauge
 

@@ -7,11 +7,12 @@ from typing import Any
 from OpenSSL import SSL, crypto
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred
+from twisted.internet.protocol import Protocol
 from twisted.internet.ssl import Certificate, CertificateOptions, trustRootFromCertificates
 from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.trial.unittest import TestCase
 
-from tests.net.tls.test_contexts import CA, CLIENT, SERVER
+from tests.net.tls.issued import CA, CLIENT, SERVER
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.tls.certificates import Identity
@@ -71,3 +72,23 @@ class PeerCase(TestCase):
         later: Deferred[None] = Deferred()
         reactor.callLater(0.01, later.callback, None)  # type: ignore[attr-defined]
         return later
+
+
+class Page(Protocol):
+    """A page with the name in the client's certificate."""
+
+    def dataReceived(self, data: bytes) -> None:
+        assert self.transport is not None
+        shown = getattr(self.transport, "getPeerCertificate", lambda: None)()
+        name = b"nobody" if shown is None else shown.get_subject().CN.encode()
+        self.transport.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(name), name))
+
+
+class Redis(Protocol):
+    """Responds to a ping, or refuses it."""
+
+    answer = b"+PONG\r\n"
+
+    def dataReceived(self, data: bytes) -> None:
+        assert self.transport is not None
+        self.transport.write(self.answer if data == b"PING\r\n" else b"-ERR what\r\n")

@@ -9,23 +9,13 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.checks.peers import AGENT, TRUSTING, PeerCase, secure
-from tests.net.tls.test_contexts import CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
+from tests.agent.checks.peers import AGENT, TRUSTING, Page, PeerCase, secure
+from tests.net.tls.issued import CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
 from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.ports import TCPCheck, UDPCheck
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable, identity
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
-
-
-class Page(Protocol):
-    """A page with the name in the client's certificate."""
-
-    def dataReceived(self, data: bytes) -> None:
-        assert self.transport is not None
-        shown = getattr(self.transport, "getPeerCertificate", lambda: None)()
-        name = b"nobody" if shown is None else shown.get_subject().CN.encode()
-        self.transport.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(name), name))
 
 
 class Shut(Protocol):

@@ -7,13 +7,13 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from twisted.internet.protocol import Factory, Protocol
+from twisted.internet.protocol import Factory
 from twisted.plugin import getPlugins
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
 import twisted.plugins
-from tests.agent.checks.peers import PeerCase
+from tests.agent.checks.peers import PeerCase, Redis
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.checks.check_types import CheckEnvironment, UnsupportedCheck, find_plugin, make_check
 from txconsul.agent.local.running_checks import Limits
@@ -42,16 +42,6 @@ def install(test: Any) -> None:
         file.write(example())
     test.patch(twisted.plugins, "__path__", [*twisted.plugins.__path__, directory])
     test.addCleanup(sys.modules.pop, "twisted.plugins.redis_check", None)
-
-
-class Redis(Protocol):
-    """Responds to a ping, or refuses it."""
-
-    answer = b"+PONG\r\n"
-
-    def dataReceived(self, data: bytes) -> None:
-        assert self.transport is not None
-        self.transport.write(self.answer if data == b"PING\r\n" else b"-ERR what\r\n")
 
 
 class ExampleTests(PeerCase):

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.cluster.test_proxies import ANONYMOUS, PATH, PORTS, SECRET, Calling
+from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling
 from tests.xds.envoy import Envoy
 from tests.xds.snapshots import found
 from txconsul.errors import CallLost

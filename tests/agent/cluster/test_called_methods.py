@@ -12,11 +12,11 @@ from base64 import b64encode
 from collections import defaultdict
 from typing import Any
 
+from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import AUTH_METHOD, QUERY, UDP, bearer_token
-from tests.agent.grpc_services.test_catalog_proxies import Stream
+from tests.api.asking import settings
 from tests.api.route_samples import AGENT_DATA, DATA, SAMPLES, Request, Sample
-from tests.api.test_request_dispatch import settings
 from tests.dns.asking import question
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES_WITH_ACL

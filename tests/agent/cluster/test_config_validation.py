@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.agent.test_proxy_failures import ACL, SECRET, MeshTestCase
-from tests.codec.test_config_entry import HASHES
+from tests.agent.cluster.envoys import SECRET
+from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
+from tests.codec.entry_hashes import HASHES
 from txconsul.api.mesh.config_validation import TEXT_BYTES_MAX
 from txconsul.rpc_api.methods import SERVED
 

@@ -4,30 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from twisted.internet.protocol import Factory, Protocol, connectionDone
+from twisted.internet.protocol import Factory
 
-from tests.agent.certificates.test_internal_tls import SERVER, Files
+from tests.agent.certificates.issued import SERVER, Files
+from tests.net.protocols import Idle
 from txconsul.http.server import LINGER_SECONDS
 from txconsul.net.connection_limit import connections_allowed
 from txconsul.testing import MemoryCluster, memory_agent
 
 FILES = 256
 PORTS = {"http": 8500, "https": 8501, "grpc": 8502, "grpc_tls": 8503, "dns": 8600, "server": 8300, "serf_lan": 8301}
-
-
-class Idle(Protocol):
-    """A client that sends nothing."""
-
-    is_open = True
-    received = b""
-
-    def dataReceived(self, data: bytes) -> None:
-        """Keep the data."""
-        self.received += data
-
-    def connectionLost(self, reason: Any = connectionDone) -> None:
-        """Note the end."""
-        self.is_open = False
 
 
 class LimitTests(Files):

@@ -11,7 +11,7 @@ from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome, answer, invoke
-from tests.net.tls.test_contexts import CA, SERVER, authority, certificate_pem, key_pem
+from tests.net.tls.issued import CA, SERVER, authority, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.cli.api_client import Client, Request
 from txconsul.net.http.agent_settings import Settings

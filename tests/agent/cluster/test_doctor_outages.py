@@ -13,7 +13,7 @@ from typing import Any
 from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.test_contexts import CA, SERVER, certificate_pem, key_pem
+from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.agent.doctor.member_history import FILE_NAME
 from txconsul.agent.server.stores import Stores

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.agent.test_proxy_failures import ACL, SECRET, MeshTestCase
+from tests.agent.cluster.envoys import SECRET
+from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 
 LUA = {"Name": "builtin/lua", "Arguments": {"Listener": "inbound", "Script": "a"}, "EnvoyVersion": "> 1.0"}
 OTHER = {"Name": "builtin/lua", "Arguments": {"Listener": "inbound", "Script": "b"}}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import CancelledError, Deferred, gatherResults
 from twisted.internet.task import deferLater
 
-from tests.agent.cluster.test_read_replicas import FAST, ReplicaTestCase, counter
+from tests.agent.cluster.replicas import FAST, ReplicaTestCase, counter
 from txconsul.net.http.http1 import Response
 from txconsul.net.memory import Conditions
 from txconsul.records.kv.keys import KeyRequest

@@ -10,8 +10,8 @@ from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
 from twisted.logger import formatEvent, globalLogPublisher
 
-from tests.agent.certificates.test_internal_tls import CA, CLIENT, SERVER, Files, shown
-from tests.agent.cluster.test_proxies import PATH, Calling
+from tests.agent.certificates.issued import CA, CLIENT, SERVER, Files, shown
+from tests.agent.cluster.envoys import PATH, Calling
 from txconsul.grpc.client import Call
 from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
 from txconsul.net.memory import MemoryNetwork

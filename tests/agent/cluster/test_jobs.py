@@ -8,6 +8,7 @@ from typing import Any, NoReturn
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.job_statuses import statuses
 from txconsul.agent.snapshots.schedule import Names
 from txconsul.errors import ConfigurationError
 from txconsul.leader import replication
@@ -20,12 +21,6 @@ from txconsul.testing import MemoryAgent, MemoryCluster
 #: Seconds within which a fault must show.
 SHOWN_SECONDS = 15
 MANAGEMENT = "5d6f1c0e-7b52-4c1e-9a3d-0c8e2f4b6a71"
-
-
-def statuses(agent: MemoryAgent) -> dict[tuple[str, str], JobStatus]:
-    """The jobs of an agent, by name and subject."""
-    assert agent.agent is not None
-    return {(job.name, job.subject): job for job in agent.agent.job_registry.statuses()}
 
 
 class JobsTestCase(SynchronousTestCase):

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.cluster.test_routing import ClusterTestCase
+from tests.agent.cluster.datacenters import ClusterTestCase
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 from unittest.mock import patch
 
-from tests.agent.cluster.test_proxies import SECRET
-from tests.agent.test_proxy_failures import ACL, PUBLIC, MeshTestCase
+from tests.agent.cluster.envoys import SECRET
+from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase
 from tests.xds.envoy import Envoy
 from tests.xds.snapshots import found
 from txconsul.agent.doctor.examiner import SHARED_SECONDS

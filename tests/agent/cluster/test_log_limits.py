@@ -11,9 +11,9 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.logger import formatEvent
 from twisted.names import dns
 
-from tests.agent.certificates.test_internal_tls import SERVER, Files
+from tests.agent.certificates.issued import SERVER, Files
+from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
-from tests.agent.cluster.test_proxies import PATH, Calling
 from tests.api.route_samples import SAMPLES, Sample
 from txconsul.grpc.client import Call
 from txconsul.net.dialing import Target, dial

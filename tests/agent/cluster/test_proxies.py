@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling, hosts
 from tests.xds.envoy import Envoy
 from txconsul.errors import CallLost, TxconsulError
 from txconsul.grpc.client import Call, CallFailed
@@ -14,48 +15,6 @@ from txconsul.grpc.server import Status
 from txconsul.testing import MemoryCluster
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.envoy_protobuf import SECRET as CERTIFICATE
-
-PATH = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
-PORTS = {"ports": {"grpc": 8502, "serf_wan": -1}}
-API = "api.default.dc1.internal"
-SECRET = "11111111-2222-3333-4444-555555555555"
-#: The accessor ID of the token that counts for requests without one.
-ANONYMOUS = "00000000-0000-0000-0000-000000000002"
-
-
-class Calling:
-    """An Envoy that calls; see L{txconsul.grpc.framing.Conversation}."""
-
-    message_bytes_max = 1 << 20
-
-    def __init__(self, id: str, listeners: dict[str, str] | None = None) -> None:
-        self._call: Call | None = None
-        self._saying: list[bytes] = []
-        self.envoy = Envoy(self._say, id, listeners)
-
-    def _say(self, request: bytes) -> None:
-        self._saying.append(request)
-        if self._call is not None:
-            self._call.wake()
-
-    def begin(self, call: Call) -> Calling:
-        """For L{Call}."""
-        self._call = call
-        return self
-
-    def next(self) -> bytes | None:
-        """The next request."""
-        return self._saying.pop(0) if self._saying else None
-
-    def received(self, message: bytes) -> None:
-        """The next response."""
-        self.envoy.hear(message)
-
-    def finished(self) -> None:
-        """See L{txconsul.grpc.framing.Conversation}."""
-
-    def stop(self) -> None:
-        """See L{txconsul.grpc.framing.Conversation}."""
 
 
 class Silent(Protocol):
@@ -70,13 +29,6 @@ class Silent(Protocol):
     def connectionLost(self, reason: Any = None) -> None:
         """See L{Protocol}."""
         self.is_connected = False
-
-
-def hosts(envoy: Envoy) -> list[str]:
-    """The hosts to which it would send a request for C{api}."""
-    (found,) = [one for name, one in envoy.has[ENDPOINT].items() if name.startswith(API)]
-    ends = found["endpoints"][0].get("lb_endpoints", [])
-    return [one["endpoint"]["address"]["socket_address"]["address"] for one in ends]
 
 
 class EnvoysTests(SynchronousTestCase):

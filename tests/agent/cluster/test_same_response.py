@@ -9,7 +9,8 @@ import re
 from itertools import count
 from typing import Any
 
-from tests.agent.certificates.test_internal_tls import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
+from tests.agent.certificates.issued import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
+from tests.api.asking import settings
 from tests.api.route_samples import (
     AGENT_DATA,
     DATA,
@@ -22,7 +23,6 @@ from tests.api.route_samples import (
     path,
     signing_variables,
 )
-from tests.api.test_request_dispatch import settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.net.http.http1 import Response

@@ -13,7 +13,7 @@ from twisted.internet.protocol import Factory
 from twisted.logger import formatEvent, globalLogPublisher
 
 from tests import long_search
-from tests.agent.cluster.test_proxies import PATH, Calling
+from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.grpc_services import messages
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase, Responses
 from tests.api.route_samples import AGENT_DATA, DATA, SAMPLES, Request

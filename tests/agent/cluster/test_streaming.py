@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.cluster.test_proxies import Calling
+from tests.agent.cluster.envoys import Calling
 from txconsul.grpc.client import Call, CallFailed
 from txconsul.grpc.server import Status
 from txconsul.rpc.server_port_protocols import FirstByte

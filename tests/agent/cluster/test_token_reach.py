@@ -10,9 +10,9 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import EXCHANGE, SIGN
-from tests.agent.grpc_services.test_catalog_proxies import Stream
 from tests.connect.making import request as signing_request
 from txconsul.connect.spiffe import AgentID, GatewayID, ServerID, ServiceID
 from txconsul.grpc.server import Status

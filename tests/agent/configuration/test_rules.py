@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.agent.configuring import ConfigurationTestCase, host_info
-from tests.net.tls.test_contexts import CA, certificate_pem
+from tests.net.tls.issued import CA, certificate_pem
 from txconsul.agent.configuration import ConfigurationError
 from txconsul.agent.configuration.schema import CONFIGURATION, keys
 from txconsul.agent.configuration.sections.kv_replication import replications_of

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.test_contexts import CA, authority, certificate_pem
+from tests.net.tls.issued import CA, authority, certificate_pem
 from txconsul.agent.doctor.certificates import authorities_in_use, file_certificates, lifetime, mesh_certificates
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.connect.certificate_parsing import root_record, signing_key_id

@@ -6,59 +6,17 @@ import gc
 from collections import Counter
 from typing import Any
 
-from twisted.internet.protocol import Factory
 from twisted.logger import formatEvent, globalLogPublisher
-from twisted.python.failure import Failure
 
-from tests.agent.cluster.test_proxies import PATH, Calling, hosts
-from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase
+from tests.agent.cluster.envoys import Stream, hosts
+from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS, registration
-from tests.xds.envoy import Envoy
 from txconsul.agent.grpc_services.broadcast import _Subscriber
 from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
 from txconsul.agent.grpc_services.leader_contact import CONTACT_SECONDS_MAX
-from txconsul.grpc.client import Call
-from txconsul.grpc.framing import CallFailed
 from txconsul.grpc.server import Status
 from txconsul.testing import MemoryAgent
-from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, ROUTE, SECRET, encode_message
-
-
-class Stream:
-    """
-    An Envoy that names its node, as that of a dataplane does.
-
-    @ivar status: with which the server ended the stream.
-    """
-
-    def __init__(self, case: GRPCTestCase, agent: MemoryAgent, id: str, secret: str = ROOT, node: str = "pods") -> None:
-        self.agent = agent
-        self.id = id
-        self.status: Status | None = None
-        calling = Calling(id)
-        first = encode_message(
-            "DeltaDiscoveryRequest", type_url=CLUSTER, node={"id": id, "metadata": {"node_name": node}}
-        )
-        calling._saying[0] = first
-        self.envoy: Envoy = calling.envoy
-        self.call = call = Call(PATH, "agent", calling.begin)
-        http: Any = call.http
-        send_headers = http.send_headers
-        http.send_headers = lambda number, headers: send_headers(
-            number, [*headers, (b"x-consul-token", secret.encode())]
-        )
-        call.ended.addErrback(self._on_end)
-        factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
-        case.cluster.client.connect(f"tcp:{agent.address}:{GRPC_PORT}", factory)
-
-    def _on_end(self, reason: Failure) -> None:
-        if isinstance(reason.value, CallFailed):
-            self.status = Status(reason.value.status)
-
-    @property
-    def is_served(self) -> bool:
-        """Whether it has its configuration, and is still connected."""
-        return bool(self.envoy.has[LISTENER]) and not self.call.ended.called
+from txconsul.xds.envoy_protobuf import LISTENER, ROUTE, SECRET
 
 
 class ConfigurationTests(GRPCTestCase):

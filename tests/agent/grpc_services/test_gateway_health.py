@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import GRPCTestCase
 from tests.agent.grpc_services.messages import registration
-from tests.agent.grpc_services.test_catalog_proxies import Stream
 from tests.xds.snapshots import found
 from txconsul.xds.envoy_protobuf import ENDPOINT
 

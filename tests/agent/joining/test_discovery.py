@@ -9,13 +9,14 @@ from typing import Any
 
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred
-from twisted.internet.protocol import Factory, Protocol
+from twisted.internet.protocol import Factory
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 from zope.interface.verify import verifyObject
 
 import twisted.plugins
 from tests.agent.checks.peers import PeerCase
+from tests.agent.joining.address_page import Page
 from tests.agent.local_agent import NoNetwork, NoPrograms
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.joining import discovery
@@ -35,17 +36,6 @@ def install(test: Any) -> None:
         file.write(section.partition("```python\n")[2].partition("```")[0])
     test.patch(twisted.plugins, "__path__", [*twisted.plugins.__path__, directory])
     test.addCleanup(sys.modules.pop, "twisted.plugins.inventory_provider", None)
-
-
-class Page(Protocol):
-    """Returns the addresses for a role."""
-
-    def dataReceived(self, data: bytes) -> None:
-        """Handle a request."""
-        assert self.transport is not None
-        found = data.startswith(b"GET /hosts?role=consul ")
-        self.transport.write(b"HTTP/1.0 200 OK\r\n\r\n10.0.0.1\n10.0.0.2:7\n" if found else b"HTTP/1.0 404 No\r\n\r\n")
-        self.transport.loseConnection()
 
 
 class ExampleTests(PeerCase):

@@ -8,8 +8,8 @@ from typing import Any
 from twisted.internet.protocol import Factory, Protocol
 from twisted.protocols.policies import WrappingFactory
 
-from tests.agent.cluster.test_connection_limits import Idle
 from tests.agent.configuring import ConfigurationTestCase
+from tests.net.protocols import Idle
 from txconsul.agent.listeners.limited_network import LimitedNetwork
 from txconsul.testing import MemoryCluster
 

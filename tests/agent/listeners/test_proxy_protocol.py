@@ -13,7 +13,7 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.names import dns
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.cluster.test_connection_limits import Idle
+from tests.net.protocols import Idle
 from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.listeners.proxy_protocol import HEADER_SECONDS_MAX, Header, parse_header
 from txconsul.net.connection_limit import connections_allowed

@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 
 from tests.agent.configuring import ConfigurationTestCase
 from tests.agent.local_agent import NoNetwork
-from tests.net.tls.test_contexts import CA, CLIENT, certificate_pem, key_pem
+from tests.net.tls.issued import CA, CLIENT, certificate_pem, key_pem
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.local.check_settings import check_environment, check_identity, check_limits
 from txconsul.agent.local.running_checks import Limits

@@ -6,7 +6,7 @@ import gc
 from typing import Any
 from weakref import ref
 
-from tests.agent.test_proxy_failures import MeshTestCase
+from tests.agent.cluster.memory_mesh import MeshTestCase
 from txconsul.agent.mesh import upstreams
 from txconsul.agent.mesh.queries import Queries, SharedWatch
 from txconsul.agent.mesh.xds_stream import XDSStream

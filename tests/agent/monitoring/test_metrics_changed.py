@@ -7,10 +7,11 @@ from fnmatch import fnmatchcase
 from twisted.python.reflect import namedAny
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.monitoring import test_metrics_cluster, test_metrics_events, test_metrics_jobs
 from tests.agent.monitoring.changing import CHANGED
 from txconsul.metrics.names import METRICS
 
+#: The modules that fill C{CHANGED} when they are loaded.
+DECLARING = [f"tests.agent.monitoring.test_metrics_{subject}" for subject in ("cluster", "events", "jobs")]
 #: Metrics that no test of a running agent changes, and the test that does.
 ELSEWHERE = {
     "agent.tls.cert.expiry": "tests.agent.certificates.test_expiry",
@@ -42,9 +43,7 @@ class ChangedTests(SynchronousTestCase):
 
     def test_all(self) -> None:
         """Each row of the table of metrics is declared by a test, and each declaration is a row."""
-        self.assertTrue(test_metrics_cluster.SingleServerTests and test_metrics_events.StartTests)
-        self.assertTrue(test_metrics_jobs.DiskTests)
-        for test in ELSEWHERE.values():
+        for test in (*DECLARING, *ELSEWHERE.values()):
             self.assertTrue(namedAny(test), test)
         elsewhere = {name for name in METRICS if any(fnmatchcase(name, pattern) for pattern in ELSEWHERE)}
         self.assertEqual(sorted(set(METRICS) - CHANGED - elsewhere), [])

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.internet.protocol import Factory
 
-from tests.agent.cluster.test_proxies import PATH, Calling
+from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.monitoring.changing import MetricsTestCase, changes
 from txconsul.errors import CallLost
 from txconsul.grpc.client import Call

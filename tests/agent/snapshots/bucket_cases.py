@@ -16,7 +16,7 @@ from twisted.internet import reactor
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
-from tests.agent.snapshots.test_storage import settings
+from tests.agent.snapshots.configuring import settings
 from tests.isolation import require_isolation
 from tests.waiting import eventually
 from txconsul.agent.snapshots.bucket import Bucket

@@ -5,22 +5,15 @@ from __future__ import annotations
 import errno
 import os
 import sys
-from typing import Any
 from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.configuration import agent_flags, load
-from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
+from tests.agent.snapshots.configuring import settings
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.storage import Directory, StorageFailed
 from txconsul.errors import ConfigurationError
 from txconsul.storage.file_system import Files
-
-
-def settings(keys: dict[str, Any]) -> SnapshotAgent:
-    """The settings of a file with these keys in C{snapshot_agent}."""
-    return load(agent_flags(["-dev"]), defaults={"snapshot_agent": keys}).snapshot_agent
 
 
 class ChoiceTests(SynchronousTestCase):

@@ -5,7 +5,8 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from tests.api.acl.test_tokens import ACLTestCase, an_id
+from tests.api.acl.guarded_api import ACLTestCase
+from tests.door.guarded import an_id
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS, NAMED
 from txconsul.acl.rule_explanation import PERMISSIONS_MAX, Source, explain
 from txconsul.api.acl.queries import AUTHORIZATIONS_MAX

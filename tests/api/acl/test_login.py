@@ -4,44 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from twisted.internet.defer import Deferred, succeed
-
-from tests.api.acl.test_tokens import ACLTestCase
-from txconsul.door.acl_context import Identity
-from txconsul.errors import InvalidRequest
-from txconsul.providers.identity_schema import IdentitySchema
-from txconsul.records.acl.objects import ACLAuthMethod
-
-
-def account(name: str) -> Identity:
-    """The identity of a service account."""
-    names = ["serviceaccount.name", "serviceaccount.namespace"]
-    return IdentitySchema(dict.fromkeys(names, str), names[:1]).identity(
-        dict(zip(names, (name, "default"), strict=True))
-    )
-
-
-class Believing:
-    """An auth method that accepts any identity."""
-
-    async def validate_type(self, name: str) -> None:
-        """There is one type."""
-        if name != "word":
-            raise InvalidRequest("Type should be one of: [word]")
-
-    def check(self, method: ACLAuthMethod) -> Deferred[None]:
-        """Accept a method without configuration."""
-        if method.config:
-            raise InvalidRequest("nothing is to be configured")
-        return succeed(None)
-
-    async def empty_identity(self, method: ACLAuthMethod) -> Identity:
-        """Without a name."""
-        return account("")
-
-    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
-        """Accept the bearer token as the name."""
-        return succeed(account(bearer_token))
+from tests.api.acl.guarded_api import ACLTestCase
+from tests.providers.sample_plugins import Believing
 
 
 class LoginTests(ACLTestCase):
@@ -127,6 +91,3 @@ class LoginTests(ACLTestCase):
         self.refused(500, text, "PUT", "/v1/acl/auth-method", {"Name": "n", "Type": "x"})
         text = "Invalid Auth Method: nothing is to be configured"
         self.refused(500, text, "PUT", "/v1/acl/auth-method", {"Name": "n", "Type": "word", "Config": {"a": 1}})
-
-
-del ACLTestCase

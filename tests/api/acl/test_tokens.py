@@ -10,14 +10,11 @@ from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
+from tests.api.acl.guarded_api import ACLTestCase
+from tests.door.guarded import an_id
 from tests.http.controlled import ROOT, Controlled
 
 MANAGEMENT = "00000000-0000-0000-0000-000000000001"
-
-
-def an_id(last: int) -> str:
-    """A UUID."""
-    return f"11111111-0000-0000-0000-{last:012}"
 
 
 #: Names that bodies may have.
@@ -26,17 +23,6 @@ _NAMES = (
     *("NodeIdentities", "Name", "ID", "TemplatedPolicies", "TemplateName", "TemplateVariables", "Local"),
     *("ExpirationTTL", "ExpirationTime", "Rules"),
 )
-
-
-class ACLTestCase(SynchronousTestCase):
-    """An agent with access control."""
-
-    def setUp(self) -> None:
-        self.it = Controlled()
-
-    def refused(self, status: int, text: str, method: str, target: str, body: Any = None, token: str = ROOT) -> None:
-        """Check that a request is refused with this status and text."""
-        self.assertEqual(self.it.say(method, target, body, token), (status, text))
 
 
 class BootstrapTests(SynchronousTestCase):

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking, settings
+from tests.api.asking import Asking, settings
 from tests.endpoints.serving import Served
 from txconsul.api.agent import prometheus
 from txconsul.api.request_dispatch import API

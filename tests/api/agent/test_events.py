@@ -10,7 +10,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from tests.http.controlled import Controlled
 from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.door.agent_context import AgentContext

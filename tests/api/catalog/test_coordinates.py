@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS, CoordinateUpdates
 
 VEC = [0.25, 0, 0, 0, 0, 0, 0, -1.5]

@@ -6,7 +6,7 @@ import json
 from typing import Any
 from urllib.parse import quote
 
-from tests.api.agent.test_services import AgentTestCase
+from tests.api.agent.agent_api import AgentTestCase
 
 PORTS = [{"Default": True, "Name": "http", "Port": 8080}, {"Default": False, "Name": "metrics", "Port": 9102}]
 #: The same with the keys of a configuration file, and without the default of C{default}.

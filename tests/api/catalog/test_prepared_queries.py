@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.caching import CachedServer
-from tests.api.test_request_dispatch import Asking, settings
+from tests.api.asking import Asking, settings
 from txconsul.api.catalog.prepared_queries import _instance_json
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES

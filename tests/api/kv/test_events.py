@@ -11,8 +11,8 @@ from twisted.internet.address import IPv4Address
 from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking, settings
-from tests.door.test_token_resolver import Guarded
+from tests.api.asking import Asking, settings
+from tests.door.guarded import Guarded
 from tests.http.connected import Transport, get
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from txconsul.driver import TimeSlicer
 from txconsul.records.weak_decode import STEP_ELEMENTS
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 
 PATH = "/v1/connect/intentions"

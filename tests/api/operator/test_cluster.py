@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.test_request_dispatch import Asking
+from tests.api.asking import Asking
 from txconsul.leader.cluster_initialization import FirstWrites, autopilot_settings
 from txconsul.metrics.jobs import Job
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT, AutopilotConfig

@@ -9,9 +9,9 @@ from io import BytesIO
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.api.acl.test_login import Believing
 from tests.cli.invoking import Outcome
 from tests.http.controlled import ROOT, Controlled
+from tests.providers.sample_plugins import Believing
 from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.dispatch import dispatch

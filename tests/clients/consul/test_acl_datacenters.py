@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from tests.clients.consul.test_gossip import BesideConsul
+from tests.clients.consul.beside_consul import BesideConsul
 from tests.real.process import Answer
 
 _ROOT = "4a8f2c11-7d3e-4b6a-9c55-0e1f2a3b4c5d"

@@ -13,13 +13,13 @@ import subprocess
 from itertools import count
 from random import Random
 from typing import Any
-from unittest import SkipTest
 
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
 
+from tests.clients.consul.beside_consul import consul
 from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, ProcessTestCase, environment
 from txconsul.door.method_registry import Read
 from txconsul.door.request_routing import Destination
@@ -119,14 +119,6 @@ _NEED_MORE = {
     "PreparedQuery.Get",
     "Session.Apply",
 }
-
-
-def consul() -> str:
-    """The path of the program. @raise SkipTest: it is not set."""
-    program = os.environ.get("TXCONSUL_TEST_CONSUL")
-    if not program:
-        raise SkipTest("TXCONSUL_TEST_CONSUL is not set")
-    return program
 
 
 class ClientAgentTests(ProcessTestCase):

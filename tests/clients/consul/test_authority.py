@@ -12,7 +12,7 @@ from typing import Any
 
 from cryptography import x509
 
-from tests.clients.consul.test_gossip import BesideConsul
+from tests.clients.consul.beside_consul import BesideConsul
 from tests.real.process import Answer
 
 _OTHER = {"server": True, "bootstrap": True, "datacenter": "dc2"}

@@ -9,9 +9,9 @@ from __future__ import annotations
 import json
 import shutil
 
-from tests.clients.consul.test_agents import consul
+from tests.clients.consul.beside_consul import consul
+from tests.real.auto_config_example import ExampleTestCase
 from tests.real.process import AGENT
-from tests.real.test_auto_config import ExampleTestCase
 
 
 class AutoConfigTests(ExampleTestCase):

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 from unittest import SkipTest
 
-from tests.clients.consul.test_agents import consul
+from tests.clients.consul.beside_consul import consul
 from tests.real.process import AGENT, DEADLINE_SECONDS, ProcessTestCase
 
 _PORTS = {"dns": -1, "grpc": -1, "grpc_tls": -1}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 
-from tests.clients.consul.test_agents import consul
+from tests.clients.consul.beside_consul import consul
 from tests.real.encrypted import VERIFIED, EncryptedTestCase, RealAgent
 
 #: A key for gossip.

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from unittest import SkipTest
 
 from tests.mesh.harness import Cluster, MeshTestCase
-from tests.mesh.test_peering import connections, export, intend, open_connections, upstream
+from tests.mesh.peering_steps import connections, export, intend, open_connections, upstream
 from tests.real.process import COMMAND
 
 

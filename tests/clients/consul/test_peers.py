@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from tests.clients.consul.test_gossip import BesideConsul
+from tests.clients.consul.beside_consul import BesideConsul
 from tests.real.process import LISTENING, Answer, Process
 
 Ask = Callable[..., Answer]

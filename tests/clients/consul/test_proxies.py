@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.clients.consul.test_agents import consul
+from tests.clients.consul.beside_consul import consul
 from tests.clients.meshed import MeshTestCase
 from tests.real.process import AGENT
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.clients.consul.test_gossip import BesideConsul
+from tests.clients.consul.beside_consul import BesideConsul
 
 
 class KeyReplicationTests(BesideConsul):

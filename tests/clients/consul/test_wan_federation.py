@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.clients.consul.test_agents import consul
-from tests.mesh.test_wan_federation import FederationTestCase
+from tests.clients.consul.beside_consul import consul
+from tests.mesh.federation import FederationTestCase
 
 
 class ConsulFederationTests(FederationTestCase):

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.door.test_token_resolver import Guarded, an_id
+from tests.door.guarded import Guarded, an_id
 from txconsul.agent.local.permissions import Permissions
 from txconsul.agent.local_state import LocalState
 from txconsul.connect.peering_token import encode_token

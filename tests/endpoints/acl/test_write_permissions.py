@@ -13,9 +13,9 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, tries
-from tests.api.acl.test_login import Believing
 from tests.endpoints.write_model import Caller, Permission, State, changed, violations
 from tests.endpoints.write_samples import FIELDS, KEYS, NODES, PEER, QUERIES, SERVICES, Samples
+from tests.providers.sample_plugins import Believing
 from txconsul.door.method_registry import Read, Rule, Write
 from txconsul.door.pending_writes import PendingWrites
 from txconsul.endpoints.acl.write_permissions import WritePermissions

@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.kv.test_pages import token
+from tests.endpoints.kv.tokens import token
 from tests.endpoints.serving import evaluated
 from tests.state.driving import Driven
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer

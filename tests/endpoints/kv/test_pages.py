@@ -6,21 +6,15 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.endpoints.kv.tokens import token
 from tests.endpoints.serving import evaluated
 from tests.state.driving import Driven
-from txconsul.acl.authorizer import Authorizer as Decision
-from txconsul.acl.rules import read_rules
-from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.endpoints.kv.pages import PAGE_BYTES_MAX
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import BadRequest, PermissionDenied
 from txconsul.records.kv.keys import KeyListRequest, KeyPage, KeyPageRequest
 from txconsul.state.db import sorted_rows
-
-
-def token(rules: str, *, default: bool = False, key_lists: bool = False) -> TokenAuthorizer:
-    """The rights of a token with these rules."""
-    return TokenAuthorizer("a", Decision((read_rules(rules),), default=default), secret="s", key_lists=key_lists)
 
 
 class PagesTests(SynchronousTestCase):

@@ -10,12 +10,10 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from tests.endpoints.serving import SECOND, Served
+from tests.endpoints.mesh.mesh_door import Mesh, asked, proxy
 from txconsul.errors import InvalidRequest
-from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
-from txconsul.records.catalog.requests import NodeSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import (
-    ConnectProxyConfig,
     EnvoyExtension,
     MeshGatewayConfig,
     NodeService,
@@ -30,43 +28,13 @@ from txconsul.records.mesh.virtual_ip import (
     ServiceName,
 )
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
-from txconsul.records.query import QueryOptions
 
 RESPONSE = AssignServiceManualVIPsResponse
-
-
-def asked(name: str = "web", index: int = 0, **more: Any) -> ServiceSpecificRequest:
-    """A question about a service."""
-    options = QueryOptions(min_query_index=index, max_query_time=60 * SECOND)
-    return ServiceSpecificRequest(datacenter="dc1", service_name=name, options=options, **more)
-
-
-def proxy(id: str, destination: str, name: str = "", **more: Any) -> NodeService:
-    """A sidecar proxy."""
-    config = ConnectProxyConfig(destination_service_name=destination, **more)
-    return NodeService(id=id, service=name or f"{destination}-proxy", kind="connect-proxy", port=21000, proxy=config)
 
 
 def native(id: str, name: str) -> NodeService:
     """A service that supports the mesh natively."""
     return NodeService(id=id, service=name, port=80, connect=ServiceConnect(native=True))
-
-
-class Mesh(Served):
-    """A door with a mesh behind it."""
-
-    def register(self, node: str, service: NodeService | None = None, check: HealthCheck | None = None) -> Any:
-        """Register."""
-        return self.call(
-            "Catalog.Register",
-            RegisterRequest(datacenter="dc1", node=node, address="10.0.0.1", service=service, check=check),
-        )
-
-    def deregister(self, node: str, id: str = "", check: str = "") -> Any:
-        """Deregister."""
-        return self.call(
-            "Catalog.Deregister", DeregisterRequest(datacenter="dc1", node=node, service_id=id, check_id=check)
-        )
 
 
 class ReachableTests(SynchronousTestCase):

@@ -10,8 +10,8 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from tests.door.test_token_resolver import Guarded
-from tests.endpoints.mesh.test_gateways import Mesh, asked, proxy
+from tests.door.guarded import Guarded
+from tests.endpoints.mesh.mesh_door import Mesh, asked, proxy
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.agent_context import AgentContext
 from txconsul.errors import InvalidRequest, PermissionDenied

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
-from tests.leader.test_autopilot import Raft
+from tests.leader.fake_raft import Raft
 from txconsul.errors import DiskFull
 from txconsul.leader.autopilot import Autopilot
 from txconsul.leader.catalog.member_registration import own_registration

@@ -10,7 +10,7 @@ from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
-from tests.leader.test_replication import restrict
+from tests.leader.restricting import restrict
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
 from txconsul.leader.kv.replication import CHECK_SECONDS, OPS_MAX, VALUE_BYTES, KeyReplicator, transactions
 from txconsul.metrics.metrics import Gauge

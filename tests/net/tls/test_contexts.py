@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import datetime
 import os
 import warnings
 from typing import Any
 
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives import serialization
 from OpenSSL import SSL
 from twisted.internet import reactor
 from twisted.internet.defer import inlineCallbacks
@@ -18,80 +15,16 @@ from twisted.internet.ssl import Certificate, CertificateOptions, PrivateCertifi
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.protocols.tls import TLSMemoryBIOFactory
-from twisted.trial.unittest import SynchronousTestCase, TestCase
+from twisted.trial.unittest import TestCase
 
-from tests.net.test_networks import Collector
+from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
 from txconsul.http.response import Response
 from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.tls.certificates import TLSUnusable, certificates, identity, pair
+from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import CIPHER_SUITES, server_options, wrap
-
-
-def authority(name: str, signer: tuple[Any, Any] | None = None, *, ca: bool = False) -> tuple[x509.Certificate, Any]:
-    """A certificate and its key, signed by C{signer} or by itself. @param ca: whether it may sign others."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
-    now = datetime.datetime.now(datetime.UTC)
-    issuer, signing = (signer[0].subject, signer[1]) if signer else (subject, key)
-    signs = ca or signer is None
-    usage = x509.KeyUsage(True, False, False, False, False, signs, signs, False, False)
-    certificate = (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(issuer)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(now - datetime.timedelta(hours=1))
-        .not_valid_after(now + datetime.timedelta(days=1))
-        .add_extension(x509.BasicConstraints(ca=signs, path_length=None), critical=True)
-        .add_extension(usage, critical=True)
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False)
-        .sign(signing, hashes.SHA256())
-    )
-    return certificate, key
-
-
-def certificate_pem(certificate: x509.Certificate) -> bytes:
-    return certificate.public_bytes(serialization.Encoding.PEM)
-
-
-def key_pem(key: Any) -> bytes:
-    return key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )  # type: ignore[no-any-return]
-
-
-CA = authority("Test CA")
-SERVER = authority("localhost", CA)
-CLIENT = authority("client", CA)
-STRANGER = authority("stranger", authority("Other CA"))
-
-
-class Files(SynchronousTestCase):
-    """Writes files for a test."""
-
-    def write(self, data: bytes) -> str:
-        path = self.mktemp()
-        os.makedirs(os.path.dirname(path), exist_ok=True)
-        with open(path, "wb") as file:
-            file.write(data)
-        return path
-
-    def server_files(self) -> dict[str, str]:
-        return {
-            "cert_file": self.write(certificate_pem(SERVER[0]) + certificate_pem(CA[0])),
-            "key_file": self.write(key_pem(SERVER[1])),
-        }
-
-    def made(self, **options: Any) -> CertificateOptions:
-        """Return the TLS options of a listener for these files and settings."""
-        files = {"ca_file": "", "ca_path": "", **self.server_files(), **options}
-        who = identity(*(files.pop(name) for name in ("cert_file", "key_file", "ca_file", "ca_path")))
-        return server_options(who, **files)  # type: ignore[arg-type]
+from txconsul.testing.contracts.networks import Collector
 
 
 class OptionTests(Files):

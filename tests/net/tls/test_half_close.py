@@ -14,7 +14,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
-from tests.net.tls.test_contexts import CA, SERVER
+from tests.net.tls.issued import CA, SERVER
 from txconsul.net.memory import Wire
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS

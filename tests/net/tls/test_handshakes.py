@@ -9,22 +9,10 @@ from typing import Any
 from OpenSSL import SSL, crypto
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.test_contexts import authority, certificate_pem, key_pem
-from txconsul.net.tls.certificates import Identity, certificates, pair
+from tests.net.tls.chains import CLIENT, INTERMEDIATE, SERVER, STRANGER, identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import RenewableOptions, server_options
 from txconsul.net.tls.errors import untrusted_reason
-
-ROOT = authority("Root")
-INTERMEDIATE = authority("Intermediate", ROOT, ca=True)
-SERVER, CLIENT = authority("server", INTERMEDIATE), authority("client", INTERMEDIATE)
-STRANGER = authority("stranger", authority("Other"))
-
-
-def identity(who: Any, *trusted: Any) -> Identity:
-    """An identity with a certificate and trusted authorities."""
-    found = pair(certificate_pem(who[0]), key_pem(who[1]))
-    return found._replace(trusted=tuple([one for it in trusted for one in certificates(certificate_pem(it[0]))]))
 
 
 def shake(client: Any, server: Any) -> tuple[SSL.Connection, SSL.Connection]:

@@ -9,7 +9,7 @@ from OpenSSL import crypto
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.net.tls.test_contexts import CA
+from tests.net.tls.issued import CA
 from txconsul.net.tls.names import has_name
 
 USUAL = [x509.DNSName("server.dc1.consul"), x509.DNSName("*.server.dc1.consul"), x509.IPAddress(ip_address("10.0.0.1"))]

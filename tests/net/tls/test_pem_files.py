@@ -8,7 +8,7 @@ from textwrap import indent
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.test_contexts import authority, certificate_pem, key_pem
+from tests.net.tls.issued import authority, certificate_pem, key_pem
 from txconsul.cli.commands.mesh.envoy_addresses import _read_authority
 from txconsul.cli.commands.tls.certificates import read_authority
 from txconsul.cli.tls_connection import tls_context

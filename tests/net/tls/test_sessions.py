@@ -14,7 +14,7 @@ from twisted.internet.ssl import TLSVersion
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.test_handshakes import CLIENT, INTERMEDIATE, SERVER, STRANGER, identity
+from tests.net.tls.chains import CLIENT, INTERMEDIATE, SERVER, STRANGER, identity
 from txconsul.errors import PeerMisbehaved
 from txconsul.net.dialing import TLSHandshake, factory_for
 from txconsul.net.memory import Wire

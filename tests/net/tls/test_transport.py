@@ -13,8 +13,8 @@ from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.test_stream import Poller, Producer, Recorder
-from tests.net.tls.test_handshakes import SERVER, identity
+from tests.net.fake_pollers import Poller, Producer, Recorder
+from tests.net.tls.chains import SERVER, identity
 from txconsul.net.stream import Stream
 from txconsul.net.tls import transport
 from txconsul.net.tls.contexts import server_options

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.cluster.test_jobs import statuses
+from tests.agent.cluster.job_statuses import statuses
 from tests.providers.vault.chains import verify
 from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault, Received, Refusal
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, signing_key_id

@@ -11,65 +11,17 @@ from hypothesis import strategies as st
 from twisted.internet.defer import CancelledError, Deferred
 
 from tests import tries, vectors
+from tests.rpc.snapshot.fake_door import PIECE, Door
 from tests.rpc.wire import PEER, WireCase
 from txconsul.codec import gomsgpack
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.errors import CallLost, PermissionDenied, RemoteError, Unreachable
+from txconsul.errors import CallLost, RemoteError, Unreachable
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
-from txconsul.records.query import Context
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.pieces import INCOMING_BYTES_MAX, STUCK_SECONDS, TURN_BYTES_MAX
 from txconsul.rpc.snapshot.client import RemoteArchive, SnapshotClient
 from txconsul.rpc.snapshot.messages import MESSAGE_BYTES_MAX, HeaderReader, Op, SnapshotOptions, SnapshotReply
 from txconsul.rpc.snapshot.server import OPERATIONS_MAX, SILENCE_TIMEOUT, SnapshotServer
-
-PIECE = bytes(range(256)) * 64
-
-
-class Door:
-    """
-    Replaces the endpoint.
-
-    @ivar asked: the requests.
-    @ivar restored: the restored archives.
-    @ivar pieces: the data of a saved archive.
-    @ivar given: the number of pieces that were read; C{closed}: whether the rest was dropped.
-    @ivar waiting: the results for callers with the token C{slow}; C{cancelled}: those that were cancelled.
-    """
-
-    def __init__(self) -> None:
-        self.asked: list[tuple[str, SnapshotRequest, Context]] = []
-        self.restored: list[bytes] = []
-        self.pieces = [PIECE, b"", b"end"]
-        self.breaks = False
-        self.given = 0
-        self.closed = False
-        self.waiting: list[Deferred[Any]] = []
-        self.cancelled: list[Deferred[Any]] = []
-
-    def call(self, method: str, request: SnapshotRequest, context: Context) -> Any:
-        """See L{ICaller}."""
-        self.asked.append((method, request, context))
-        if context.token == "bad":
-            raise PermissionDenied()
-        if context.token == "slow":
-            self.waiting.append(Deferred(self.cancelled.append))
-            return self.waiting[-1]
-        if method == "Snapshot.Restore":
-            self.restored.append(request.archive.read())
-            return None
-        return RemoteArchive(7, self.stream())
-
-    def stream(self) -> Iterator[bytes]:
-        """Yield the archive."""
-        try:
-            for piece in self.pieces:
-                self.given += 1
-                yield piece
-            if self.breaks:
-                raise OSError("the disk broke")
-        finally:
-            self.closed = True
 
 
 class SnapshotTests(WireCase):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.state.mesh.test_config_entries import EntriesTestCase
+from tests.state.mesh.entries import EntriesTestCase
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
 from txconsul.records.command import Command

@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from tests import tries
-from tests.state.mesh.test_config_entries import EntriesTestCase
+from tests.state.mesh.entries import EntriesTestCase
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect import discovery_chain
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, entries_of_chain

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import count
 from typing import Any
 
-from tests.agent.certificates.test_internal_tls import CA, VERIFIED
+from tests.agent.certificates.issued import CA, VERIFIED
 from tests.transports.mesh_gateway.fake_gateway import FakeGateway
 from tests.transports.tls.hosts import LoggingTestCase, issue
 from txconsul.testing import MemoryCluster

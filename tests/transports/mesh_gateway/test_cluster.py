@@ -9,8 +9,8 @@ from typing import Any
 from twisted.internet.defer import fail, succeed
 from zope.interface import implementer
 
-from tests.agent.cluster.test_jobs import statuses
-from tests.net.test_frozen_cycles import count
+from tests.agent.cluster.job_statuses import statuses
+from tests.net.live_objects import count
 from tests.transports.mesh_gateway.datacenters import GATEWAY_PORT, FederationTestCase
 from txconsul.agent.server import native_tls
 from txconsul.agent.server.gateway_federation import GatewayFederation

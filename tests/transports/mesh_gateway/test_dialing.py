@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import CancelledError
 from twisted.internet.protocol import Protocol
 
-from tests.agent.certificates.test_internal_tls import CA, MESH, shown
+from tests.agent.certificates.issued import CA, MESH, shown
 from tests.transports.tls.hosts import HostsTestCase, issue
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import factory_for

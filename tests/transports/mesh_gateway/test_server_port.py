@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from tests.agent.certificates.test_internal_tls import CA, MESH, shown
+from tests.agent.certificates.issued import CA, MESH, shown
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from tests.transports.tls.hosts import issue
 from txconsul.grpc.client import Call, CallFailed

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.agent.certificates.test_internal_tls import SERVER, Files
+from tests.agent.certificates.issued import SERVER, Files
 from txconsul.errors import ConfigurationError
 from txconsul.testing import MemoryCluster
 

@@ -14,8 +14,8 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
-from tests.agent.certificates.test_internal_tls import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
-from tests.net.test_memory import Sides
+from tests.agent.certificates.issued import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
+from tests.net.protocols import Sides
 from tests.transports.proxy.fake_proxy import FakeProxy
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork

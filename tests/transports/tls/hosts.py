@@ -12,7 +12,7 @@ from cryptography import x509
 from twisted.internet.protocol import DatagramProtocol
 from twisted.logger import formatEvent, globalLogPublisher
 
-from tests.agent.certificates.test_internal_tls import CA, CLIENT, VERIFIED, Files
+from tests.agent.certificates.issued import CA, CLIENT, VERIFIED, Files
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration import Configuration, HostInfo, agent_flags, load
 from txconsul.connect import signing

@@ -8,8 +8,8 @@ from OpenSSL import crypto
 from twisted.internet.protocol import Protocol
 from twisted.protocols.tls import TLSMemoryBIOFactory
 
-from tests.agent.certificates.test_internal_tls import CA, CLIENT, FOREIGN_SERVER, MESH, PRETENDER, SERVER, VERIFIED
-from tests.net.tls.test_contexts import STRANGER, authority, certificate_pem
+from tests.agent.certificates.issued import CA, CLIENT, FOREIGN_SERVER, MESH, PRETENDER, SERVER, VERIFIED
+from tests.net.tls.issued import STRANGER, authority, certificate_pem
 from tests.transports.tls.hosts import PORT, Host, HostsTestCase, issue
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.net.dialing import factory_for

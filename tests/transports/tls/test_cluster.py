@@ -6,9 +6,8 @@ import time
 from base64 import b64encode
 from typing import Any
 
-from tests.agent.certificates.test_auto_encrypt import BEHIND
-from tests.agent.certificates.test_internal_tls import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED
-from tests.net.tls.test_contexts import STRANGER
+from tests.agent.certificates.issued import BEHIND, CLIENT, FOREIGN_SERVER, SERVER, VERIFIED
+from tests.net.tls.issued import STRANGER
 from tests.transports.tls.hosts import LoggingTestCase
 from txconsul.net.memory import Conditions
 from txconsul.testing import MemoryCluster

@@ -1,0 +1,13 @@
+"""Settings of the snapshot agent."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from txconsul.agent.configuration import agent_flags, load
+from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
+
+
+def settings(keys: dict[str, Any]) -> SnapshotAgent:
+    """The settings of a file with these keys in C{snapshot_agent}."""
+    return load(agent_flags(["-dev"]), defaults={"snapshot_agent": keys}).snapshot_agent

@@ -1,0 +1,27 @@
+"""JavaScript that tests run in the pages of the web UI."""
+
+from __future__ import annotations
+
+from tests.real.process import ROOT
+
+
+def refusing(path: str, status: int) -> str:
+    """JavaScript after which each request with this in its path gets a status."""
+    return f"""{{
+        const ask = fetch;
+        window.fetch = async (path, options) =>
+            String(path).includes('{path}') ? new Response('', {{status: {status}}}) : ask(path, options);
+    }}"""
+
+
+#: Where script/npm-packages puts axe-core.
+AXE = ROOT / ".ci" / "npm" / "node_modules" / "axe-core" / "axe.min.js"
+
+#: What axe-core calls serious or critical: the rule, the element, and how to mend it.
+FAULTS = """
+const done = arguments[arguments.length - 1];
+axe.run({resultTypes: ["violations"]}).then(({violations}) => done(violations
+  .filter((one) => ["serious", "critical"].includes(one.impact))
+  .flatMap((one) => one.nodes.map((node) => `${one.id}: ${node.html}\\n${node.failureSummary}`))), done);
+"""
+COLOURS = "document.documentElement.dataset.theme = arguments[0]"

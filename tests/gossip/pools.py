@@ -1,0 +1,50 @@
+"""Gossip pools on loopback sockets."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+from twisted.internet import reactor
+from twisted.internet.defer import inlineCallbacks
+from twisted.trial.unittest import TestCase
+
+from tests.waiting import working_seconds
+from txconsul.gossip import GossipPool
+from txconsul.net.direct import DirectNetwork
+from txconsul.serf.messages import Status
+from txconsul.serf.settings import Settings
+from txconsul.swim.timing import Timing
+
+KEY = bytes(range(32))
+#: Fast timing, for tests that wait for an event.
+QUICK = Timing(probe_interval=0.2, probe_timeout=0.1, gossip_interval=0.02, push_pull_interval=5.0, stream_timeout=2.0)
+
+
+class PoolCase(TestCase):
+    """Pools on loopback."""
+
+    def setUp(self) -> None:
+        self.patch(reactor, "seconds", working_seconds)
+        self.pools: list[GossipPool] = []
+        self.random = Random(4)
+
+    @inlineCallbacks
+    def tearDown(self) -> Any:
+        for pool in self.pools:
+            yield pool.stopService()
+
+    @inlineCallbacks
+    def open(self, name: str, **options: Any) -> Any:
+        """Open a node in its own pool."""
+        settings = Settings(timing=QUICK, leave_propagate_delay=0.1)
+        pool = GossipPool(
+            DirectNetwork(reactor), name, settings=settings, random=Random(self.random.random()), **options
+        )
+        self.pools.append(pool)
+        yield pool.open()
+        return pool
+
+    def alive(self, pool: GossipPool) -> set[str]:
+        """Return the members that a node considers alive."""
+        return {one.name for one in pool.core.members if one.status is Status.ALIVE}

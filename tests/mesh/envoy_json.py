@@ -1,0 +1,12 @@
+"""Parts of Envoy's configuration as JSON."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.mesh.harness import Address
+
+
+def envoy_address(address: Address) -> dict[str, Any]:
+    """Envoy's C{Address}."""
+    return {"socket_address": {"address": address.host, "port_value": address.port}}
