@@ -21,7 +21,7 @@ from tests.sources import PACKAGE, modules, package
 
 #: The packages of each layer. A module outside of packages counts as one.
 PACKAGES = {
-    0: ["records", "codec", "language", "interfaces", "metrics", "errors", "deprecation", "sized_cache"],
+    0: ["records", "codec", "language", "interfaces", "metrics", "errors", "deprecation", "sized_cache", "backoff"],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "children", "storage", "plugins", "system"],
     3: ["process", "driver", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],

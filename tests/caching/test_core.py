@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import (
-    BACKOFF_SECONDS_MAX,
     RETENTION_SECONDS,
+    RETRY,
     CachedResponse,
     CachedType,
     CacheOptions,
@@ -220,7 +220,7 @@ class RefreshingTests(SynchronousTestCase):
             self.assertEqual(len(source.fetches), 1)
         self.assertEqual(len(pauses), 11)
         for number, pause in enumerate(pauses):
-            least = min(2.0 ** (number + 1), BACKOFF_SECONDS_MAX)
+            least = min(2.0 ** (number + 1), RETRY.longest)
             self.assertTrue(least <= pause <= 2 * least, (number, pause))
         source.answer(now, 8, "b")
         source.fail(now)
@@ -470,7 +470,7 @@ class LimitTests(SynchronousTestCase):
     def test_backoff(self) -> None:
         """The random part never shortens a pause, and large numbers of failures give at most a minute."""
         self.assertEqual([backoff(number, Random(1)) for number in range(4)], [0.0] * 4)
-        self.assertTrue(BACKOFF_SECONDS_MAX <= backoff(10**9, Random(1)) <= 2 * BACKOFF_SECONDS_MAX)
+        self.assertTrue(RETRY.longest <= backoff(10**9, Random(1)) <= 2 * RETRY.longest)
 
 
 class WatchTests(SynchronousTestCase):

@@ -10,7 +10,7 @@ from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import DiskFull
 from txconsul.leader.cluster_initialization import FEATURES, FirstWrites, config_entries, features
-from txconsul.leader.kv.session_ttl import RETRY_SECONDS as SESSION_RETRY_SECONDS
+from txconsul.leader.kv.session_ttl import RETRY as SESSION_RETRY
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import STEP_SECONDS, TTL_SECONDS, Tombstones
 from txconsul.metrics.jobs import Job
@@ -85,7 +85,7 @@ class SessionTTLTests(SynchronousTestCase):
         self.served.clock.advance(20.1)
         self.assertTrue(self.lives(made))
         self.served.consensus.refused = None
-        self.served.clock.advance(SESSION_RETRY_SECONDS + 0.1)
+        self.served.clock.advance(SESSION_RETRY.first + 0.1)
         self.assertFalse(self.lives(made))
 
     def test_refusedForLong(self) -> None:

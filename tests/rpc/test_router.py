@@ -15,7 +15,7 @@ from txconsul.rpc.router import (
     REBALANCE_SECONDS,
     RETRY_SECONDS,
     SECONDS_PER_NODE,
-    SKIP_SECONDS,
+    SKIP,
     Router,
     by_distance,
 )
@@ -163,7 +163,7 @@ class ReplicaTests(SynchronousTestCase):
         router = Router("dc1", Random(1), seconds=lambda: now)
         for server in (A, self.replica):
             router.lan_changed(server, True, now)
-        for seconds in (SKIP_SECONDS, 2 * SKIP_SECONDS):
+        for seconds in (SKIP.first, 2 * SKIP.first):
             router.failed(self.replica)
             router.failed(self.replica)
             now += seconds - 0.25

@@ -69,7 +69,7 @@ class ProgressTests(SynchronousTestCase):
         """
         progress = Progress(SERVICES)
         self.change(progress, 7, {"a": []})
-        self.assertEqual([progress.failed() for _ in range(8)], [5, 20, 45, 80, 125, 180, 180, 180])
+        self.assertEqual([progress.failed() for _ in range(8)], [5, 10, 20, 40, 80, 160, 180, 180])
         self.assertEqual(progress.next_params(), {})
         self.assertIsNone(self.change(progress, 7, {"a": []}))
         self.assertEqual(progress.failed(), 5)

@@ -13,13 +13,15 @@ from typing import Any
 
 from msgspec import Struct
 
+from txconsul.backoff import Backoff
+
 #: The default retention after the last use, in seconds: an agent without contact to the servers for a weekend still
 #: responds.
 RETENTION_SECONDS = 72 * 3600.0
 #: The number of consecutive failures after which retries become slower.
 FAILURES_FREE = 3
-#: The longest pause between two attempts, without the random part, which at most doubles it.
-BACKOFF_SECONDS_MAX = 60.0
+#: The pauses after further failures.
+RETRY = Backoff(2.0, 60.0, jitter=1.0)
 
 
 class CachedType(Struct, frozen=True):
@@ -196,11 +198,5 @@ class Entry:
 
 
 def backoff(failures: int, rng: Random) -> float:
-    """
-    The pause after consecutive failures, in seconds. There is none after the first failures; then it doubles up to a
-    minute. A random time of up to the same length is added, so that agents do not retry together.
-    """
-    if failures <= FAILURES_FREE:
-        return 0.0
-    pause: float = min(2.0 ** min(failures - FAILURES_FREE, 30), BACKOFF_SECONDS_MAX)
-    return pause + rng.random() * pause
+    """Return the pause after consecutive failures, in seconds. There is none after the first failures."""
+    return RETRY.pause(failures - FAILURES_FREE, rng) if failures > FAILURES_FREE else 0.0

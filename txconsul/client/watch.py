@@ -10,6 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from txconsul.backoff import Backoff
 from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, InvalidValue, Refused
 from txconsul.client.iterators import Values
@@ -17,9 +18,8 @@ from txconsul.net.http.response import Response
 from txconsul.watches.change_detection import BadResponse, Change, Progress
 from txconsul.watches.plan import Plan
 
-#: Seconds after the first failure; each further one doubles them.
-RETRY_SECONDS = 0.5
-RETRY_SECONDS_MAX = 3.0
+#: The pauses after failed requests.
+RETRY = Backoff(0.5, 3.0)
 #: Seconds after a response without a change, as when other services of a busy cluster change.
 UNCHANGED_SECONDS = 0.1
 
@@ -52,7 +52,7 @@ class Watch(Values[T]):
         self._plan = plan
         self._convert = convert
         self._progress = Progress(plan)
-        self._pause = RETRY_SECONDS
+        self._failures = 0
         self._failure = ""
         self._has_value = False
 
@@ -66,10 +66,10 @@ class Watch(Values[T]):
                 if self._failure != str(error):  # log a repeated error once
                     self._failure = str(error)
                     _log.warning("watch of %s failed, and is tried again: %s", self._plan.path, error)
-                pause, self._pause = self._pause, min(2 * self._pause, RETRY_SECONDS_MAX)
-                await self._connection.sleep(pause)
+                self._failures += 1
+                await self._connection.sleep(RETRY.pause(self._failures))
                 continue
-            self._pause, self._failure = RETRY_SECONDS, ""
+            self._failures, self._failure = 0, ""
             if change is None:
                 await self._connection.sleep(UNCHANGED_SECONDS)
                 continue

@@ -14,13 +14,15 @@ from random import Random
 
 from msgspec import Struct
 
+from txconsul.backoff import Backoff
+
 #: A certificate is renewed at a random time between these shares of its lifetime. So certificates that were issued
 #: together are not renewed together.
 EARLIEST_SHARE, LATEST_SHARE = 0.6, 0.9
 #: The requests of all agents are spread over this many seconds when the root changes or the CA is busy.
 SPREAD_SECONDS = 30.0
-#: The pause after the first failure, in seconds. Each further one doubles it, and up to half is added at random.
-PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 1.0, 60.0
+#: The pauses after failed requests.
+RETRY = Backoff(1.0, 60.0, jitter=0.5)
 
 
 class RequestLeaf(Struct, frozen=True):
@@ -36,7 +38,7 @@ class Leaf:
         self._ends = 0.0
         self._due: float | None = None
         self._asking = False
-        self._pause = PAUSE_SECONDS_MIN
+        self._failures = 0
         self._output: list[RequestLeaf] = []
 
     def valid(self, now: float) -> bool:
@@ -64,10 +66,10 @@ class Leaf:
         self._asking = False
         self._signer = signer
         self._ends = ends
-        self._pause = PAUSE_SECONDS_MIN
+        self._failures = 0
         latest = starts + (ends - starts) * LATEST_SHARE
         # If the new one has already expired, a clock is wrong, and an immediate request would not help.
-        soonest = now if now < ends else now + PAUSE_SECONDS_MAX
+        soonest = now if now < ends else now + RETRY.longest
         earliest = max(starts + (ends - starts) * EARLIEST_SHARE, soonest)
         self._due = earliest + self._rng.random() * max(latest - earliest, 0.0)
 
@@ -87,8 +89,8 @@ class Leaf:
         if busy:
             pause = self._rng.random() * SPREAD_SECONDS
         else:
-            pause = self._pause * (1 + self._rng.random() / 2)
-            self._pause = min(2 * self._pause, PAUSE_SECONDS_MAX)
+            self._failures += 1
+            pause = RETRY.pause(self._failures, self._rng)
         self._due = now + pause if self._signer else None
 
     def wake(self, now: float) -> None:

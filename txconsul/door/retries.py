@@ -10,9 +10,11 @@ Source: Consul's documentation of C{rpc_hold_timeout}, and its growing, jittered
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Any, Protocol
 
+from txconsul.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
 from txconsul.door.request_routing import Destination
 from txconsul.errors import CallLost, LeaderNotTracked, NoLeader, RetryElsewhere, RetryLater, SenderLeads, Unreachable
@@ -25,8 +27,8 @@ if TYPE_CHECKING:
     from txconsul.door.method_registry import Endpoint
     from txconsul.records.query import Context, QueryOptions
 
-#: The first pause is at most C{hold_timeout} divided by this; each further one may be twice as long.
-PAUSES = 16
+#: The first pause as a share of C{hold_timeout}. With its jitter it is 1/32 on average, as in Consul.
+FIRST_PAUSE_SHARE = 1 / 48
 
 #: Errors of requests that were certainly not carried out.
 _NOT_CARRIED_OUT = (NoLeader, Unreachable, LeaderNotTracked)
@@ -58,18 +60,17 @@ class Retry:
     @ivar until: the deadline, in the clock's seconds.
     """
 
-    __slots__ = ("_limit", "_pause", "until")
+    __slots__ = ("_backoff", "_failures", "until")
 
     def __init__(self, until: float, hold_timeout: float) -> None:
         self.until = until
-        self._limit = hold_timeout / PAUSES
-        self._pause = 0.0
+        self._backoff = Backoff(hold_timeout * FIRST_PAUSE_SHARE, inf, jitter=1.0)
+        self._failures = 0
 
     def pause(self, rng: Random) -> float:
         """Seconds until the next attempt: random, and longer each time."""
-        self._pause += rng.random() * (self._limit - self._pause)
-        self._limit *= 2
-        return self._pause
+        self._failures += 1
+        return self._backoff.pause(self._failures, rng)
 
 
 def may_repeat(error: Exception, where: Destination, reads: bool) -> bool:

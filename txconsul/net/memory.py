@@ -28,7 +28,7 @@ from txconsul.deprecation import FormerName
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import PORT_MAX
 from txconsul.net.memory_ports import ConnectionAttempt, DatagramPort, Port, StreamPort, is_loopback
-from txconsul.net.memory_stream import RETRY_SECONDS, MemoryStream
+from txconsul.net.memory_stream import RETRY, MemoryStream
 from txconsul.net.reactor import parse_datagrams, parse_description
 
 #: Default timeout of connection attempts, as with Twisted's endpoints.
@@ -180,8 +180,8 @@ class Wire:
         if conditions.loss:
             losses = 0
             while losses < LOSSES_MAX and self._random.random() < conditions.loss:
-                seconds += RETRY_SECONDS * 2**losses
                 losses += 1
+                seconds += RETRY.pause(losses)
         return seconds
 
     def datagram_delays(self, from_: str, to: str) -> list[float]:

@@ -16,13 +16,14 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.backoff import Backoff
 from txconsul.net.memory_stream import MemoryStream
 
 if TYPE_CHECKING:
     from txconsul.net.memory import MemoryNetwork
 
-#: Seconds until a connection attempt without a response is repeated; doubled each time (RFC 6298).
-SYN_RETRY_SECONDS = 1.0
+#: Seconds until a connection attempt without a response is repeated (RFC 6298).
+SYN_RETRY = Backoff(1.0, 120.0)
 #: The largest payload of UDP over IPv4.
 DATAGRAM_BYTES_MAX = 65507
 
@@ -203,7 +204,7 @@ class ConnectionAttempt:
         self._port = port
         self._bound = bound
         self._streams: tuple[MemoryStream, MemoryStream] | None = None
-        self._retry_seconds = SYN_RETRY_SECONDS
+        self._attempts = 0
         self._retry_call: IDelayedCall
         self.done: Deferred[IProtocol] = Deferred(self._on_cancelled)
         factory.doStart()
@@ -215,8 +216,8 @@ class ConnectionAttempt:
         name = network.host_at(self._host) if self._host else network.name
         if name is not None:
             wire.clock.callLater(wire.stream_delay(network.name, name), self._arrive, name)
-        self._retry_call = wire.clock.callLater(self._retry_seconds, self._send_syn)
-        self._retry_seconds *= 2
+        self._attempts += 1
+        self._retry_call = wire.clock.callLater(SYN_RETRY.pause(self._attempts), self._send_syn)
 
     def _arrive(self, name: str) -> None:
         """The attempt reaches the other host, unless the connection is cut."""

@@ -23,6 +23,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.backoff import Backoff
 from txconsul.net.interfaces import IStreamTransport
 
 if TYPE_CHECKING:
@@ -34,10 +35,8 @@ WINDOW_BYTES = 1 << 18
 READ_BYTES_MAX = 1 << 16
 #: Unsent bytes above which a producer is paused; Twisted's own transports use the same limit.
 WRITE_BYTES_HELD_MAX = 1 << 16
-#: Seconds until the first retransmission; doubled each time (RFC 6298).
-RETRY_SECONDS = 0.2
-#: The longest pause between retransmissions.
-RETRY_SECONDS_MAX = 120.0
+#: The pauses before retransmissions (RFC 6298). The limits are those of Linux.
+RETRY = Backoff(0.2, 120.0)
 #: Seconds without an acknowledgement after which Linux closes a connection (tcp_retries2 of 15).
 GIVE_UP_SECONDS = 924.6
 
@@ -85,7 +84,7 @@ class MemoryStream:
         self._arrives = 0.0
         self._due = 0
         self._retry_call: IDelayedCall | None = None
-        self._retry_seconds = 0.0
+        self._retries = 0
         self._retrying_since = -1.0
         self._write_ended = False
         self._fin_sent = False
@@ -212,14 +211,13 @@ class MemoryStream:
         """Retransmit after a growing pause."""
         now = self._wire.clock.seconds()
         if self._retrying_since < 0:
-            self._retrying_since, self._retry_seconds = now, RETRY_SECONDS
+            self._retrying_since, self._retries = now, 0
         elif now - self._retrying_since >= GIVE_UP_SECONDS:
             self._transit.clear()
             self._close(ConnectionLost("nothing was acknowledged"))
             return
-        else:
-            self._retry_seconds = min(self._retry_seconds * 2, RETRY_SECONDS_MAX)
-        self._retry_call = self._wire.clock.callLater(self._retry_seconds, self._retransmit)
+        self._retries += 1
+        self._retry_call = self._wire.clock.callLater(RETRY.pause(self._retries), self._retransmit)
 
     def _retransmit(self) -> None:
         self._retry_call = None
@@ -298,7 +296,7 @@ class MemoryStream:
         if other._lost:
             return
         if not self._wire.can_reach(self.network.name, other.network.name):
-            self._wire.clock.callLater(RETRY_SECONDS_MAX / 8, self._on_acknowledgement)
+            self._wire.clock.callLater(RETRY.longest / 8, self._on_acknowledgement)
             return
         other._flush()
         if not other._unsent and other._producer is not None and other._producer_paused:

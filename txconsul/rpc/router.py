@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable, Mapping
 from random import Random
 from typing import NamedTuple, Protocol
 
+from txconsul.backoff import Backoff
 from txconsul.errors import DatacenterUnreachable, NoKnownServers, NoPathToDatacenter
 from txconsul.serf.server_members import FOLLOWER_READS
 
@@ -28,9 +29,8 @@ RETRY_SECONDS = 1.0
 #: In large clusters: seconds for each node, divided by the number of servers, so that at most 64 agents a second move
 #: to one server.
 SECONDS_PER_NODE = 1 / 64
-#: Seconds without reads for a server that has failed. They double with each further failure, up to the maximum.
-SKIP_SECONDS = 2.0
-SKIP_SECONDS_MAX = 120.0
+#: Seconds without reads for a server that has failed.
+SKIP = Backoff(2.0, 120.0)
 
 
 class Server(Protocol):
@@ -132,7 +132,7 @@ class Router:
         """@param seconds: the clock of the arguments C{now}."""
         self._seconds = seconds
         #: The servers of this datacenter that have failed: until when they get no reads, and for how long.
-        self._skipped: dict[str, tuple[float, float]] = {}
+        self._skipped: dict[str, tuple[float, int]] = {}
         self._datacenter = datacenter
         self._random = random
         self.own = frozenset(own)
@@ -186,11 +186,10 @@ class Router:
 
     def _skip(self, name: str) -> None:
         now = self._seconds()
-        until, seconds = self._skipped.get(name, (now, 0.0))
+        until, failures = self._skipped.get(name, (now, 0))
         if now >= until:  # the failures of concurrent calls count once
-            is_repeated = seconds > 0 and now < until + SKIP_SECONDS_MAX
-            seconds = min(2 * seconds, SKIP_SECONDS_MAX) if is_repeated else SKIP_SECONDS
-            self._skipped[name] = now + seconds, seconds
+            failures = failures + 1 if now < until + SKIP.longest else 1
+            self._skipped[name] = now + SKIP.pause(failures), failures
 
     # ---- selecting a server ----
 

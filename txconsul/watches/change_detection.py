@@ -16,15 +16,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from txconsul.backoff import Backoff
 from txconsul.errors import TxconsulError
 from txconsul.watches.result_json import render
 
 if TYPE_CHECKING:
     from txconsul.watches.plan import Params, Plan
 
-#: The pause after a failure in seconds: this much times the square of the number of failures, up to the maximum.
-RETRY_SECONDS = 5.0
-RETRY_SECONDS_MAX = 180.0
+#: The pauses after failed requests. The first and the longest are those of C{consul watch}.
+RETRY = Backoff(5.0, 180.0)
 
 
 class BadResponse(TxconsulError):
@@ -122,7 +122,7 @@ class Progress:
         """
         self._index, self._hash = 0, ""
         self._failures += 1
-        return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)
+        return RETRY.pause(self._failures)
 
     def _parse_response(self, status: int, body: bytes) -> object:
         if status == 404 and self._plan.absent:

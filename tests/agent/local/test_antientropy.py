@@ -17,7 +17,7 @@ from txconsul.agent.local import catalog_diff
 from txconsul.agent.local.antientropy import (
     ADDRESSES_SECONDS,
     INTERVAL_SECONDS,
-    RETRY_SECONDS_MIN,
+    RETRY,
     SETTLE_SECONDS,
     AntiEntropy,
     scale,
@@ -427,7 +427,7 @@ class SyncTests(SynchronousTestCase):
         agent.entropy.startService()
         agent.clock.advance(0)
         self.register("web")
-        agent.clock.advance(2 * RETRY_SECONDS_MIN)
+        agent.clock.advance(2 * RETRY.first)
         self.assertEqual([*agent.services()], ["web"])
 
     def test_settled(self) -> None:

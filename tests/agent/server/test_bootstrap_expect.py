@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.server.bootstrap_expect import ATTEMPTS, PAUSE_SECONDS, BootstrapExpect, Verdict, check_servers
+from txconsul.agent.server.bootstrap_expect import ATTEMPTS, RETRY, BootstrapExpect, Verdict, check_servers
 from txconsul.errors import NoKnownServers
 from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.serf.members import Member
@@ -138,7 +138,7 @@ class GatheringTests(SynchronousTestCase):
         self.gathering.try_bootstrap()
         for attempt in range(ATTEMPTS):
             self.assertEqual(self.raft.begun, [])
-            self.clock.advance(PAUSE_SECONDS * 2**attempt)
+            self.clock.advance(RETRY.first * 2**attempt)
         self.assertEqual(len(self.raft.begun), 1)
 
     def test_stopped(self) -> None:

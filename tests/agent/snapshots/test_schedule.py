@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul.agent.server import stores
 from txconsul.agent.snapshots.archive_verification import Restored, VerificationFailed
-from txconsul.agent.snapshots.schedule import ABANDONED_SECONDS, RETRY_SECONDS_MIN, Names
+from txconsul.agent.snapshots.schedule import ABANDONED_SECONDS, RETRY, Names
 from txconsul.agent.snapshots.storage import Directory
 from txconsul.testing import MemoryAgent, MemoryCluster, TestServer
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -157,7 +157,7 @@ class ScheduleTests(SynchronousTestCase):
         with capturedLogs() as events:
             self.cluster.advance(INTERVAL + 1)
         errors = [event for event in events if "seconds" in event]
-        self.assertEqual((errors[0]["error"], errors[0]["seconds"]), ("snapshot archive: truncated", RETRY_SECONDS_MIN))
+        self.assertEqual((errors[0]["error"], errors[0]["seconds"]), ("snapshot archive: truncated", RETRY.first))
         self.assertEqual(self.metric("failures"), len(errors))
         self.assertEqual(sorted(os.listdir(self.path)), [Names("dc1").name(taken) for taken in before])
         self.patch(Directory, "put", put)

@@ -28,7 +28,7 @@ from txconsul.raft.messages import (
     VoteReply,
 )
 from txconsul.records.raft.log import Entry
-from txconsul.rpc.raft.append_pipeline import IDLE_SECONDS, PAUSE_SECONDS, PAUSE_SECONDS_MAX
+from txconsul.rpc.raft.append_pipeline import IDLE_SECONDS, RETRY
 from txconsul.rpc.raft.decoding import (
     CONFIGURATION_BYTES_MAX,
     NOBODY,
@@ -162,7 +162,7 @@ class AskingTests(TransportTestCase):
                 self.clock.advance(0.01)
                 self.send(append(5))
             pauses.append(self.clock.seconds() - began)
-        for pause, expected in ((0, PAUSE_SECONDS), (1, 2 * PAUSE_SECONDS), (-1, PAUSE_SECONDS_MAX)):
+        for pause, expected in ((0, RETRY.first), (1, 2 * RETRY.first), (-1, RETRY.longest)):
             self.assertTrue(expected <= pauses[pause] < expected + 0.02, pauses)
         self.assertEqual(set(self.heard.missing), {B.id})
 
@@ -172,7 +172,7 @@ class AskingTests(TransportTestCase):
         wire = self.dialled.connect()
         wire.lose()
         self.assertEqual(self.heard.missing, [B.id])
-        self.clock.advance(PAUSE_SECONDS)
+        self.clock.advance(RETRY.first)
         self.send(append(5))
         self.assertEqual(len(asked(self.dialled.connect())), 1)
 
@@ -257,7 +257,7 @@ class AskingTests(TransportTestCase):
             wire = self.dialled.connect()
             wire.give(data)
             self.assertTrue(wire.lost, data)
-            self.clock.advance(PAUSE_SECONDS_MAX)
+            self.clock.advance(RETRY.longest)
 
     def test_close(self) -> None:
         """After close, there is no connection, and none is opened."""

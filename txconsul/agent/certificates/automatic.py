@@ -23,6 +23,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext, Subject
 from txconsul.agent.timers import ReportingMultiService, cancel, in_background
+from txconsul.backoff import Backoff
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN
@@ -36,8 +37,8 @@ from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCer
 
 #: Timeout in seconds for the initial request to one server.
 RESPONSE_SECONDS = 15.0
-#: Pause in seconds before the next attempt. It doubles each time, and up to half of it is added at random.
-PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 1.0, 60.0
+#: The pauses between attempts.
+RETRY = Backoff(1.0, 60.0, jitter=0.5)
 #: Seconds between two checks whether the certificate has expired.
 CHECK_SECONDS = 60.0
 #: Names and addresses in every agent's certificate.
@@ -108,7 +109,7 @@ async def request_until_issued(
     csr = signing.new_request(
         subject.id(UNKNOWN_DOMAIN, configuration.datacenter), key, subject.names, subject.addresses
     )
-    backoff, attempt = PAUSE_SECONDS_MIN, 1
+    attempt = 1
     while is_needed():
         addresses = await request.servers()
         for address in addresses:
@@ -132,7 +133,7 @@ async def request_until_issued(
                 return
         if not is_needed():
             return
-        pause = backoff * (1 + context.rng.random() / 2)
+        pause = RETRY.pause(attempt, context.rng)
         _log.error(
             "{feature}: {problem}. Attempt {attempt} has failed; the next one is in {pause:.0f}s",
             feature=request.feature,
@@ -143,7 +144,7 @@ async def request_until_issued(
             pause=pause,
         )
         await deferLater(context.clock, pause)
-        backoff, attempt = min(2 * backoff, PAUSE_SECONDS_MAX), attempt + 1
+        attempt += 1
 
 
 def read_identity(signed: SignedResponse) -> tuple[Identity, tuple[X509, ...]]:

@@ -21,6 +21,7 @@ from zope.interface import implementer
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.timers import cancel
+from txconsul.backoff import Backoff
 from txconsul.children import signal_group, start_program
 from txconsul.net.interfaces import IReactor
 from txconsul.system.processes import open_process
@@ -30,7 +31,7 @@ READ_BYTES_MAX = 1 << 16
 #: Seconds between SIGTERM and SIGKILL.
 END_SECONDS = 5.0
 #: Seconds between two attempts to collect an exit status, on systems without descriptors of processes.
-POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.001, 0.1
+POLL = Backoff(0.001, 0.1)
 
 
 @implementer(IReadDescriptor)
@@ -117,14 +118,14 @@ class Program:
             self._reactor.removeReader(self)
             self._out.close()
             if self._must_poll:
-                self._poll_exit(POLL_SECONDS_MIN)
+                self._poll_exit(1)
         self._notify_if_ended()
 
-    def _poll_exit(self, seconds: float) -> None:
+    def _poll_exit(self, attempt: int) -> None:
         """Ask for the exit status until there is one. Nearly all programs end just after their output is closed."""
         self.reapProcess()
         if not self._reaped:
-            self._reactor.callLater(seconds, self._poll_exit, min(2 * seconds, POLL_SECONDS_MAX))
+            self._reactor.callLater(POLL.pause(attempt), self._poll_exit, attempt + 1)
 
     def _notify_if_ended(self) -> None:
         if self._reaped and self._out.closed and not self._has_ended:

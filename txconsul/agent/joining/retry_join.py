@@ -22,6 +22,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.joining.discovery import CannotDiscover, is_discovered, redact_entry
 from txconsul.agent.joining.provider_plugins import names
 from txconsul.agent.timers import cancel
+from txconsul.backoff import Backoff
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job
@@ -130,7 +131,8 @@ class RetryJoin(Service):
             # Plugins are loaded only if this message is shown.
             providers=lambda: "".join(f", provider={name}" for name in names()),
         )
-        retries, backoff = 0, FIRST_PAUSE_SECONDS
+        retries = 0
+        backoff = Backoff(settings.interval if settings.retries_max else FIRST_PAUSE_SECONDS, settings.interval)
         while True:
             self._job.started()
             try:
@@ -144,8 +146,8 @@ class RetryJoin(Service):
                         "The {pool} cannot be joined: {error}", pool=settings.pool, error=" ".join(str(error).split())
                     )
                     raise RetriesExhausted(f"agent: max join {settings.pool} retry exhausted, exiting") from error
-                pause = settings.interval if settings.retries_max else min(settings.interval, backoff)
-                retries, backoff = retries + 1, 2 * pause
+                retries += 1
+                pause = backoff.pause(retries)
                 self._log.warn(
                     "The {pool} cannot be joined, which is tried again in {interval}: {error}",
                     pool=settings.pool,

@@ -36,6 +36,7 @@ from txconsul.agent.local.catalog_diff import (
 from txconsul.agent.local_state import EVERYTHING, LocalService, LocalState
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
+from txconsul.backoff import Backoff
 from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.rate_limits import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
@@ -61,16 +62,13 @@ ADDRESSES_SECONDS = 1.0
 LEADER_SECONDS = 3.0
 #: Up to this number of nodes, the interval is constant. Each doubling adds the same amount.
 SCALE_NODES = 128
-#: The first and the longest pause before a retry, in seconds. Each is extended at random to up to twice its length.
-RETRY_SECONDS_MIN = 0.5
-RETRY_SECONDS_MAX = 15.0
+#: The pauses before retries.
+RETRY = Backoff(0.5, 15.0, jitter=1.0)
 #: Seconds to the next full comparisons while the catalog does not have this node yet. The leader registers a renamed
 #: or rebuilt node when gossip has reported it.
 NODE_RETRY_SECONDS = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
 #: Withdrawn services are registered again after a quarter of the time since the last withdrawal, but not sooner.
 WITHDRAWN_RETRY_SECONDS = 2.0
-#: The longest pause is reached before this number of doublings.
-DOUBLINGS_MAX = 10
 
 
 def scale(nodes: int) -> int:
@@ -243,7 +241,7 @@ class AntiEntropy(Service):
                 self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + next(self._node_retries, math.inf))
         if self._compare_again:
             self._compare_again = False
-            self._full_sync_at = self._clock.seconds() + RETRY_SECONDS_MIN
+            self._full_sync_at = self._clock.seconds() + RETRY.first
         if self._addresses_due:
             self._addresses_due = False
             self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + ADDRESSES_SECONDS)
@@ -252,8 +250,8 @@ class AntiEntropy(Service):
         if reason.check(CancelledError) and not self.running:
             return
         self._job.failed(reason.getErrorMessage())
-        wait = min(RETRY_SECONDS_MIN * 2**self._failures, RETRY_SECONDS_MAX) * (1 + self._rng.random())
-        self._failures = min(self._failures + 1, DOUBLINGS_MAX)
+        self._failures += 1
+        wait = RETRY.pause(self._failures, self._rng)
         self._unreachable = not reason.check(RequestRefused)
         self._local.set_sending(at_once=not self._unreachable)
         self._full_sync_at = self._clock.seconds() + wait

@@ -19,6 +19,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.timers import cancel, in_background
+from txconsul.backoff import Backoff
 from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import NoJob
@@ -26,9 +27,9 @@ from txconsul.records.raft.log import Configuration, Server
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts
 
-#: Attempts to get the peers of a server before it counts as one without a group, and the first pause.
+#: Attempts to get the peers of a server before it counts as one without a group, and the pauses.
 ATTEMPTS = 6
-PAUSE_SECONDS = 1.0
+RETRY = Backoff(1.0, 32.0)
 
 
 class Verdict(NamedTuple):
@@ -132,7 +133,7 @@ class BootstrapExpect(Service):
             try:
                 return await maybeDeferred(self._peers, server)
             except TxconsulError as error:
-                pause = PAUSE_SECONDS * 2**attempt
+                pause = RETRY.pause(attempt + 1)
                 self._log.warn(
                     "{server} does not say whether it belongs to a group, and is asked again in {pause} s: {error}",
                     server=server.name,

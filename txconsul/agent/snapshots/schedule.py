@@ -24,14 +24,15 @@ from twisted.python.failure import Failure
 from txconsul.agent.snapshots.archive_verification import Restored, VerificationFailed, Verify
 from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
+from txconsul.backoff import Backoff
 from txconsul.door.server_context import SnapshotArchives, SnapshotDownload
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.storage.disk_thread import Worker
 
-#: Seconds until the next attempt after a failure. Each further failure adds half, up to half of the interval.
-RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 5.0, 300.0
+#: The pauses after failures. None is longer than half of the interval.
+RETRY = Backoff(5.0, 300.0, factor=1.5)
 #: The age at which an unverified file is deleted, in seconds. Until then, another server may be writing it.
 ABANDONED_SECONDS = 86400
 _VERIFIED, _UNVERIFIED = ".snap", ".unproven"
@@ -165,7 +166,7 @@ class ScheduledSnapshots(Service):
         self._one_at_a_time = DeferredLock()
         self._stopped = Event()
         self._newest: dict[Archiving, tuple[int, int]] = {}  # time and size
-        self._retry_seconds: dict[Archiving, float] = {}
+        self._failed_attempts: dict[Archiving, int] = {}
         self._jobs = {one: Job("backup", clock.seconds, one.storage.location) for one in destinations}
         self.jobs = self._jobs.values()
         self._durations = metrics.sample("snapshot_agent.time")
@@ -185,7 +186,7 @@ class ScheduledSnapshots(Service):
         super().stopService()
         self._stopped.set()
         self._newest.clear()
-        self._retry_seconds.clear()
+        self._failed_attempts.clear()
         for call in self._next.values():
             cancel(call)
 
@@ -209,8 +210,8 @@ class ScheduledSnapshots(Service):
         """Report a failure. @return: seconds until the next attempt."""
         if stopped.is_set():
             return 0.0
-        seconds = min(self._retry_seconds.get(archiving, RETRY_SECONDS_MIN), RETRY_SECONDS_MAX, self._interval / 2)
-        self._retry_seconds[archiving] = 1.5 * seconds
+        self._failed_attempts[archiving] = failures = self._failed_attempts.get(archiving, 0) + 1
+        seconds = min(RETRY.pause(failures), self._interval / 2)
         self._jobs[archiving].failed(reason.getErrorMessage())
         self._failures.add()
         text = "The scheduled snapshot failed, the next try is in {seconds:.3g} s: error={error}"
@@ -231,7 +232,7 @@ class ScheduledSnapshots(Service):
             self._newest[archiving] = last, sizes[times[last]]
             job.succeeded_earlier(now - last)
         if last <= now < last + self._interval:  # a time in the future says nothing: a clock was wrong
-            self._retry_seconds.pop(archiving, None)
+            self._failed_attempts.pop(archiving, None)
             job.idle()
             return last + self._interval - now
         started, taken = self._clock.seconds(), max(int(now), last + 1)
@@ -241,7 +242,7 @@ class ScheduledSnapshots(Service):
             return 0.0
         seconds = self._clock.seconds() - started
         self._newest[archiving] = taken, restored.size
-        self._retry_seconds.pop(archiving, None)
+        self._failed_attempts.pop(archiving, None)
         job.succeeded()
         job.started()  # the deletion may hang, too
         self._durations.add(seconds * 1000)

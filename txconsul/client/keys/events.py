@@ -15,7 +15,7 @@ from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, EventsLost, Refused
 from txconsul.client.iterators import Values
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
-from txconsul.client.watch import RETRY_SECONDS, RETRY_SECONDS_MAX
+from txconsul.client.watch import RETRY
 from txconsul.errors import EventsGone
 
 _PATH = f"{KV_PATH}/events"
@@ -68,11 +68,11 @@ class Events(Values[Event]):
         self._events: deque[Event] = deque()
 
     async def _next(self) -> Event:
-        pause, failure = RETRY_SECONDS, ""
+        failures, failure = 0, ""
         while not self._events:
             try:
                 await self._poll()
-                pause, failure = RETRY_SECONDS, ""
+                failures, failure = 0, ""
             except ClientError as error:
                 if isinstance(error, Refused) and error.status == EventsGone.status:
                     raise EventsLost(f"events of {self._prefix!r} are lost: {error}") from None
@@ -81,8 +81,8 @@ class Events(Values[Event]):
                 if failure != str(error):  # log a repeated error once
                     failure = str(error)
                     _log.warning("reading the events of %r failed, and is tried again: %s", self._prefix, error)
-                await self._connection.sleep(pause)
-                pause = min(2 * pause, RETRY_SECONDS_MAX)
+                failures += 1
+                await self._connection.sleep(RETRY.pause(failures))
         return self._events.popleft()
 
     async def _poll(self) -> None:

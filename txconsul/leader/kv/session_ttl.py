@@ -17,6 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.backoff import Backoff
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.driver import Alarm
@@ -32,8 +33,8 @@ if TYPE_CHECKING:
 
 #: How many TTLs a session lives without being renewed.
 TTL_MULTIPLIER = 2
-#: Seconds before an expired session that could not be destroyed is tried again; doubled with each attempt.
-RETRY_SECONDS, RETRY_SECONDS_MAX = 10.0, 80.0
+#: Seconds before an expired session that could not be destroyed is tried again.
+RETRY = Backoff(10.0, 80.0)
 
 
 class SessionTTL(Service):
@@ -58,7 +59,7 @@ class SessionTTL(Service):
         self._deadlines: dict[str, float] = {}
         self._heap: list[tuple[float, str]] = []
         #: For sessions that could not be destroyed, the pause after the next failure.
-        self._pauses: dict[str, float] = {}
+        self._failures: dict[str, int] = {}
         self._alarm = Alarm(clock, self._expire_due)
         self._job = Job("session_expiry", clock.seconds)
         self.jobs = [self._job]
@@ -79,7 +80,7 @@ class SessionTTL(Service):
         """Leadership was lost: the next leader has the timers."""
         self._deadlines.clear()
         self._heap.clear()
-        self._pauses.clear()
+        self._failures.clear()
         self._alarm.cancel()
         super().stopService()
 
@@ -97,7 +98,7 @@ class SessionTTL(Service):
 
     def _end_attempts(self, session_id: str) -> None:
         """A session need not be destroyed any more."""
-        if self._pauses.pop(session_id, None) is not None and not self._pauses:
+        if self._failures.pop(session_id, None) is not None and not self._failures:
             self._job.idle()
 
     def _set_deadline(self, session_id: str, deadline: float) -> None:
@@ -133,11 +134,10 @@ class SessionTTL(Service):
         done.addCallbacks(record_expiry, self._retry, errbackArgs=(session_id,))
 
     def _retry(self, reason: Failure, session_id: str) -> None:
-        pause = self._pauses.get(session_id, RETRY_SECONDS)
         self._log.error("Cannot destroy expired session: session={id} error={why}", id=session_id, why=reason.value)
         if self.running:
-            self._pauses[session_id] = min(2 * pause, RETRY_SECONDS_MAX)
-            self._set_deadline(session_id, self._clock.seconds() + pause)
+            self._failures[session_id] = failures = self._failures.get(session_id, 0) + 1
+            self._set_deadline(session_id, self._clock.seconds() + RETRY.pause(failures))
 
 
 def _ttl_seconds(ttl: str) -> float:

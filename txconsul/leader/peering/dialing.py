@@ -16,16 +16,17 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.backoff import Backoff
 from txconsul.errors import TxconsulError
 from txconsul.grpc.client import CallFailed
 from txconsul.grpc.server import Status
 from txconsul.leader.peering.addresses import DialAddresses
 from txconsul.leader.peering.stream import PeerStatus
 
-#: Seconds after all addresses have failed, doubled each time up to the second value.
-RETRY_SECONDS, RETRY_SECONDS_MAX = 2.0, 64.0
+#: The pauses after all addresses have failed.
+RETRY = Backoff(2.0, 64.0)
 #: The same after a call to a follower, which refuses at once. A gateway chooses another server for the next call.
-FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX = 0.01, 8.0
+FOLLOWER_RETRY = Backoff(0.01, 8.0)
 #: The pause grows only after this many rounds that reached followers: enough for a gateway to try five servers.
 FOLLOWER_ROUNDS = 5
 #: Seconds between two attempts to move a direct stream to a gateway.
@@ -134,14 +135,14 @@ class PeerDialer:
                 outcomes = await self._call_each(self._addresses.direct, is_direct=True)
             if _Outcome.STREAMED in outcomes:
                 follower_rounds = 0
-                if self._clock.seconds() - started > RETRY_SECONDS_MAX:
+                if self._clock.seconds() - started > RETRY.longest:
                     failures = 0
             if outcomes - {_Outcome.UNREACHABLE} == {_Outcome.FOLLOWER}:
-                pause = _doubled(FOLLOWER_SECONDS, follower_rounds - FOLLOWER_ROUNDS, FOLLOWER_SECONDS_MAX)
                 follower_rounds += 1
+                pause = FOLLOWER_RETRY.pause(follower_rounds - FOLLOWER_ROUNDS)
             else:
-                pause = _doubled(RETRY_SECONDS, failures, RETRY_SECONDS_MAX)
                 failures += 1
+                pause = RETRY.pause(failures)
                 may_bypass = _Outcome.STREAMED not in outcomes
             if self._addresses.direct:
                 await deferLater(self._clock, pause)
@@ -186,7 +187,3 @@ class PeerDialer:
 def _cancel(task: Deferred[None] | None) -> None:
     if task is not None:
         task.cancel()
-
-
-def _doubled(first: float, times: int, most: float) -> float:
-    return min(first * 2.0 ** min(max(times, 0), 16), most)

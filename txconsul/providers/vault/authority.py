@@ -24,6 +24,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from zope.interface import implementer
 
+from txconsul.backoff import Backoff
 from txconsul.connect.certificate_parsing import read_certificate, read_request, uris_of
 from txconsul.connect.intermediate_certificates import check_intermediate
 from txconsul.connect.signing import authority_name
@@ -53,8 +54,8 @@ _ROLE_SETTINGS = {
 _DESCRIPTION = "{} CA backend for Consul Connect"
 #: Seconds for a request that makes a key; one for RSA takes long.
 KEY_SECONDS = 25.0
-#: The pause after a failed renewal of the token, in seconds. Each further failure doubles it.
-RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 1.0, 60.0
+#: The pauses after failed renewals of the token.
+RETRY = Backoff(1.0, 60.0)
 
 _log = Logger("txconsul.vault")
 
@@ -216,17 +217,18 @@ class VaultCA:
             _log.warn(
                 "Settings of the CA provider vault without effect: {names}", names=", ".join(self._settings.unused)
             )
-        pause, is_tuned = RETRY_SECONDS_MIN, False
+        failures, is_tuned = 0, False
         with self._session.client.keeping_connections():
             while True:
                 try:
-                    seconds, pause = await self._session.renew(), RETRY_SECONDS_MIN
+                    seconds, failures = await self._session.renew(), 0
                     if not is_tuned:
                         await self._tune()
                         is_tuned = True
                 except TxconsulError as error:
                     _log.warn("Cannot renew the token for Vault: {error}", error=error)
-                    seconds, pause = pause, min(2 * pause, RETRY_SECONDS_MAX)
+                    failures += 1
+                    seconds = RETRY.pause(failures)
                     self._context.report(error)
                 else:
                     self._context.report(None)

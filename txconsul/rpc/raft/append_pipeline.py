@@ -17,6 +17,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.backoff import Backoff
 from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.raft.messages import Message
@@ -24,10 +25,8 @@ from txconsul.rpc.raft.decoding import BadRaft, Response, Responses
 
 #: A connection without requests for this long is closed: a follower rarely sends any.
 IDLE_SECONDS = 60.0
-#: The pause after the first failure, in seconds, which doubles with each further one, and its maximum. They are short
-#: enough that a restarted server gets a heartbeat before its election timeout.
-PAUSE_SECONDS = 0.05
-PAUSE_SECONDS_MAX = 0.5
+#: The pauses after failures: short enough that a restarted server gets a heartbeat before its election timeout.
+RETRY = Backoff(0.05, 0.5)
 
 #: Opens a connection to a server's port (C{host:port}), sends the byte for Raft, and connects a protocol to it. The
 #: Deferred fires when the protocol is connected.
@@ -188,8 +187,7 @@ class AppendPipeline:
         if not had_requests:
             return
         self._failures += 1
-        pause = min(PAUSE_SECONDS * 2 ** min(self._failures - 1, 10), PAUSE_SECONDS_MAX)
-        self._not_before = self._clock.seconds() + pause
+        self._not_before = self._clock.seconds() + RETRY.pause(self._failures)
         if self._failures == 1:
             self.log.warn(
                 "{name}: connection closed address={address}: {reason}",
