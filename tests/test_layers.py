@@ -202,6 +202,16 @@ class LayerTests(SynchronousTestCase):
         }
         self.assertLessEqual(users, {"client", "proxy", "testing"})  # testing: the fixture consul_client
 
+    def test_clientDoesNotImportCommands(self) -> None:
+        """Neither the Python client nor anything that it imports loads a module of the command line."""
+        imported: dict[str, set[str]] = {}
+        for module, target, _ in own_imports():
+            imported.setdefault(module, set()).add(target)
+        loaded = [module for module in modules() if package(module) == "client"]
+        for module in loaded:
+            loaded += imported.pop(module, ())
+        self.assertEqual({module for module in loaded if package(module) == "cli"}, set())
+
     def test_noShapelessNames(self) -> None:
         """No module has a name that fits everything."""
         shapeless = ("util", "common", "misc", "helper", "manager", "handler")

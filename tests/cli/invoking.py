@@ -7,9 +7,10 @@ from dataclasses import dataclass, field
 from io import BytesIO
 from typing import Protocol
 
-from txconsul.cli.api_client import Client, Request, Response, TransportFailed
+from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.dispatch import dispatch
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.errors import TransportFailed
 
 
 def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> Response:

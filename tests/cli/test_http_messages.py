@@ -6,8 +6,9 @@ from io import BufferedReader, BytesIO
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.cli.api_client import Request, TransportFailed
+from txconsul.cli.api_client import Request
 from txconsul.cli.http_messages import HEADERS_MAX, LINE_BYTES_MAX, ResponseReader, encode_request
+from txconsul.net.http.errors import TransportFailed
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 

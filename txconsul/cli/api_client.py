@@ -17,6 +17,7 @@ from urllib.parse import quote, quote_plus
 from txconsul.cli.command_call import Failed
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.errors import TransportFailed
 
 #: Characters that Go does not escape in a path.
 _PATH_SAFE = "$&+,/:;=@"
@@ -52,10 +53,6 @@ class StatusError(ApiError):
         text = re.sub("(rpc error making call: ){2,}", r"\1", text)  # each server that forwards a call adds it
         super().__init__(f"Unexpected response code: {status} ({text})", error_prefix)
         self.status = status
-
-
-class TransportFailed(Exception):
-    """There was no HTTP response; the message is only the cause, such as C{EOF}."""
 
 
 class Source(Protocol):

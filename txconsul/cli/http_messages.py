@@ -10,8 +10,9 @@ import re
 from collections.abc import Iterator
 from io import BufferedReader
 
-from txconsul.cli.api_client import Request, TransportFailed
+from txconsul.cli.api_client import Request
 from txconsul.cli.go_error_messages import go_quoted
+from txconsul.net.http.errors import TransportFailed
 
 #: The longest line of a response's head, and the most headers.
 LINE_BYTES_MAX = 1 << 16

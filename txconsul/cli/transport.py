@@ -14,11 +14,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from io import BufferedReader
 
-from txconsul.cli.api_client import Client, Request, Response, TransportFailed
-from txconsul.cli.connection import dial, endpoints
+from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.http_messages import ResponseReader, encode_request
 from txconsul.cli.watchdog import Watchdog
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http.sockets import dial, endpoints
 from txconsul.net.os_errors import system_error
 
 #: Bytes to read at once.
@@ -34,7 +35,7 @@ def connect(settings: Settings) -> Client:
     """
     wants_tls = settings.scheme == "https"
     if wants_tls or settings.ca_file or settings.ca_path or settings.client_cert or settings.client_key:
-        from txconsul.cli.tls_connection import dial_with_tls, tls_context
+        from txconsul.net.http.socket_tls import dial_with_tls, tls_context
 
         context = tls_context(settings)
         if wants_tls:
@@ -121,7 +122,7 @@ class _Sockets:
         return TransportFailed(text)
 
     def _tls_text(self, error: OSError) -> str:
-        from txconsul.cli.tls_connection import tls_error_text
+        from txconsul.net.http.socket_tls import tls_error_text
 
         return tls_error_text(error, self._settings)
 

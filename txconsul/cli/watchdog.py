@@ -12,8 +12,9 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-from txconsul.cli.api_client import Request, TransportFailed
+from txconsul.cli.api_client import Request
 from txconsul.cli.http_messages import encode_request
+from txconsul.net.http.errors import TransportFailed
 
 #: Seconds without a response before the agent is asked whether it runs.
 QUIET_SECONDS = 10.0

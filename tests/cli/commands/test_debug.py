@@ -12,9 +12,10 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, Outcome, answer, invoke
-from txconsul.cli.api_client import Request, Response, TransportFailed
+from txconsul.cli.api_client import Request, Response
 from txconsul.cli.commands import debug
 from txconsul.cli.interrupts import Interrupted
+from txconsul.net.http.errors import TransportFailed
 
 MONITOR = "GET /v1/agent/monitor?loglevel=INFO"
 ENDED = b"\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed.\n"

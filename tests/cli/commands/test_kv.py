@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.cli.api_client import TransportFailed
+from txconsul.net.http.errors import TransportFailed
 
 
 def entry(key: str, value: bytes = b"", **more: object) -> dict[str, object]:

@@ -10,10 +10,11 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.cli.api_client import Client, Request, Response, TransportFailed
+from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.lock_session import Renewal, create_session, watch_lock
 from txconsul.cli.locks import Clock, LockError, Mutex, Semaphore
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.errors import TransportFailed
 
 MUTEX = 3304740253564472344
 SEMAPHORE = 16210313421097356768

@@ -14,12 +14,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.children import CannotStart, start_program
-from txconsul.cli.api_client import Request, Response, TransportFailed
+from txconsul.cli.api_client import Request, Response
 from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.watch import CursorFile, follow
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.errors import TransportFailed
 from txconsul.watches.change_detection import Change, Cursor, Progress
 from txconsul.watches.plan import parse
 

@@ -11,9 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.net.tls.issued import authority, certificate_pem, key_pem
 from txconsul.cli.commands.mesh.envoy_addresses import _read_authority
 from txconsul.cli.commands.tls.certificates import read_authority
-from txconsul.cli.tls_connection import tls_context
 from txconsul.language.pem import certificate_blocks
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.socket_tls import tls_context
 from txconsul.net.tls.certificates import identity
 
 ROOT, OTHER = authority("Root"), authority("Other")

@@ -1,6 +1,6 @@
 """
-Connections for the thread's runtime. They are made like those of the command line, each in a short-lived thread, since
-names cannot be resolved without blocking. TLS is imported only if it is configured.
+Connections for the thread's runtime. Each is made in a short-lived thread, since names cannot be resolved without
+blocking. TLS is imported only if it is configured.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ import threading
 from contextlib import suppress
 from urllib.parse import SplitResult
 
-from txconsul.cli.api_client import TransportFailed
-from txconsul.cli.connection import dial, host_and_port
 from txconsul.client.runtime.tasks import Cancelled, Future, Stream, StreamFailed
 from txconsul.client.runtime.thread import ThreadRuntime, thread_runtime
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import authorization
 from txconsul.net.http.response import HEADER_BYTES_MAX
+from txconsul.net.http.sockets import dial, host_and_port
 from txconsul.net.os_errors import system_error
 
 #: Seconds for a proxy's tunnel and for the handshake of TLS.
@@ -41,7 +41,7 @@ class SocketConnector:
         if settings.scheme == "https" or any(files):
             import ssl
 
-            from txconsul.cli.tls_connection import tls_context
+            from txconsul.net.http.socket_tls import tls_context
 
             context = tls_context(settings)
             self._context = context if settings.scheme == "https" else None
@@ -88,7 +88,7 @@ class SocketConnector:
 
     def _describe(self, error: OSError) -> str:
         if self._context is not None:
-            from txconsul.cli.tls_connection import tls_error_text
+            from txconsul.net.http.socket_tls import tls_error_text
 
             if text := tls_error_text(error, self._settings):
                 return text

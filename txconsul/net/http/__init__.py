@@ -1,1 +1,5 @@
-"""An HTTP client for checks, watches and auth methods."""
+"""
+HTTP as a client: for checks, watches and auth methods, the command line and the Python client.
+
+The last two load no Twisted, so only C{client}, C{http1} and C{http2} may import it.
+"""

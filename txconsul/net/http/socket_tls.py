@@ -1,5 +1,5 @@
 """
-TLS for connections to an agent, with Go's error messages.
+TLS for blocking connections to an agent, with Go's error messages.
 
 A file or folder of authorities replaces the system's, as in Consul. A chain may end at any certificate in it, also at
 an intermediate one.
@@ -13,10 +13,10 @@ import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from txconsul.cli.api_client import TransportFailed
-from txconsul.cli.connection import dial, host_and_port
 from txconsul.language.pem import certificate_blocks, is_plain_pem, plain_pem
 from txconsul.net.http.agent_settings import BadSettings, Settings
+from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http.sockets import dial, host_and_port
 from txconsul.net.os_errors import file_error, system_error
 
 #: Seconds to wait for a handshake, as Consul's client does.

@@ -1,12 +1,12 @@
-"""Connections to an agent over TCP and Unix sockets, with Go's error messages."""
+"""Blocking connections to an agent over TCP and Unix sockets, with Go's error messages."""
 
 from __future__ import annotations
 
 import socket
 import sys
 
-from txconsul.cli.api_client import TransportFailed
 from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.errors import TransportFailed
 from txconsul.net.os_errors import system_error
 
 #: Seconds to wait for a connection, as Consul's client does.
