@@ -32,6 +32,14 @@ async def report(self, enter=Registration.__aenter__):
 
 Registration.__aenter__ = report
 """
+#: Uvicorn without the pings of its workers. With a short limit it kills them on a busy machine. With a long one it
+#: waits that long for a worker that ended just before the ping, and starts no other.
+_UVICORN = """
+import uvicorn.supervisors.multiprocess
+
+uvicorn.supervisors.multiprocess.Process.ping = lambda *arguments, **keywords: True
+uvicorn.main()
+"""
 
 
 class Callers:
@@ -79,9 +87,9 @@ class UvicornTests(AgentTestCase):
         """Start the application, and wait for all its workers."""
         (self.directory / "main.py").write_text(APPLICATION + _REPORT)
         variables = {"CONSUL_HTTP_ADDR": self.address, "UVICORN_HOST": place[0], "UVICORN_PORT": str(place[1])}
-        variables |= {"TMPDIR": str(self.directory), "UVICORN_TIMEOUT_WORKER_HEALTHCHECK": "600"}
+        variables |= {"TMPDIR": str(self.directory)}
         flags = ("--workers", str(workers), "--no-access-log", "--timeout-keep-alive", "600")
-        server = self.run_program(sys.executable, "-m", "uvicorn", "main:app", *flags, env=variables, process_group=0)
+        server = self.run_program(sys.executable, "-c", _UVICORN, "main:app", *flags, env=variables, process_group=0)
 
         def kill_workers() -> None:
             if server.popen.poll() is None:
