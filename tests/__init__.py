@@ -1,7 +1,6 @@
 """
-The tests. Those that search (random input, random schedules, simulated worlds, servers killed again and again) try only
-a small sample, and the longest searches are skipped. With C{TXCONSUL_TRIES=10} in the environment, as in CI, all run
-and try about thirty times as much.
+The tests. Those that search (random input, random schedules, simulated worlds, servers killed again and again) try a
+small sample that is the same in each run, and the longest ones are skipped. C{tox -e search} tries new and larger ones.
 """
 
 import os
@@ -10,12 +9,14 @@ from pathlib import Path
 from typing import TypeVar
 
 from hypothesis import HealthCheck, settings
-from hypothesis.configuration import set_hypothesis_home_dir
+from hypothesis.internal.conjecture import providers
 from twisted.trial import util
 
 from txconsul.testing.read_check import check_reads
 
 ROOT = Path(__file__).resolve().parents[1]
+#: The first seed of each search. With any other than 0, Hypothesis also chooses new examples.
+SEED_BASE = int(os.environ.get("TXCONSUL_SEED_BASE", "0"))
 _FACTOR = float(os.environ.get("TXCONSUL_TRIES", "0.3"))
 Test = TypeVar("Test")
 
@@ -25,27 +26,40 @@ def tries(number: int) -> int:
     return max(1, round(number * _FACTOR))
 
 
+def seeds(search: str, number: int) -> list[int]:
+    """Return the seeds that have ever failed in the search with this name, and C{tries(number)} others."""
+    lines = map(str.split, (ROOT / "tests/simulation/failed_seeds.txt").read_text().splitlines())
+    failed = [int(words[1]) for words in lines if words[:1] == [search]]
+    return [*failed, *range(SEED_BASE, SEED_BASE + tries(number))]
+
+
 def long_search(test: Test) -> Test:
     """Decorate a test that cannot do with a sample: it needs at least C{TXCONSUL_TRIES=1}."""
     if _FACTOR < 1:
-        test.skip = "a long search: set TXCONSUL_TRIES=10"  # type: ignore[attr-defined]
+        test.skip = "a long search: set TXCONSUL_TRIES=1"  # type: ignore[attr-defined]
     return test
 
 
 # A busy machine is slow: no test fails for that. What a test waits for has a deadline of its own (tests/waiting.py).
 util.DEFAULT_TIMEOUT_DURATION = 600.0
-# It collects the constants of all our modules. All processes and later runs share what it found.
-set_hypothesis_home_dir(ROOT / ".hypothesis")
+
 settings.register_profile(
-    "txconsul", max_examples=tries(30), deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    "txconsul",
+    max_examples=tries(30),
+    derandomize=not SEED_BASE,
+    database=None,
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("txconsul")
+if not SEED_BASE:
+    # Hypothesis takes constants from the modules that are loaded, so its examples would depend on the earlier tests of
+    # this process. It has no setting for that.
+    providers._get_local_constants = providers.Constants
 
 # In this process, a read fails if it uses a part of the state that its watch keys do not cover.
 check_reads()
 
-if sys.dont_write_bytecode:
-    # Hundreds of programs are started, and each would compile all modules anew: all, and later runs, share a folder.
-    sys.dont_write_bytecode = False
-    sys.pycache_prefix = os.environ["PYTHONPYCACHEPREFIX"] = str(ROOT / ".ci" / "bytecode")
-    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+# Hundreds of programs are started, and each would compile all modules anew.
+sys.dont_write_bytecode = False
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

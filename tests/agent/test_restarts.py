@@ -19,7 +19,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import seeds
 from tests.agent.server.one_server import OneServer
 from txconsul.codec import json
 from txconsul.errors import TxconsulError
@@ -37,7 +37,6 @@ from txconsul.state.store import Store
 
 #: How many requests a story has, and how many stories there are (more for a long run).
 REQUESTS = 120
-STORIES = tries(1)
 
 KEYS = [b"", b"a", b"a/b", b"a/b/c", b"A", b"\xff\xfe", b"a\x00", "ä".encode()]
 VALUES = [None, b"", b"x", b"\x00\xff" * 40]
@@ -265,7 +264,7 @@ class RestartTests(SynchronousTestCase):
 
     def test_stories(self) -> None:
         """From the log, from a snapshot and the log behind it, and from an archive."""
-        for seed in range(STORIES):
+        for seed in seeds("restarts", 1):
             one = OneServer()
             story = Story(one, Random(seed))
             for _ in range(REQUESTS):

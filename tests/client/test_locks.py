@@ -10,7 +10,7 @@ from typing import Any
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 
-from tests import tries
+from tests import seeds
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import ClientError, LockLost, NotAcquired, Unreachable
 from txconsul.testing import MemoryCluster
@@ -347,7 +347,7 @@ class HistoryTests(WorkersTestCase):
 
     def test_histories(self) -> None:
         """Each seed gives another history."""
-        for seed in range(tries(1)):
+        for seed in seeds("locks", 1):
             self.history(seed)
 
     def history(self, seed: int) -> None:

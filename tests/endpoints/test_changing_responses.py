@@ -15,7 +15,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import seeds
 from tests.endpoints.command_samples import IDS, INGRESS, NODE_IDS, TERMINATING, Sample, entry
 from tests.endpoints.following import TOKENS, Client, Server
 from tests.endpoints.read_samples import FIELDS, requests
@@ -255,11 +255,11 @@ class SearchTests(SynchronousTestCase):
 
     def test_betweenReads(self):
         """Writes between the reads."""
-        for seed in range(1 + tries(2)):
+        for seed in seeds("changing-responses", 5):
             self.assertEqual([*faults_after_writes(seed)][:1], [])
 
     def test_atPauses(self):
         """Reads and writes at the pauses of long reads."""
         use_small_steps(self)
-        for seed in range(tries(1)):
+        for seed in seeds("paused-reads", 1):
             self.assertEqual([*faults_at_pauses(seed)][:1], [])

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import seeds
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.discovery_chain import Chain
@@ -168,7 +168,7 @@ class ConfigEntryTests(Datacenters):
 
     def test_anyStates(self) -> None:
         """Both states result from random writes. No intentions that the primary has are ever deleted."""
-        for seed in range(tries(300)):
+        for seed in seeds("entry-replication", 300):
             self.setUp()
             rng = Random(seed)
             for served in (self.primary, self.secondary):
@@ -326,7 +326,7 @@ class ACLTests(Datacenters):
 
     def test_anyStates(self) -> None:
         """Names, secrets and links differ in every way, also across batches."""
-        for seed in range(tries(600)):
+        for seed in seeds("acl-replication", 600):
             self.setUp()
             rng = Random(seed)
             self.patch(acl_replication, "BATCH", rng.choice([1, 2, 512]))

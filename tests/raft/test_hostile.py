@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import seeds, tries
 from tests.raft.cluster import TIMING, configuration, log_of
 from tests.raft.disk import ListLog
 from txconsul.errors import RequestRefused, Unavailable
@@ -35,8 +35,6 @@ from txconsul.raft.messages import (
     VoteReply,
 )
 from txconsul.records.raft.log import Entry
-
-STORIES = tries(15)
 
 #: Steps of one run.
 STEPS = 120
@@ -329,7 +327,7 @@ class HostileTests(SynchronousTestCase):
 
     def test_manyStories(self) -> None:
         """The same with more runs. The seed identifies a failure."""
-        for seed in range(STORIES):
+        for seed in seeds("hostile-peers", 15):
             try:
                 self.story(Random(seed))
             except Exception as error:

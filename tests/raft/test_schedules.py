@@ -12,13 +12,12 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import seeds
 from tests.raft.cluster import Cluster, Machine
 from txconsul.errors import RequestRefused, Unavailable
 from txconsul.raft.messages import Role
 from txconsul.records.raft.log import Entry
 
-SCHEDULES = tries(3)
 STEPS = 2000
 
 #: The possible events, and their weights.
@@ -255,7 +254,7 @@ class ScheduleTests(SynchronousTestCase):
 
     def test_safeAndAlive(self) -> None:
         """No committed entry is lost, and no read is stale. When the faults are removed, writes succeed."""
-        for seed in range(SCHEDULES):
+        for seed in seeds("schedules", 3):
             try:
                 self.play(seed)
             except Exception as error:

@@ -18,9 +18,9 @@ from contextlib import contextmanager
 from random import Random
 from unittest import SkipTest
 
+from tests import SEED_BASE
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, until
 
-SEED = os.environ.get("TXCONSUL_SEED_BASE", "0")
 MIB = 1 << 20
 #: CPU time of the server within which it answers another client.
 PROBE_SECONDS_MAX = 1.0
@@ -232,7 +232,7 @@ class HostileTests(ProcessTestCase):
 
     def test_rubbish(self) -> None:
         """Random bytes, and real requests with some bytes changed, are answered or closed."""
-        rng = Random(f"rubbish {SEED}")
+        rng = Random(f"rubbish {SEED_BASE}")
         whole = put(b"rubbish", b"Content-Length: 5", b"X-Some: header", body=b"hello")
         for turn in range(150):
             if turn % 2:

@@ -7,16 +7,14 @@ C{TXCONSUL_SEED_BASE} picks the moments.
 from __future__ import annotations
 
 import base64
-import os
 from random import Random
 from typing import Any
 
-from tests import tries
+from tests import SEED_BASE, tries
 from tests.real.load import Locker, Writer, run_until
 from tests.real.process import ProcessTestCase
 
 PULLS = tries(2)
-SEED = os.environ.get("TXCONSUL_SEED_BASE", "0")
 #: The load lasts so long before the plug is pulled, in seconds.
 SHORTEST, LONGEST = 0.02, 0.6
 WRITERS, LOCKERS = 24, 2
@@ -30,7 +28,7 @@ class PlugTests(ProcessTestCase):
         After each SIGKILL, every acknowledged write, lock, session and transaction is found; of each connection's
         writes a beginning survived, none out of order; no index ever falls.
         """
-        rng = Random(f"plug {SEED}")
+        rng = Random(f"plug {SEED_BASE}")
         writers = [Writer(f"w{number}", rng) for number in range(WRITERS)]
         lockers = [Locker(f"l{number}") for number in range(LOCKERS)]
         clients: list[Any] = [*writers, *lockers]
@@ -49,7 +47,7 @@ class PlugTests(ProcessTestCase):
                 break
             process = self.run_agent("-config-file", configuration)
             self.wait_until_it_serves(process)
-            where = f"pull {pull} of seed {SEED!r}"
+            where = f"pull {pull} of seed {SEED_BASE}"
             highest = self._check(where, writers, lockers, indexes, highest)
             for client in clients:
                 client.connect(self.socket_path)

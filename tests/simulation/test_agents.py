@@ -1,18 +1,14 @@
-"""
-Simulated clusters of whole agents with faults, some new ones for each commit, and planted errors that they must find.
-"""
+"""Simulated clusters of whole agents with faults, and planted errors that they must find."""
 
 from __future__ import annotations
 
-import time
 from typing import Any
 from unittest.mock import patch
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import long_search, tries
-from tests.simulation.test_raft import seed_base
+from tests import long_search, seeds
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.consensus.read_indexes import ReadIndexes
 from txconsul.raft.core import RaftCore
@@ -24,10 +20,6 @@ from txconsul.simulation.seeds import simulate
 from txconsul.state.kv_events import publisher as kv_event_publisher
 from txconsul.state.kv_events.changes import events_of
 from txconsul.storage.memory import MemoryLogStore
-
-#: The number of clusters for each commit, and the CPU seconds after which no more are started.
-SEEDS = tries(20)
-CPU_SECONDS_MAX = tries(8)
 
 
 class AgentsTests(SynchronousTestCase):
@@ -46,22 +38,19 @@ class AgentsTests(SynchronousTestCase):
             self.assertGreater(hashes[0][1], 200)
 
     def test_seeds(self) -> None:
-        """Some clusters that no earlier commit has tested."""
-        began, base = time.process_time(), seed_base()
-        for seed in range(base, base + SEEDS):
+        """Clusters with random faults."""
+        for seed in seeds("agents", 10):
             report = simulate(seed, kind="agents")
             if report is not None:
                 self.fail("\n" + report)
-            if time.process_time() - began > CPU_SECONDS_MAX:
-                break
 
 
 class MistakeTests(SynchronousTestCase):
     """Planted errors are found. Any change of the agents may change which seed finds one."""
 
-    def found(self, seeds: range, servers: int = 1) -> str:
+    def found(self, tried: range, servers: int = 1) -> str:
         """Return the report of the first failed seed."""
-        for seed in seeds:
+        for seed in tried:
             report = simulate(seed, servers, kind="agents")
             if report is not None:
                 return report

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import long_search, tries
-from tests.simulation.test_raft import seed_base
+from tests import long_search, seeds
 from txconsul.leader.kv import expiry as key_expiry
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.simulation import agents
 from txconsul.simulation.agents_workloads import Registers
 from txconsul.simulation.seeds import simulate
-
-#: The number of clusters for each commit, and the CPU seconds after which no more are started.
-SEEDS = tries(10)
-CPU_SECONDS_MAX = tries(5)
 
 
 class ExpiryTests(SynchronousTestCase):
@@ -32,17 +26,14 @@ class ExpiryTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """No key expires early, nor late while a leader works."""
-        began, base = time.process_time(), seed_base()
-        for seed in range(base, base + SEEDS):
+        for seed in seeds("expiry", 10):
             report = simulate(seed, kind="agents")
             if report is not None:
                 self.fail("\n" + report)
-            if time.process_time() - began > CPU_SECONDS_MAX:
-                break
 
-    def assertFound(self, law: str, seeds: int = 40) -> None:
+    def assertFound(self, law: str, number: int = 40) -> None:
         """Some cluster shows that this is violated."""
-        reports = (simulate(seed, kind="agents") for seed in range(seeds))
+        reports = (simulate(seed, kind="agents") for seed in range(number))
         self.assertIn(law, next(filter(None, reports), "nothing was found"))
 
     def test_early(self) -> None:

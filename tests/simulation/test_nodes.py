@@ -2,33 +2,24 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import long_search, tries
-from tests.simulation.test_raft import seed_base
+from tests import long_search, seeds
 from txconsul.leader.catalog import member_registration
 from txconsul.simulation.seeds import simulate
-
-#: The number of clusters for each commit, and the CPU seconds after which no more are started.
-SEEDS = tries(10)
-CPU_SECONDS_MAX = tries(5)
 
 
 class NodesTests(SynchronousTestCase):
     """In the end, the catalog has what the living agents have."""
 
     def test_seeds(self) -> None:
-        """Some clusters that no earlier commit has tested."""
-        began, base = time.process_time(), seed_base()
-        for seed in range(base, base + SEEDS):
+        """Clusters with random faults."""
+        for seed in seeds("nodes", 10):
             report = simulate(seed, kind="nodes")
             if report is not None:
                 self.fail("\n" + report)
-            if time.process_time() - began > CPU_SECONDS_MAX:
-                break
 
     def first_report(self) -> str:
         """Return the report of the first cluster that fails."""

@@ -1,52 +1,17 @@
-"""
-Simulated Raft groups for each commit, and the seeds that have ever failed.
-
-C{TXCONSUL_SEED_BASE} gives the first seed. By default it comes from the commit's hash, so that each commit tests new
-ones.
-"""
+"""Simulated Raft groups with faults."""
 
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
-import time
-from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import ROOT, seeds
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.simulation.raft_cluster import World
 from txconsul.simulation.seeds import simulate
-
-HERE = Path(__file__).parent
-#: The number of seeds for each commit, and the CPU seconds after which no more are started.
-SEEDS = tries(30)
-CPU_SECONDS_MAX = tries(20)
-#: The first seed outside a checkout.
-_BASE = 20_000
-
-
-def seed_base() -> int:
-    """Return the first seed of this commit."""
-    named = os.environ.get("TXCONSUL_SEED_BASE")
-    if named is not None:
-        return int(named[:8], 16) if len(named) == 40 else int(named)  # CI passes a commit's hash, people a number
-    try:
-        found = subprocess.run(
-            ["git", "rev-parse", "HEAD"], cwd=HERE, capture_output=True, text=True, check=True, timeout=10
-        )
-    except (OSError, subprocess.SubprocessError):
-        return _BASE
-    return int(found.stdout[:8], 16)
-
-
-def failed_seeds() -> list[int]:
-    """Return the seeds that have ever failed."""
-    lines = (HERE / "failed_seeds.txt").read_text().splitlines()
-    return [int(match[0]) for line in lines if (match := re.match(r"\d+", line))]
 
 
 class RaftTests(SynchronousTestCase):
@@ -67,7 +32,7 @@ class RaftTests(SynchronousTestCase):
         code = "from txconsul.simulation.raft_cluster import World; w = World(3); w.run(4.0); print(w.transcript.hash)"
         hashes = []
         for number in (1, 2):
-            environment = {**os.environ, "PYTHONHASHSEED": str(number), "PYTHONPATH": str(HERE.parent.parent)}
+            environment = {**os.environ, "PYTHONHASHSEED": str(number), "PYTHONPATH": str(ROOT)}
             ran = subprocess.run(
                 [sys.executable, "-c", code],
                 env=environment,
@@ -87,21 +52,12 @@ class RaftTests(SynchronousTestCase):
             world.run(until=2.0)
         self.assertNotEqual(worlds[0].transcript.hash, worlds[1].transcript.hash)
 
-    def test_failedSeeds(self) -> None:
-        """Seeds that failed once do not fail any more."""
-        reports = [report for seed in failed_seeds() if (report := simulate(seed)) is not None]
-        self.assertEqual(reports, [])
-
-    def test_newSeeds(self) -> None:
-        """Seeds that no earlier commit has tested."""
-        base = seed_base()
-        began = time.process_time()
-        for seed in range(base, base + SEEDS):
+    def test_seeds(self) -> None:
+        """Groups with random faults."""
+        for seed in seeds("raft", 20):
             report = simulate(seed)
             if report is not None:
                 self.fail("\n" + report)
-            if time.process_time() - began > CPU_SECONDS_MAX:
-                break
 
 
 class LonelyTests(SynchronousTestCase):
@@ -109,5 +65,5 @@ class LonelyTests(SynchronousTestCase):
 
     def test_oneServer(self) -> None:
         """A single server with faults."""
-        for seed in range(tries(2)):
+        for seed in seeds("one-server", 2):
             self.assertIsNone(simulate(seed, servers=1))

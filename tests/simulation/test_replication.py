@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import long_search, tries
-from tests.simulation.test_raft import seed_base
+from tests import long_search, seeds
 from txconsul.leader.kv import replication as key_replication
 from txconsul.leader.kv.replication import differences
 from txconsul.simulation import agents
 from txconsul.simulation.agents_workloads import Registers
 from txconsul.simulation.seeds import simulate
-
-#: The number of worlds for each commit, and the CPU seconds after which no more are started.
-SEEDS = tries(6)
-CPU_SECONDS_MAX = tries(5)
 
 
 class ReplicationTests(SynchronousTestCase):
@@ -35,13 +29,10 @@ class ReplicationTests(SynchronousTestCase):
     def test_seeds(self) -> None:
         """The copies never return to an earlier value, and are equal after the faults. Every third world has more
         servers."""
-        began, base = time.process_time(), seed_base()
-        for seed in range(base, base + SEEDS):
+        for seed in seeds("replication", 6):
             report = simulate(seed, None if seed % 3 else 3, kind="agents")
             if report is not None:
                 self.fail("\n" + report)
-            if time.process_time() - began > CPU_SECONDS_MAX:
-                break
 
     def assertFound(self, law: str) -> None:
         """Some world shows that this is violated."""

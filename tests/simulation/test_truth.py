@@ -7,7 +7,7 @@ from functools import partial
 from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import long_search
+from tests import SEED_BASE, long_search
 from tests.simulation.random_writes import RULE_SETS
 from tests.simulation.truth import TruthWorld
 from txconsul.agent.requests import agent_cache
@@ -76,8 +76,8 @@ class TruthTests(SynchronousTestCase):
 
     @long_search
     def test_random(self):
-        """Random changes of all kinds. The client agent does not stream."""
-        with TruthWorld(3) as world:
+        """Random changes of all kinds. With the seed 3, the client agent does not stream."""
+        with TruthWorld(SEED_BASE + 3) as world:
             world.run(10)
         self.assertRight(world)
 

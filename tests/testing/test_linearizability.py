@@ -157,7 +157,7 @@ class RegisterTests(SynchronousTestCase):
         times = st.integers(0, 12)
         count = {True: 0, False: 0}
 
-        @settings(max_examples=400, derandomize=True, database=None)
+        @settings(max_examples=400)
         @given(st.lists(st.tuples(times, times, inputs, st.sampled_from([None, 1, 2, 3]), st.booleans()), max_size=5))
         def same(drawn: Any) -> None:
             operations = []

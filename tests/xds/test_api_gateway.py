@@ -181,7 +181,7 @@ RULES = (
 class PathTests(SynchronousTestCase):
     """See L{combine_paths}."""
 
-    @settings(derandomize=True, max_examples=200)
+    @settings(max_examples=200)
     @example(PathRule(PREFIX, "/A", "/"), PathRule(PREFIX, "//"), False)
     @given(RULES, RULES, st.booleans())
     def test_likeTwoProxies(self, first: PathRule, second: PathRule, ignores_case: bool) -> None:

@@ -6,7 +6,7 @@ import re
 from itertools import product
 from typing import Any
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
@@ -171,7 +171,6 @@ REQUESTS = [
 class RulesTests(SynchronousTestCase):
     """See L{rbac_rules}."""
 
-    @settings(derandomize=True)
     @given(INTENTIONS, st.booleans())
     def test_requests(self, intentions: list[Intention], default: bool) -> None:
         """Compare requests."""
@@ -182,7 +181,6 @@ class RulesTests(SynchronousTestCase):
                 expected = is_allowed(intentions, source, request, default)
                 self.assertEqual(lets_in(found, source, request), expected, (source, request, found))
 
-    @settings(derandomize=True)
     @given(INTENTIONS, st.booleans())
     def test_bytes(self, intentions: list[Intention], default: bool) -> None:
         """Compare connections."""
@@ -192,7 +190,6 @@ class RulesTests(SynchronousTestCase):
             expected = is_allowed(intentions, source, None, default)
             self.assertEqual(lets_in(found, source, {}), expected, (source, found))
 
-    @settings(derandomize=True)
     @given(INTENTIONS, st.lists(st.sampled_from(("", "east", "west")), min_size=4, max_size=4), st.booleans())
     def test_forwardedCallers(self, intentions: list[Intention], peers: list[str], default: bool) -> None:
         """A peer's service gets the same decision directly and behind a gateway. A header that it sends is ignored."""
@@ -217,7 +214,6 @@ class RulesTests(SynchronousTestCase):
                     allowed = lets_in(found, client, {**request, "x-forwarded-client-cert": header})
                     self.assertEqual(allowed, is_allowed(own, source, request, default), (uri, client, request))
 
-    @settings(derandomize=True)
     @given(INTENTIONS, st.lists(st.sampled_from(("", "east", "gone")), min_size=4, max_size=4), st.booleans())
     def test_handshake(self, intentions: list[Intention], peers: list[str], default: bool) -> None:
         """For TCP, the handshake accepts the same services as the rules, and nothing that they deny."""

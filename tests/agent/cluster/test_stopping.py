@@ -12,7 +12,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.internet.protocol import Factory
 from twisted.logger import formatEvent, globalLogPublisher
 
-from tests import long_search
+from tests import SEED_BASE, long_search
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.grpc_services import messages
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase, Responses
@@ -207,7 +207,7 @@ class StoppingTests(GRPCTestCase):
     @long_search
     def test_otherMoments(self) -> None:
         """Other agents, faults and moments."""
-        rng = Random(1)
+        rng = Random(SEED_BASE + 1)
         faults = (self.slow_disks, self.silent_servers, self.no_leader, self.leaving)
         cases = [(role, fault) for fault in faults for role in ("leader", "follower", "client")]
         for role, fault in rng.sample(cases, 8):

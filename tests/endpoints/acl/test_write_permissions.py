@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import long_search, tries
+from tests import long_search, seeds
 from tests.endpoints.write_model import Caller, Permission, State, changed, violations
 from tests.endpoints.write_samples import FIELDS, KEYS, NODES, PEER, QUERIES, SERVICES, Samples
 from tests.providers.sample_plugins import Believing
@@ -274,7 +274,7 @@ class RandomWriteTests(SynchronousTestCase):
     def test_permissions(self) -> None:
         """No row changes without permission, and the samples of every method change some."""
         effective: Counter[str] = Counter()
-        for seed in range(max(3, tries(6))):
+        for seed in seeds("write-permissions", 9):
             datacenter = search(self, seed, 1500)
             if datacenter.problems:
                 self.fail(f"seed {seed}: {datacenter.problems[0]}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from tests import tries
+from tests import seeds
 from tests.state.mesh.entries import EntriesTestCase
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect import discovery_chain
@@ -113,7 +113,7 @@ class ChainSummariesTests(EntriesTestCase):
     def test_sameResults(self) -> None:
         """Random writes and deletions are accepted and refused as if all chains were compiled each time."""
         results = set()
-        for seed in range(tries(150)):
+        for seed in seeds("chain-summaries", 150):
             self.setUp()
             rng, tables = Random(seed), self.it.store.tables
             for step in range(80):
