@@ -53,7 +53,7 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
     from txconsul.gossip.pool import GossipPool
     from txconsul.net.direct import DirectNetwork
     from txconsul.plugins import TRANSPORTS
-    from txconsul.serf.messages import Status
+    from txconsul.serf.messages import MemberStatus
     from txconsul.serf.outputs import EventKind
     from txconsul.serf.settings import Settings
     from txconsul.swim.keyring import Keyring
@@ -112,7 +112,7 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
         pool.join(host, port).addErrback(lambda _: reactor.callLater(1.0, join, pool, host, port))
 
     def count_alive(pool: GossipPool) -> int:
-        return sum(1 for member in pool.core.members if member.status is Status.ALIVE)
+        return sum(1 for member in pool.core.members if member.status is MemberStatus.ALIVE)
 
     def on_event(pool: GossipPool, event: Any = None) -> None:
         nonlocal changes

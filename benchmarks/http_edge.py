@@ -47,11 +47,11 @@ BODY = (
 def factory(kind: str, reactor: Any) -> Any:
     """The protocol factory of one kind of server."""
     if kind != "web":
-        from txconsul.http.response import Response
+        from txconsul.http.response import HTTPResponse
         from txconsul.http.server import HTTPFactory
 
         head = "".join(f"{name}: {value}\r\n" for name, value in HEAD.items()).encode()
-        return HTTPFactory(lambda request: Response(200, head, BODY), reactor, connections_per_client_max=0)
+        return HTTPFactory(lambda request: HTTPResponse(200, head, BODY), reactor, connections_per_client_max=0)
 
     from twisted.web.resource import Resource
     from twisted.web.server import Site

@@ -24,9 +24,9 @@ from twisted.internet import task
 from twisted.internet.defer import Deferred, ensureDeferred
 from zope.interface import implementer
 
-from txconsul.cli.commands.tls.certificates import Authority, new_authority
+from txconsul.cli.commands.tls.certificates import SigningAuthority, new_authority
 from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.interfaces import ICaller
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.tls.certificates import certificates, pair
@@ -82,7 +82,7 @@ class Caller:
         if self.unsent:
             self.unsent -= 1
             request = KeyRequest(key=b"service/web/config/%d" % self.unsent)
-            response = self.forwarder.send(Destination.SERVER, "KVS.Get", request, CONTEXT)
+            response = self.forwarder.send(NextHop.SERVER, "KVS.Get", request, CONTEXT)
             response.addCallbacks(self.on_response, self.done.errback)
 
     def on_response(self, response: object) -> None:
@@ -100,7 +100,7 @@ class MutualTLS:
 
     def __init__(self) -> None:
         root = new_authority("", 1, (), "")
-        authority = Authority(load_pem_x509_certificate(root.certificate), load_pem_private_key(root.key, None))  # type: ignore[arg-type]
+        authority = SigningAuthority(load_pem_x509_certificate(root.certificate), load_pem_private_key(root.key, None))  # type: ignore[arg-type]
         leaf = authority.sign(["server.dc1.consul"], [], [], "server.dc1.consul", 1)
         agent = pair(leaf.certificate, leaf.key)._replace(trusted=certificates(root.certificate))
         self.incoming = self.insecure = server_options(agent, verify_incoming=True, protocols=())

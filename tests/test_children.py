@@ -13,7 +13,7 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul import children
-from txconsul.children import CannotStart, input_file, is_group_running, signal_group, start_program
+from txconsul.children import CannotStartProgram, input_file, is_group_running, signal_group, start_program
 from txconsul.system import IS_LINUX
 from txconsul.system.processes import open_process
 
@@ -44,7 +44,7 @@ class ProgramTests(SynchronousTestCase):
                 str(plain.resolve()): f"fork/exec {plain.resolve()}: permission denied",
                 "/tmp": "fork/exec /tmp: permission denied",
             }.items():
-                self.assertEqual(str(self.assertRaises(CannotStart, start_program, [word])), reason)
+                self.assertEqual(str(self.assertRaises(CannotStartProgram, start_program, [word])), reason)
 
     @skipUnless(IS_LINUX, "needs descriptors of processes")
     def test_oldSystems(self) -> None:

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
 from txconsul.cli.api_client import Client, Request, Response
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.testing import MemoryCluster
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "kv.md"
@@ -25,7 +25,7 @@ class Shell:
     def __init__(self) -> None:
         self._cluster = MemoryCluster().start()
 
-    def connect(self, settings: Settings) -> Client:
+    def connect(self, settings: ClientSettings) -> Client:
         """See L{tests.cli.invoking.Agent}."""
         return Client(settings, self._exchange)
 

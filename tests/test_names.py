@@ -35,11 +35,11 @@ NUMBERS: dict[str, type[IntEnum]] = {
     "log entry type": EntryType,
     "suffrage": Suffrage,
     "first byte": FirstByte,
-    "raft message": raft_decoding.Kind,
-    "gossip message": swim.Kind,
-    "gossip state": swim.State,
-    "serf message": serf.Kind,
-    "serf status": serf.Status,
+    "raft message": raft_decoding.RaftRequestKind,
+    "gossip message": swim.SwimMessageKind,
+    "gossip state": swim.MemberState,
+    "serf message": serf.SerfMessageKind,
+    "serf status": serf.MemberStatus,
 }
 
 

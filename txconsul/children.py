@@ -30,7 +30,7 @@ _File = int | IO[bytes] | None
 _file_limit: int | None = None
 
 
-class CannotStart(TxconsulError):
+class CannotStartProgram(TxconsulError):
     """The program does not exist or cannot be executed. The text has its name and the reason."""
 
 
@@ -55,7 +55,7 @@ def start_program(
     Start a program as the leader of a new process group.
 
     @param environment: replaces the environment of this process.
-    @raise CannotStart: it cannot be executed.
+    @raise CannotStartProgram: it cannot be executed.
     """
     program = arguments[0]
     variables = dict(os.environ if environment is None else environment)
@@ -68,12 +68,12 @@ def start_program(
         return subprocess.Popen(arguments, env=variables, stdin=stdin, stdout=stdout, stderr=stderr, process_group=0)
     except FileNotFoundError as error:
         if os.sep in program:
-            raise CannotStart(f"fork/exec {program}: no such file or directory") from error
-        raise CannotStart(f"exec: {quote(program)}: executable file not found in $PATH") from error
+            raise CannotStartProgram(f"fork/exec {program}: no such file or directory") from error
+        raise CannotStartProgram(f"exec: {quote(program)}: executable file not found in $PATH") from error
     except OSError as error:
-        raise CannotStart(f"fork/exec {program}: {(error.strerror or str(error)).lower()}") from error
+        raise CannotStartProgram(f"fork/exec {program}: {(error.strerror or str(error)).lower()}") from error
     except ValueError as error:  # an argument contains a NUL
-        raise CannotStart(f"fork/exec {program}: invalid argument") from error
+        raise CannotStartProgram(f"fork/exec {program}: invalid argument") from error
 
 
 def input_file(data: bytes) -> IO[bytes]:

@@ -24,7 +24,7 @@ if sys.platform == "win32":  # before the imports that would fail there
 
 from txconsul import plugins as plugin_kinds
 from txconsul.agent.agent import Agent
-from txconsul.agent.configuration import Configuration, agent_flags, load
+from txconsul.agent.configuration import AgentConfiguration, agent_flags, load
 from txconsul.agent.environment import shared_process
 from txconsul.agent.startup import Reread, log_failure, open_agent
 from txconsul.agent.startup_validation import validate_configuration
@@ -77,7 +77,7 @@ def make_agent(
     except (TypeError, ValueError, FlagError, HelpRequested) as error:
         raise ConfigurationError(f"invalid configuration: {error}") from None
 
-    def read(received: Mapping[str, object] = {}) -> Configuration:
+    def read(received: Mapping[str, object] = {}) -> AgentConfiguration:
         loaded = load(parsed_flags, settings=settings, received=received, for_start=True, plugins=plugins)
         return validate_configuration(loaded, reactor)
 
@@ -286,7 +286,7 @@ class _Run:
 
     def start(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         reread: Reread,
         outer: IReactorTime,
         network: INetwork | None,

@@ -199,7 +199,7 @@ class NoPathToDatacenter(Unavailable):
     text = "No path to datacenter"
 
 
-class Unreachable(Unavailable):
+class ServerUnreachable(Unavailable):
     """No connection to another server could be made. The request was not sent, so it may be sent to another one."""
 
     text = "rpc error getting client: failed to get conn"

@@ -25,7 +25,7 @@ from txconsul.errors import not_on_windows
 if sys.platform == "win32":  # before the imports that would fail there
     raise SystemExit(not_on_windows("twist txconsul"))
 
-from txconsul.agent.configuration import Configuration
+from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.agent.logs.formatting import LEVELS, BackgroundLines, filter_by_level, json_line, text_line
 from txconsul.agent.logs.thread import Out
@@ -102,7 +102,7 @@ def _with_data_dir(flags: AgentFlags) -> AgentFlags:
     return replace(flags, values={**flags.values, "data_dir": default_data_dir()})
 
 
-def _with_bootstrap(configuration: Configuration) -> Configuration:
+def _with_bootstrap(configuration: AgentConfiguration) -> AgentConfiguration:
     """Set C{bootstrap} for a server without agents to join, so that it elects itself."""
     if configuration.bootstrap_expect or configuration.retry_join or configuration.retry_join_wan:
         return configuration

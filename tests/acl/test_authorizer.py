@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.acl.strategies import NAMES, QUESTIONS, valid_rules
 from txconsul.acl import authorizer_cache
-from txconsul.acl.authorizer import Authorizer, authorizer
+from txconsul.acl.authorizer import PolicyAuthorizer, authorizer
 from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules, read_stored
@@ -22,9 +22,9 @@ from txconsul.sized_cache import Budget, SizedCache
 _STRENGTH = ("read", "list", "write", "deny")
 
 
-def of(*texts: str, default: bool = False) -> Authorizer:
+def of(*texts: str, default: bool = False) -> PolicyAuthorizer:
     """Return the authorizer of some policies."""
-    return Authorizer([read_rules(text) for text in texts], default=default)
+    return PolicyAuthorizer([read_rules(text) for text in texts], default=default)
 
 
 def plainly(texts: list[str], verb: str, kind: str, name: str) -> bool:
@@ -41,7 +41,7 @@ def plainly(texts: list[str], verb: str, kind: str, name: str) -> bool:
 class DecisionTests(SynchronousTestCase):
     """The permissions that rules grant."""
 
-    def check(self, who: Authorizer, **allowed: str) -> None:
+    def check(self, who: PolicyAuthorizer, **allowed: str) -> None:
         """Check permissions by resource: C{verb:name}, with an exclamation mark for denied ones."""
         for resource, questions in allowed.items():
             for question in questions.split():

@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.configuration import Configuration, ConfigurationError, HostInfo, agent_flags, load
+from txconsul.agent.configuration import AgentConfiguration, ConfigurationError, HostInfo, agent_flags, load
 from txconsul.agent.configuration.host.network_interfaces import Interface
 
 INTERFACES = (
@@ -45,7 +45,7 @@ class ConfigurationTestCase(SynchronousTestCase):
         os.makedirs(path)
         return path
 
-    def load(self, *arguments: str, hcl: str = "", **options: Any) -> Configuration:
+    def load(self, *arguments: str, hcl: str = "", **options: Any) -> AgentConfiguration:
         """A client agent with a data directory and C{hcl}, given as one of the flags."""
         options.setdefault("host", host_info())
         data_dir = () if "-dev" in arguments else ("-data-dir=data",)

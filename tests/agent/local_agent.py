@@ -15,9 +15,9 @@ from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.registrations import Registrations
-from txconsul.agent.local.running_checks import Limits, RunningChecks
+from txconsul.agent.local.running_checks import CheckLimits, RunningChecks
 from txconsul.agent.local_state import LocalState
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.door.agent_context import AgentContext
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.records.catalog.nodes import RegisterRequest
@@ -74,7 +74,7 @@ class NoPrograms:
     def start(self, arguments: Sequence[str], output: OutputTail, /, **more: Any) -> Any:
         """See L{txconsul.agent.checks.programs.program_starter}."""
         if arguments[0].startswith("no-"):
-            raise CannotStart(f"no {arguments[0]}")
+            raise CannotStartProgram(f"no {arguments[0]}")
         self.started.append(NoProgram(arguments, output))
         return self.started[-1]
 
@@ -90,7 +90,7 @@ class LocalAgent:
         directory: str | None = None,
         interval: float = 300.0,
         discard: bool = False,
-        limits: Limits | None = None,
+        limits: CheckLimits | None = None,
         writer: FileWriter | None = None,
     ) -> None:
         self.served = Served()
@@ -106,7 +106,7 @@ class LocalAgent:
             CheckEnvironment(self.network, OutgoingTLS(), self.programs.start, {}),  # type: ignore[arg-type]
             "dc1",
             rng,
-            limits or Limits(),
+            limits or CheckLimits(),
             lambda id, status, output: self.local.update_check(id, status, output, self.clock.seconds()),
         )
         self.entries = ServiceEntries(self.served.door, "dc1", self.clock)

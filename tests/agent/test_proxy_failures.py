@@ -16,7 +16,7 @@ from txconsul.connect import envoy_validation
 from txconsul.driver import TimeSlicer
 from txconsul.errors import Unavailable
 from txconsul.grpc.client import Call, CallFailed
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.xds.builders import endpoints
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
@@ -320,7 +320,7 @@ class PermissionTests(MeshTestCase):
     def assert_refused(self, call: Call) -> None:
         """The stream has ended for lack of the permission."""
         error: Any = self.failureResultOf(call.ended, CallFailed).value
-        self.assertEqual(error.status, Status.PERMISSION_DENIED)
+        self.assertEqual(error.status, StatusCode.PERMISSION_DENIED)
         self.assertIn("service:write", str(error))
 
     def test_withoutPermission(self) -> None:

@@ -11,7 +11,7 @@ from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.configuring import ConfigurationTestCase
 from tests.endpoints.serving import Served
 from txconsul.agent import reloading
-from txconsul.agent.configuration import Configuration
+from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.agent.configuration.sections.agent import SOA
 from txconsul.agent.configuration.setting_declaration import Section
@@ -110,7 +110,7 @@ class ReloadingTests(ConfigurationTestCase):
 class Recorder:
     """A configuration, or a section of one, that records which fields are read."""
 
-    def __init__(self, value: Section | Configuration, found: set[str], prefix: str = "") -> None:
+    def __init__(self, value: Section | AgentConfiguration, found: set[str], prefix: str = "") -> None:
         self._value, self._found, self._prefix = value, found, prefix
 
     def __getattr__(self, name: str) -> object:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.agent.configuring import ConfigurationTestCase
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.configuration import Configuration, ConfigurationError
+from txconsul.agent.configuration import AgentConfiguration, ConfigurationError
 from txconsul.agent.reloading import Change, Reloading
 from txconsul.errors import Unavailable
 
@@ -18,12 +18,12 @@ class ReloadingTests(ConfigurationTestCase):
         self.disk = HeldWorker()
         self.reloading = Reloading(self.load(), self.read, lambda: [self.prepare], self.disk)
 
-    def read(self) -> Configuration:
+    def read(self) -> AgentConfiguration:
         """Read the configuration."""
         self.steps.append("read")
         return self.load(hcl=self.hcl)
 
-    def prepare(self, configuration: Configuration) -> Change:
+    def prepare(self, configuration: AgentConfiguration) -> Change:
         """The only part."""
         self.steps.append("prepare")
         return lambda: self.steps.append(configuration.log.level)

@@ -24,7 +24,7 @@ from txconsul.agent.remote_exec import (
     Pieces,
     RemoteExec,
 )
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
@@ -58,7 +58,7 @@ class CommandTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.served = Served()
         self.programs: list[FakeProgram] = []
-        self.problem: CannotStart | None = None
+        self.problem: CannotStartProgram | None = None
         self.commands = RemoteExec(self.served.door, "dc1", "n1", self.start, self.served.clock)
         self.commands.startService()
         self.served.call("Catalog.Register", RegisterRequest(datacenter="dc1", node="n1", address="10.0.0.1"))
@@ -120,7 +120,7 @@ class CommandTests(SynchronousTestCase):
 
     def test_cannotStart(self) -> None:
         """A program that cannot be started has the exit code 255."""
-        self.problem = CannotStart("no such program")
+        self.problem = CannotStartProgram("no such program")
         self.ask({"Command": "x"})
         self.assertEqual((self.value("ack"), self.value("exit")), (b"", b"255"))
 

@@ -14,7 +14,7 @@ from txconsul.api.route_table import ROUTES
 from txconsul.api.settings import HTTPSettings
 from txconsul.http.parser import HeaderBlock
 from txconsul.http.request import Head, Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 
 
 def settings(**changes: Any) -> HTTPSettings:
@@ -54,14 +54,14 @@ class Asking:
         head = self.head(method.encode(), target.encode(), lines)
         return self.api(Request(method.encode(), target.encode(), lines, "127.0.0.1:4000", body=body, head=head))
 
-    def ask(self, method: str, target: str, body: bytes = b"", **headers: str) -> Response:
+    def ask(self, method: str, target: str, body: bytes = b"", **headers: str) -> HTTPResponse:
         """The answer, which must be there by now."""
         answer = self.raw(method, target, body, **headers)
         if isinstance(answer, Deferred):
             found: list[Any] = []
             answer.addBoth(found.append)
             answer = found[0]
-        assert isinstance(answer, Response), answer
+        assert isinstance(answer, HTTPResponse), answer
         return answer
 
     def get(self, target: str) -> Any:

@@ -13,9 +13,9 @@ from tests.api.asking import settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import ReadDefaults
 from txconsul.api.route_table import ROUTES
-from txconsul.errors import NoKnownServers, NoLeader, RemoteError, Unreachable
+from txconsul.errors import NoKnownServers, NoLeader, RemoteError, ServerUnreachable
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService, ServiceConnect
 
@@ -38,16 +38,16 @@ class CachedTests(SynchronousTestCase):
         lines = {name.replace("_", "-").encode(): value.encode() for name, value in headers.items()}
         return self.api(Request(b"GET", target.encode(), lines, "127.0.0.1:4000"))
 
-    def get(self, target: str, **headers: str) -> Response:
+    def get(self, target: str, **headers: str) -> HTTPResponse:
         """The answer, at the latest in the next turn."""
         answer = self.raw(target, **headers)
         if isinstance(answer, Deferred):
             self.server.turn()
             answer = self.successResultOf(answer)
-        assert isinstance(answer, Response)
+        assert isinstance(answer, HTTPResponse)
         return answer
 
-    def said(self, response: Response) -> dict[str, str]:
+    def said(self, response: HTTPResponse) -> dict[str, str]:
         """The headers."""
         lines = response.head.decode().split("\r\n")[:-1]
         return dict(line.split(": ", 1) for line in lines)
@@ -179,7 +179,11 @@ class CachedTests(SynchronousTestCase):
         If no server can be reached and a service's health is not cached, the answer is 503, so that clients try another
         agent.
         """
-        for error in (NoKnownServers(), Unreachable(), RemoteError("rpc error making call: No path to datacenter")):
+        for error in (
+            NoKnownServers(),
+            ServerUnreachable(),
+            RemoteError("rpc error making call: No path to datacenter"),
+        ):
             self.start()
             self.server.counting.error = error
             refused = self.get("/v1/health/service/web?cached")

@@ -15,7 +15,7 @@ from txconsul.api.body_limits import Bodies, Spool
 from txconsul.api.responses import accepts_gzip
 from txconsul.api.route_table import ROUTES
 from txconsul.http.request import BodyTooLarge, Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.query import Context
 
 
@@ -63,7 +63,7 @@ class RoutingTests(SynchronousTestCase):
                         continue  # tested elsewhere
                     verb = "GET" if method == "*" else method
                     answer = asking.raw(verb, route.path.decode() + (rest if route.path.endswith(b"/") else ""))
-                    if isinstance(answer, Response):
+                    if isinstance(answer, HTTPResponse):
                         self.assertIn(answer.status // 100, (2, 3, 4, 5), (route, method))
 
 
@@ -106,11 +106,11 @@ class SharedCheckTests(SynchronousTestCase):
         """Requests with the same cached head still get their own answers, write permission and headers."""
         asking = Asking(write_networks=[ip_network("10.0.0.0/8")])
 
-        def ask(method: bytes, client: str = "127.0.0.1:1", body: bytes = b"", **headers: str) -> Response:
+        def ask(method: bytes, client: str = "127.0.0.1:1", body: bytes = b"", **headers: str) -> HTTPResponse:
             lines = {name.encode(): value.encode() for name, value in headers.items()}
             head = asking.head(method, b"/v1/kv/a", lines)
             found: Any = asking.api(Request(method, b"/v1/kv/a", lines, client, body=body, head=head))
-            return found if isinstance(found, Response) else self.successResultOf(found)
+            return found if isinstance(found, HTTPResponse) else self.successResultOf(found)
 
         self.assertEqual(ask(b"GET").status, 404)
         for value in (b"1", b"1", b"2"):

@@ -11,7 +11,7 @@ from txconsul.api.request_target import (
     BadQuery,
     ReadDefaults,
     Redirected,
-    Target,
+    RequestTarget,
     Unprintable,
     cache_control,
     parse_target,
@@ -29,7 +29,7 @@ class TargetTests(SynchronousTestCase):
 
     def test_plain(self) -> None:
         """A path without a query."""
-        self.assertEqual(parse_target(b"/v1/kv/a"), Target(b"/v1/kv/a", {}))
+        self.assertEqual(parse_target(b"/v1/kv/a"), RequestTarget(b"/v1/kv/a", {}))
 
     def test_query(self) -> None:
         """Names with and without values, repeated, escaped, and empty parts."""

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking
 from txconsul.api.catalog import nodes_and_services as routes_catalog_health
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 
 WATCHERS = 1000
 
@@ -45,7 +45,7 @@ class ViewsTests(SynchronousTestCase):
         answer = self.asking.ask("GET", "/v1/health/service/web")
         return int(answer.head.partition(b"X-Consul-Index: ")[2].partition(b"\r\n")[0])
 
-    def answers(self, waiting: list[Any]) -> list[Response]:
+    def answers(self, waiting: list[Any]) -> list[HTTPResponse]:
         """Return all answers."""
         return [self.successResultOf(one) if isinstance(one, Deferred) else one for one in waiting]
 

@@ -16,7 +16,7 @@ from txconsul.caching.entry import (
     CachedType,
     CacheOptions,
     FetchLimits,
-    Waiter,
+    WaitingRequest,
     backoff,
 )
 from txconsul.sized_cache import ENTRY_BYTES, Budget
@@ -39,7 +39,7 @@ class Source:
         self.budget = Budget(more.pop("bytes_max", 1 << 30))
         self.cache = Cache(more.pop("limits", FetchLimits()), Random(1), self.budget, **more)
         self.fetches: list[Fetch] = []
-        self.given: list[tuple[Waiter, CachedResponse | Exception]] = []
+        self.given: list[tuple[WaitingRequest, CachedResponse | Exception]] = []
         self.changed: list[Any] = []
         self.forgotten: list[int] = []
 
@@ -95,7 +95,7 @@ class RefreshingTests(SynchronousTestCase):
         """The first request waits for one fetch, and so do concurrent ones; later ones find the value."""
         source = Source()
         for _ in range(3):
-            self.assertIsInstance(source.ask(0.0), Waiter)
+            self.assertIsInstance(source.ask(0.0), WaitingRequest)
         self.assertEqual([(one.entry.request, one.min_index) for one in source.fetches], [("web", 0)])
         source.answer(1.0, 7, "a")
         self.assertEqual(source.took(), ["a", "a", "a"])
@@ -269,7 +269,7 @@ class RefreshingTests(SynchronousTestCase):
         source.fail(2.0, denied, refused=True)
         self.assertEqual((source.took(), source.changed, source.fetches), ([denied], ["somebody"], []))
         self.assertEqual((len(source.cache), source.cache.next_deadline()), (0, None))
-        self.assertIsInstance(source.ask(3.0), Waiter)
+        self.assertIsInstance(source.ask(3.0), WaitingRequest)
 
     def test_lateAnswer(self) -> None:
         """The response to a cancelled fetch changes nothing."""
@@ -304,7 +304,7 @@ class SimpleTests(SynchronousTestCase):
     def test_maxAge(self) -> None:
         """If the value is too old for a request, it is fetched again, also for later ones."""
         self.assertTrue(self.source.ask(30.0, kind=SIMPLE, max_age=30.0).hit)
-        self.assertIsInstance(self.source.ask(31.0, kind=SIMPLE, max_age=30.0), Waiter)
+        self.assertIsInstance(self.source.ask(31.0, kind=SIMPLE, max_age=30.0), WaitingRequest)
         self.source.answer(32.0, 1, "b")
         self.assertEqual([found for _, found in self.source.given], [CachedResponse(1, "b", False, 0.0)])
         self.assertEqual(self.source.ask(33.0, kind=SIMPLE), CachedResponse(1, "b", True, 1.0))
@@ -312,7 +312,7 @@ class SimpleTests(SynchronousTestCase):
     def test_revalidate(self) -> None:
         """A request can force a new fetch, whatever the age; two concurrent ones share it."""
         for _ in range(2):
-            self.assertIsInstance(self.source.ask(0.0, kind=SIMPLE, revalidate=True), Waiter)
+            self.assertIsInstance(self.source.ask(0.0, kind=SIMPLE, revalidate=True), WaitingRequest)
         self.assertEqual(len(self.source.fetches), 1)
         self.source.answer(1.0, 1, "b")
         self.assertEqual(self.source.took(), ["b", "b"])
@@ -415,9 +415,9 @@ class LimitTests(SynchronousTestCase):
         source.ask(10.0, "a", SIMPLE, revalidate=True)
         source.ask(11.0, "c", SIMPLE)
         source.ask(12.0, "d", SIMPLE)
-        self.assertIsInstance(source.ask(13.0, "a", SIMPLE, max_age=1.0), Waiter)
+        self.assertIsInstance(source.ask(13.0, "a", SIMPLE, max_age=1.0), WaitingRequest)
         self.assertEqual(len(source.cache), 3)
-        self.assertIsInstance(source.ask(14.0, "b", SIMPLE), Waiter)
+        self.assertIsInstance(source.ask(14.0, "b", SIMPLE), WaitingRequest)
 
     def test_bytes(self) -> None:
         """
@@ -431,7 +431,7 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual((len(source.cache), source.budget.size), (2, 8000 + 2 * ENTRY_BYTES))
         source.ask(1.0, "b", SIMPLE)
         entry = source.cache.ask("c", SIMPLE, "c", CacheOptions(revalidate=True), 1.0)
-        assert isinstance(entry, Waiter)
+        assert isinstance(entry, WaitingRequest)
         source.carry_out()
         source.cache.on_growth(entry.entry, "old", 3000)
         self.assertEqual(len(source.cache), 2)
@@ -531,7 +531,7 @@ class RandomTests(SynchronousTestCase):
             )
             now, index = 0.0, 5
             said: dict[Any, Any] = {}
-            waiting: set[Waiter] = set()
+            waiting: set[WaitingRequest] = set()
             for _ in range(200):
                 now += rng.choice([0.0, 0.1, 5.0, 40.0])
                 action = rng.random()
@@ -541,7 +541,7 @@ class RandomTests(SynchronousTestCase):
                     if kind is SIMPLE:
                         wish = {"max_age": rng.choice([None, 1.0]), "stale_if_error": rng.choice([0.0, 50.0])}
                     found = source.ask(now, key, kind, **wish)
-                    if isinstance(found, Waiter):
+                    if isinstance(found, WaitingRequest):
                         waiting.add(found)
                     else:
                         self.assertIs(found.value, said[key], seed)

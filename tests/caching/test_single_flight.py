@@ -7,7 +7,14 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.caching.single_flight import CancelQuery, Deliver, DeliverError, SendQuery, SingleFlight, Waiter
+from txconsul.caching.single_flight import (
+    CancelQuery,
+    DeliverShared,
+    DeliverSharedError,
+    SendQuery,
+    SingleFlight,
+    WaitingQuery,
+)
 
 
 class Servers:
@@ -21,7 +28,7 @@ class Servers:
     def __init__(self) -> None:
         self.sharing = SingleFlight()
         self.calls: list[SendQuery] = []
-        self.given: list[tuple[Waiter, Any]] = []
+        self.given: list[tuple[WaitingQuery, Any]] = []
 
     def turn(self) -> None:
         """End a turn of the reactor."""
@@ -31,18 +38,18 @@ class Servers:
                     self.calls.append(wish)
                 elif isinstance(wish, CancelQuery):
                     self.calls.remove(wish.call)
-                elif isinstance(wish, Deliver):
+                elif isinstance(wish, DeliverShared):
                     self.given += [(one, wish.response) for one in wish.waiters]
-                elif isinstance(wish, DeliverError):
+                elif isinstance(wish, DeliverSharedError):
                     self.given += [(one, wish.failure) for one in wish.waiters]
 
-    def ask(self, min_index: int, until: float = 60.0, key: str = "web") -> Waiter:
+    def ask(self, min_index: int, until: float = 60.0, key: str = "web") -> WaitingQuery:
         """Send a query in its own turn."""
         asker = self.sharing.ask(key, key, min_index, until)
         self.turn()
         return asker
 
-    def answer(self, ask: SendQuery, index: int, answer: Any = None) -> list[Waiter]:
+    def answer(self, ask: SendQuery, index: int, answer: Any = None) -> list[WaitingQuery]:
         """Answer a call. @return: the queries that it has served."""
         self.calls.remove(ask)
         self.given.clear()
@@ -198,8 +205,8 @@ class _Run:
         self.random = random
         self.servers = Servers()
         self.index = 10
-        self.waiting: dict[Waiter, tuple[int, int]] = {}
-        self.timed_out: set[Waiter] = set()
+        self.waiting: dict[WaitingQuery, tuple[int, int]] = {}
+        self.timed_out: set[WaitingQuery] = set()
         #: Pending responses.
         self.answers: dict[SendQuery, int] = {}
 

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.dispatch import dispatch
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 
 
@@ -22,7 +22,7 @@ def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> Respon
 class Agent(Protocol):
     """An agent that commands can connect to."""
 
-    def connect(self, settings: Settings) -> Client: ...
+    def connect(self, settings: ClientSettings) -> Client: ...
 
 
 @dataclass
@@ -46,9 +46,9 @@ class FakeAgent:
     answers: dict[str, Response | Exception | Callable[[Request], Response]] = field(default_factory=dict)
     requests: list[Request] = field(default_factory=list)
     bodies: list[bytes] = field(default_factory=list)
-    settings: Settings | None = None
+    settings: ClientSettings | None = None
 
-    def connect(self, settings: Settings) -> Client:
+    def connect(self, settings: ClientSettings) -> Client:
         self.settings = settings
         return Client(settings, self._exchange)
 

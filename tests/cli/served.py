@@ -10,7 +10,7 @@ from tests.cli.invoking import Outcome, invoke
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
 from txconsul.cli.api_client import Client, Request, Response
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 
 
 class ServedAgent:
@@ -34,7 +34,7 @@ class ServedAgent:
         """Run C{txconsul WORDS...} against it."""
         return invoke(*words, agent=self, stdin=stdin)
 
-    def connect(self, settings: Settings) -> Client:
+    def connect(self, settings: ClientSettings) -> Client:
         """A client of this agent."""
         return Client(settings, self._exchange)
 

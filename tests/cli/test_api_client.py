@@ -23,13 +23,13 @@ from tests.cli.invoking import FakeAgent, answer
 from txconsul.cli.api_client import ApiError, Client, StatusError
 from txconsul.cli.transport import connect
 from txconsul.codec.apipath import api_path
-from txconsul.net.http.agent_settings import BadSettings, Settings
+from txconsul.net.http.agent_settings import BadSettings, ClientSettings
 
 
 class RequestTests(SynchronousTestCase):
     """The requests of L{Client}."""
 
-    def sent(self, settings: Settings, target: str, **more: object) -> FakeAgent:
+    def sent(self, settings: ClientSettings, target: str, **more: object) -> FakeAgent:
         """The request for C{/v1/x} of a client with these settings."""
         agent = FakeAgent({f"GET {target}": answer("{}")})
         agent.connect(settings).call("GET", "/v1/x", **more)  # type: ignore[arg-type]
@@ -37,24 +37,24 @@ class RequestTests(SynchronousTestCase):
 
     def test_credentials(self) -> None:
         """Token and basic authentication are headers."""
-        headers = self.sent(Settings(token="t", auth=("me", "pw")), "/v1/x").requests[0].headers
+        headers = self.sent(ClientSettings(token="t", auth=("me", "pw")), "/v1/x").requests[0].headers
         self.assertEqual(dict(headers), {"X-Consul-Token": "t", "Authorization": "Basic bWU6cHc="})
 
     def test_parameters(self) -> None:
         """A request's own parameters override those of the settings; all are sorted."""
-        settings = Settings(params=(("dc", "dc1"), ("ns", "a")), prefix="/behind")
+        settings = ClientSettings(params=(("dc", "dc1"), ("ns", "a")), prefix="/behind")
         self.sent(settings, "/behind/v1/x?a=+%2F&dc=dc1&ns=b", params={"ns": "b", "a": " /"})
 
     def test_escapedPaths(self) -> None:
         """A path that is not escaped is a mistake of the command, and never sent."""
-        client = FakeAgent().connect(Settings())
+        client = FakeAgent().connect(ClientSettings())
         for path in ("/v1/kv/a b", "/v1/kv/a//b", "/v1/kv/../b", "/v1/kv/a/.", "v1/kv/a", "/v1/kv/a?b"):
             self.assertRaises(ValueError, client.call, "PUT", path)
 
     def test_status(self) -> None:
         """A status that is not allowed is an error with the answer's text, without space around it."""
         agent = FakeAgent({"GET /v1/x": answer(" no \n", 403)})
-        error = self.assertRaises(StatusError, agent.connect(Settings()).call, "GET", "/v1/x")
+        error = self.assertRaises(StatusError, agent.connect(ClientSettings()).call, "GET", "/v1/x")
         self.assertEqual((str(error), error.status), ("Unexpected response code: 403 (no)", 403))
 
     def test_forwardedError(self) -> None:
@@ -66,7 +66,7 @@ class RequestTests(SynchronousTestCase):
         """Redirects to the same agent are followed, but not without end."""
         moved = answer("moved", 301, Location="/v1/y?a=b")
         agent = FakeAgent({"GET /v1/x": moved, "GET /v1/y?a=b": answer("{}"), "PUT /v1/y?a=b": answer("true")})
-        client = agent.connect(Settings(token="t"))
+        client = agent.connect(ClientSettings(token="t"))
         self.assertEqual(client.call("GET", "/v1/x").read(), b"{}")
         self.assertEqual(agent.requests[-1].headers, {"X-Consul-Token": "t"})
         agent.answers["PUT /v1/x"] = lambda request: answer("moved", 301, Location="/v1/y?a=b")
@@ -120,12 +120,12 @@ class SocketTests(ServedTestCase):
         thread.start()
         self.addCleanup(thread.join)
         self.addCleanup(listener.close)
-        return connect(Settings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
+        return connect(ClientSettings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
 
     def test_tcp(self) -> None:
         """Requests and answers over TCP, whole, with a length, and in chunks."""
         server = self.serve(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
-        client = connect(Settings(address=f"127.0.0.1:{server.server_port}"))
+        client = connect(ClientSettings(address=f"127.0.0.1:{server.server_port}"))
         found = client.call("GET", api_path("/v1", "é"), {"a": ""})
         self.assertEqual((found.read(), found.index, found.read()), (b"GET /v1/%C3%A9?a=", 5, b""))
         self.assertEqual(client.call("PUT", "/v1/x", body=b"whole").read(), b"PUT /v1/xwhole")
@@ -137,7 +137,7 @@ class SocketTests(ServedTestCase):
     def test_connectionIsKept(self) -> None:
         """Requests use the same connection, or a new one after the agent has closed it."""
         server = self.serve(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
-        client = connect(Settings(address=f"127.0.0.1:{server.server_port}"))
+        client = connect(ClientSettings(address=f"127.0.0.1:{server.server_port}"))
         for _ in range(3):
             client.call("GET", "/v1/x").read()
         self.assertEqual(len(server.clients), 1)  # type: ignore[attr-defined]
@@ -162,7 +162,7 @@ class SocketTests(ServedTestCase):
         thread = threading.Thread(target=talk)
         thread.start()
         self.addCleanup(thread.join)
-        client = connect(Settings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
+        client = connect(ClientSettings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
         self.assertEqual(client.call("PUT", "/v1/x").read(), b"ok")
         closed.wait(10)
         self.assertEqual(client.call("PUT", "/v1/x").read(), b"ok")
@@ -190,7 +190,7 @@ class SocketTests(ServedTestCase):
         """A token that is no valid header is refused, and not shown."""
         server = self.serve(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         for token in ("secret\nX-Other: 1", "secret\u20ac"):
-            found = self.failure(connect(Settings(address=f"127.0.0.1:{server.server_port}", token=token)))
+            found = self.failure(connect(ClientSettings(address=f"127.0.0.1:{server.server_port}", token=token)))
             self.assertIn("a header's value cannot be sent", found)
             self.assertNotIn("secret", found)
 
@@ -200,18 +200,18 @@ class SocketTests(ServedTestCase):
         self.addCleanup(folder.cleanup)
         name = os.path.join(folder.name, "http.sock")
         self.assertEqual(
-            self.failure(connect(Settings(address=name, unix=True))),
+            self.failure(connect(ClientSettings(address=name, unix=True))),
             f'Get "http://localhost/v1/x": dial unix {name}: connect: no such file or directory',
         )
         self.serve(UnixServer(name, Handler))  # type: ignore[arg-type]
-        self.assertEqual(connect(Settings(address=name, unix=True)).call("GET", "/v1/x").read(), b"GET /v1/x")
+        self.assertEqual(connect(ClientSettings(address=name, unix=True)).call("GET", "/v1/x").read(), b"GET /v1/x")
 
     def test_refusedConnection(self) -> None:
         """The address that was dialled is named with the cause."""
         with socket.create_server(("127.0.0.1", 0)) as listener:
             port = listener.getsockname()[1]
         self.assertEqual(
-            self.failure(connect(Settings(address=f"127.0.0.1:{port}"))),
+            self.failure(connect(ClientSettings(address=f"127.0.0.1:{port}"))),
             f'Get "http://127.0.0.1:{port}/v1/x": dial tcp 127.0.0.1:{port}: connect: connection refused',
         )
 
@@ -222,7 +222,7 @@ class SocketTests(ServedTestCase):
             ("127.0.0.1:http!", "address http!: invalid port"),
             ("127.0.0.1:70000", "address 70000: invalid port"),
         ):
-            self.assertIn(f"dial tcp: {reason}", self.failure(connect(Settings(address=address))))
+            self.assertIn(f"dial tcp: {reason}", self.failure(connect(ClientSettings(address=address))))
 
     def test_brokenAnswers(self) -> None:
         """No answer, no HTTP, and a truncated answer each have their error."""
@@ -316,9 +316,9 @@ class TLSTests(ServedTestCase):
         server.socket = context.wrap_socket(server.socket, server_side=True)
         return f"127.0.0.1:{self.serve(server).server_port}"
 
-    def settings(self, address: str, **more: object) -> Settings:
+    def settings(self, address: str, **more: object) -> ClientSettings:
         """Settings for HTTPS."""
-        return Settings(address=address, scheme="https", **more)  # type: ignore[arg-type]
+        return ClientSettings(address=address, scheme="https", **more)  # type: ignore[arg-type]
 
     def test_trust(self) -> None:
         """An authority in a file or in a folder is trusted, for addresses and names of the certificate."""

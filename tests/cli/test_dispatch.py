@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 import txconsul
 from tests.cli.invoking import FakeAgent, invoke
 from txconsul.cli import command_table as commands
-from txconsul.cli.command_table import COMMANDS, Command
+from txconsul.cli.command_table import COMMANDS, CommandRow
 from txconsul.cli.dispatch import dispatch
 
 #: Where the package is, so that a new process finds it.
@@ -35,9 +35,9 @@ class Probe:
 probe = Probe()
 TABLE = {
     **COMMANDS,
-    ("probe",): Command("For tests", f"{__name__}:probe"),
-    ("probe", "deep"): Command("For tests, deeper", f"{__name__}:probe"),
-    ("probe", "deep", "deeper"): Command("For tests, deepest", f"{__name__}:probe"),
+    ("probe",): CommandRow("For tests", f"{__name__}:probe"),
+    ("probe", "deep"): CommandRow("For tests, deeper", f"{__name__}:probe"),
+    ("probe", "deep", "deeper"): CommandRow("For tests, deepest", f"{__name__}:probe"),
 }
 
 

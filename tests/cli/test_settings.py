@@ -6,13 +6,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.language.go.flags import parse
-from txconsul.net.http.agent_settings import BadSettings, Settings, read_settings
+from txconsul.net.http.agent_settings import BadSettings, ClientSettings, read_settings
 
 
 class SettingsTests(SynchronousTestCase):
     """L{read_settings}."""
 
-    def read(self, *words: str, **environment: str) -> Settings:
+    def read(self, *words: str, **environment: str) -> ClientSettings:
         """The settings from flags and variables. Warnings are recorded."""
         self.warnings: list[str] = []
         return read_settings(parse(HTTP_FLAGS, list(words)), environment, self.warnings.append)
@@ -26,8 +26,8 @@ class SettingsTests(SynchronousTestCase):
 
     def test_defaults(self) -> None:
         """The defaults are HTTP, port 8500 of this machine, no token."""
-        self.assertEqual(self.read(), Settings())
-        self.assertEqual(self.read("-http-addr="), Settings())
+        self.assertEqual(self.read(), ClientSettings())
+        self.assertEqual(self.read("-http-addr="), ClientSettings())
 
     def test_addresses(self) -> None:
         """An address is host and port, a URL with a path before every request's, or a socket."""

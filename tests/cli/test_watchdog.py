@@ -10,7 +10,7 @@ from http.server import ThreadingHTTPServer
 from tests.cli.echo_server import Handler, ServedTestCase
 from txconsul.cli import transport, watchdog
 from txconsul.cli.api_client import ApiError
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 
 
 class WatchdogTests(ServedTestCase):
@@ -24,7 +24,7 @@ class WatchdogTests(ServedTestCase):
         self.patch(watchdog, "PROBE_SECONDS", 0.01)
         listener = socket.create_server(("127.0.0.1", 0))
         self.addCleanup(listener.close)
-        client = transport.connect(Settings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
+        client = transport.connect(ClientSettings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
         self.assertRegex(self.failure(client), "the agent does not respond: .* paused or overloaded$")
         error = self.assertRaises(ApiError, client.call, "PUT", "/v1/x", body=iter([bytes(1 << 20)] * 64))
         self.assertIn("It may still carry out this request", str(error))
@@ -62,7 +62,7 @@ class WatchdogTests(ServedTestCase):
                 super().do_GET()
 
         server = self.serve(ThreadingHTTPServer(("127.0.0.1", 0), Slow))
-        client = transport.connect(Settings(address=f"127.0.0.1:{server.server_port}", token="secret"))
+        client = transport.connect(ClientSettings(address=f"127.0.0.1:{server.server_port}", token="secret"))
         self.assertEqual(client.call("GET", "/v1/x").read(), b"GET /v1/x")
         self.assertEqual(tokens[:3], [None] * 3)
 
@@ -70,5 +70,5 @@ class WatchdogTests(ServedTestCase):
         """A blocking query has no watchdog: a watch outlasts a pause of its agent."""
         self.patch(transport, "Watchdog", None)
         server = self.serve(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
-        client = transport.connect(Settings(address=f"127.0.0.1:{server.server_port}"))
+        client = transport.connect(ClientSettings(address=f"127.0.0.1:{server.server_port}"))
         self.assertEqual(client.call("GET", "/v1/x", {"index": "5"}).read(), b"GET /v1/x?index=5")

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import LockLost, Refused, Transaction, TransactionFailed, Unreachable
-from txconsul.client.keys.transactions import Request
+from txconsul.client.keys.transactions import TransactionRequest
 
 
 def values(result: Any) -> object:
@@ -66,7 +66,7 @@ class TransactionTests(ClientTestCase):
     def test_unreadable_key(self) -> None:
         """A result that the agent leaves out is not taken for a key that does not exist."""
         with self.assertRaisesRegex(Refused, "may not read the result of get 'secret'"):
-            Request(Transaction().get("secret")).results(b'{"Results":[],"Errors":null}')
+            TransactionRequest(Transaction().get("secret")).results(b'{"Results":[],"Errors":null}')
 
     def test_cut_link(self) -> None:
         """Without a response, the error does not claim that the transaction failed."""

@@ -28,7 +28,7 @@ from tests.waiting import ASK_AGAIN_SECONDS, DEADLINE_SECONDS, eventually
 from txconsul.gossip.pool import GossipPool
 from txconsul.net.direct import DirectNetwork
 from txconsul.serf.keyring_file import write_keyring
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, QueryAnswer, QueryReceived, UserEventReceived
 from txconsul.serf.settings import Settings
 from txconsul.serf.snapshot import Snapshot
@@ -218,7 +218,7 @@ class SerfTests(TestCase):
         yield one.stopService()
         yield self.until(lambda: self.sees(first, "tx1", "failed"))
         yield self.run_serf(second, "leave")
-        yield self.until(lambda: two.core.members.get("s2").status is Status.LEFT)
+        yield self.until(lambda: two.core.members.get("s2").status is MemberStatus.LEFT)
         yield two.leave()
         yield two.stopService()
         yield self.until(lambda: self.sees(first, "tx2", "left"))
@@ -232,9 +232,9 @@ class SerfTests(TestCase):
         yield self.ours("tx2", first)
         yield self.until(lambda: self.all_see(dict.fromkeys(["s1", "tx1", "tx2"], "alive"), [first], []))
         self.logs[0].popen.kill()
-        yield self.until(lambda: one.core.members.get("s1").status is Status.FAILED)
+        yield self.until(lambda: one.core.members.get("s1").status is MemberStatus.FAILED)
         one.do(lambda node, now: node.force_leave("s1", now))
-        yield self.until(lambda: self.pools[1].core.members.get("s1").status is Status.LEFT)
+        yield self.until(lambda: self.pools[1].core.members.get("s1").status is MemberStatus.LEFT)
 
     @inlineCallbacks
     def test_mixed(self) -> Any:

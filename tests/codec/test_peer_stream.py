@@ -15,15 +15,15 @@ from txconsul.records.catalog.services import ConnectProxyConfig, Locality, Node
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.records.peer_stream import (
     ExchangeSecretRequest,
-    ExportedService,
+    ExportedInstances,
     Heartbeat,
     Open,
-    Problem,
+    RefusalReason,
     ReplicationMessage,
-    Request,
-    Resource,
-    Response,
+    ReplicationRequest,
+    ReplicationResponse,
     Terminated,
+    TypedMessage,
 )
 from txconsul.records.peering import RemoteInfo
 
@@ -36,7 +36,7 @@ class MessageTests(SynchronousTestCase):
         for message, data in (
             (ReplicationMessage(terminated=Terminated()), b"\x22\0"),
             (ReplicationMessage(heartbeat=Heartbeat()), b"\x2a\0"),
-            (ReplicationMessage(request=Request(response_nonce="1")), b"\x12\x03\x12\x011"),
+            (ReplicationMessage(request=ReplicationRequest(response_nonce="1")), b"\x12\x03\x12\x011"),
             (ExchangeSecretRequest(peer_id="a", establishment_secret="b"), b"\x0a\x01a\x12\x01b"),
         ):
             self.assertEqual((encode(message), decode(type(message), data)), (data, message))
@@ -56,12 +56,16 @@ class MessageTests(SynchronousTestCase):
         )
         definition = HealthCheckDefinition(http="http://x", interval=1_500_000_000, header={"a": ("b", "c")})
         check = HealthCheck(check_id="web", status="passing", definition=definition)
-        one = ExportedService(nodes=(CheckServiceNode(node=Node(node="n"), service=service, checks=(check,)),))
-        self.assertEqual(decode(ExportedService, encode(one)), one)
+        one = ExportedInstances(nodes=(CheckServiceNode(node=Node(node="n"), service=service, checks=(check,)),))
+        self.assertEqual(decode(ExportedInstances, encode(one)), one)
         for message in (
             ReplicationMessage(open=Open(peer_id="a", stream_secret_id="b", remote=RemoteInfo(datacenter="dc1"))),
-            ReplicationMessage(request=Request(resource_url=SERVICE, error=Problem(code=13, message="why"))),
-            ReplicationMessage(response=Response(nonce="1", resource=Resource(type_url=SERVICE, value=encode(one)))),
+            ReplicationMessage(
+                request=ReplicationRequest(resource_url=SERVICE, error=RefusalReason(code=13, message="why"))
+            ),
+            ReplicationMessage(
+                response=ReplicationResponse(nonce="1", resource=TypedMessage(type_url=SERVICE, value=encode(one)))
+            ),
         ):
             self.assertEqual(decode(ReplicationMessage, encode(message)), message)
 

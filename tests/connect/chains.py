@@ -7,16 +7,16 @@ from typing import Any
 from hypothesis import strategies as st
 
 from txconsul.codec.config_entry import entry_from
-from txconsul.connect.chain_targets import Setting
+from txconsul.connect.chain_targets import ChainParameters
 from txconsul.connect.compiled_chain import compile_chain
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 
-HERE = Setting(datacenter="dc1", trust_domain="t.consul")
+HERE = ChainParameters(datacenter="dc1", trust_domain="t.consul")
 HTTP = {"Kind": "proxy-defaults", "Config": {"protocol": "http"}}
 
 
-def compiled(service: str, *said: dict[str, Any], setting: Setting = HERE) -> CompiledDiscoveryChain:
+def compiled(service: str, *said: dict[str, Any], setting: ChainParameters = HERE) -> CompiledDiscoveryChain:
     """Return the chain for some entries, in the users' format."""
     entries: dict[tuple[str, str], ConfigEntry] = {}
     for one in said:

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadSettings, settings_for
+from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadCASettings, settings_for
 from txconsul.language.duration import HOUR
 
 
@@ -31,12 +31,12 @@ class SettingsTests(SynchronousTestCase):
 
     def test_allProblems(self) -> None:
         """All invalid values are reported."""
-        error = self.assertRaises(BadSettings, settings_for, "consul", {"LeafCertTTL": "soon", "PrivateKeyBits": "x"})
+        error = self.assertRaises(BadCASettings, settings_for, "consul", {"LeafCertTTL": "soon", "PrivateKeyBits": "x"})
         self.assertIn("2 error(s)", str(error))
         self.assertIn("'LeafCertTTL': time: invalid duration", str(error))
         self.assertIn("'PrivateKeyBits'", str(error))
         for name in ("PrivateKeyBits", "CSRMaxPerSecond"):
-            error = self.assertRaises(BadSettings, settings_for, "consul", {name: "inf"})
+            error = self.assertRaises(BadCASettings, settings_for, "consul", {name: "inf"})
             self.assertIn(f"'{name}': inf is not a finite number", str(error))
 
     @given(
@@ -48,5 +48,5 @@ class SettingsTests(SynchronousTestCase):
     )
     def test_anyValues(self, provider: str, given: dict[str, Any]) -> None:
         """Any values raise only the declared exception."""
-        with contextlib.suppress(BadSettings):
+        with contextlib.suppress(BadCASettings):
             settings_for(provider, given)

@@ -24,7 +24,7 @@ from txconsul.dns.message import (
     A,
     Message,
     Question,
-    Record,
+    ResourceRecord,
     decode,
     encode,
     format_name,
@@ -56,7 +56,7 @@ def responses(server: DNSServer, packet: bytes, udp: bool = True, client_address
     return sent
 
 
-def show(record: Record) -> str:
+def show(record: ResourceRecord) -> str:
     """A record as text: name, TTL, type, data."""
     types = {number: name for name, number in TYPES.items()}
     kind = types.get(record.type, str(record.type))

@@ -8,17 +8,17 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.dns.asking import Asking, question, show
-from txconsul.dns.message import AAAA, CNAME, TXT, A, Message, Record, decode, encode, make_name
+from txconsul.dns.message import AAAA, CNAME, TXT, A, Message, ResourceRecord, decode, encode, make_name
 
 V6 = "00" * 15 + "06"
 
 
-def chain(*names: str) -> list[Record]:
+def chain(*names: str) -> list[ResourceRecord]:
     """CNAME records from each name to the next, and an A, an AAAA and a TXT record of the last."""
     owners = [*map(make_name, names)]
-    aliases = [Record(owner, CNAME, 70, (target,)) for owner, target in pairwise(owners)]
+    aliases = [ResourceRecord(owner, CNAME, 70, (target,)) for owner, target in pairwise(owners)]
     ends = ((A, b"\1\2\3\4"), (AAAA, bytes.fromhex(V6)), (TXT, b"\1x"))
-    return aliases + [Record(owners[-1], kind, 60, (data,)) for kind, data in ends]
+    return aliases + [ResourceRecord(owners[-1], kind, 60, (data,)) for kind, data in ends]
 
 
 class RecursorTests(SynchronousTestCase):
@@ -90,7 +90,9 @@ class RecursorTests(SynchronousTestCase):
     def test_longChain(self) -> None:
         """A chain does not count against the limit of answers, which still holds for the addresses."""
         self.records = chain("db.example", *[f"{number}.example" for number in range(9)])
-        self.records += [Record(make_name("8.example"), A, 60, (bytes([9, 9, 9, number]),)) for number in range(5)]
+        self.records += [
+            ResourceRecord(make_name("8.example"), A, 60, (bytes([9, 9, 9, number]),)) for number in range(5)
+        ]
         message = self.ask("db.service.consul")
         self.assertEqual(
             ([record.type for record in message.answer], message.truncated), ([CNAME] * 10 + [A] * 3, False)

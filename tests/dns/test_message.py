@@ -27,7 +27,7 @@ from txconsul.dns.message import (
     Message,
     Name,
     Question,
-    Record,
+    ResourceRecord,
     decode,
     encode,
     format_name,
@@ -56,7 +56,7 @@ datas = st.one_of(
     st.tuples(st.sampled_from([A, AAAA, TXT, 99]), st.tuples(st.binary(max_size=40))),
 )
 records = st.builds(
-    lambda name, kind_and_data, ttl, class_: Record(name, kind_and_data[0], ttl, kind_and_data[1], class_),
+    lambda name, kind_and_data, ttl, class_: ResourceRecord(name, kind_and_data[0], ttl, kind_and_data[1], class_),
     names,
     datas,
     st.integers(0, 0xFFFFFFFF),
@@ -88,11 +88,13 @@ def sample() -> Message:
         id=7,
         response=True,
         questions=[Question(asked, SRV)],
-        answer=[Record(asked, SRV, 5, (b"\0\1\0\1\0\x50", node)), Record(asked, CNAME, 5, (node,))],
-        authority=[Record(make_name("consul"), SOA, 0, (make_name("ns.consul"), make_name("a.consul"), bytes(20)))],
+        answer=[ResourceRecord(asked, SRV, 5, (b"\0\1\0\1\0\x50", node)), ResourceRecord(asked, CNAME, 5, (node,))],
+        authority=[
+            ResourceRecord(make_name("consul"), SOA, 0, (make_name("ns.consul"), make_name("a.consul"), bytes(20)))
+        ],
         additional=[
-            Record(node, A, 5, (b"\x0a\0\0\1",)),
-            Record(node, TXT, 5, (txt_data(b"k=v"),)),
+            ResourceRecord(node, A, 5, (b"\x0a\0\0\1",)),
+            ResourceRecord(node, TXT, 5, (txt_data(b"k=v"),)),
             EDNS(1232, ((8, b"\0\1\x18\0\x0a\0\0"),)).record(),
         ],
     )
@@ -120,7 +122,10 @@ class RoundTripTests(SynchronousTestCase):
             response=True,
             recursion_desired=True,
             questions=[Question(asked, A)],
-            answer=[Record(asked, A, 1, (b"\x0a\0\0\1",)), Record(make_name("foo.f.isi.arpa"), NS, 1, (asked,))],
+            answer=[
+                ResourceRecord(asked, A, 1, (b"\x0a\0\0\1",)),
+                ResourceRecord(make_name("foo.f.isi.arpa"), NS, 1, (asked,)),
+            ],
         )
         self.assertEqual(
             encode(message),
@@ -138,7 +143,7 @@ class RoundTripTests(SynchronousTestCase):
 
     def test_farNames(self) -> None:
         """A name beyond the reach of pointers is written whole, and read."""
-        far = [Record(make_name(f"n{number}.x"), A, 0, (bytes(200),)) for number in range(200)]
+        far = [ResourceRecord(make_name(f"n{number}.x"), A, 0, (bytes(200),)) for number in range(200)]
         message = Message(answer=far)
         self.assertGreater(len(encode(message)), 0x4000)
         self.assertEqual(decode(encode(message)), message)
@@ -220,7 +225,7 @@ class MalformedTests(SynchronousTestCase):
     def test_options(self) -> None:
         """Options that end early are refused when they are looked at."""
         for data in (b"\0", b"\0\x08\0\5ab"):
-            message = Message(additional=[Record((), OPT, 0, (data,), 512)])
+            message = Message(additional=[ResourceRecord((), OPT, 0, (data,), 512)])
             with self.assertRaises(Malformed):
                 decode(encode(message)).edns()
 

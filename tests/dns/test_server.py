@@ -22,7 +22,7 @@ from txconsul.dns.message import (
     SERVFAIL,
     A,
     Message,
-    Record,
+    ResourceRecord,
     decode,
     encode,
 )
@@ -246,8 +246,8 @@ class RefusalTests(SynchronousTestCase):
             (Message(opcode=5, questions=[one]), NOTIMP),
             (Message(), FORMERR),
             (Message(questions=[one, one]), FORMERR),
-            (Message(questions=[one], additional=[Record((), 41, 0, (b"\0",), 512)]), FORMERR),
-            (Message(questions=[one], additional=[Record((), 41, 0, (b"\0\x08\0\1a",), 512)]), FORMERR),
+            (Message(questions=[one], additional=[ResourceRecord((), 41, 0, (b"\0",), 512)]), FORMERR),
+            (Message(questions=[one], additional=[ResourceRecord((), 41, 0, (b"\0\x08\0\1a",), 512)]), FORMERR),
         ):
             (answer,) = asking.send(encode(message))
             self.assertEqual(decode(answer).rcode, rcode)
@@ -257,7 +257,7 @@ class RefusalTests(SynchronousTestCase):
         asking = Asking()
         one = decode(question("a.consul")).questions[0]
         for version in (1, 255):
-            opt = Record((), OPT, version << 16, (b"\0",), 1232)
+            opt = ResourceRecord((), OPT, version << 16, (b"\0",), 1232)
             (answer,) = asking.send(encode(Message(questions=[one], additional=[opt])))
             (opt,) = decode(answer).additional
             self.assertEqual(
@@ -360,7 +360,7 @@ class RecursorTests(SynchronousTestCase):
         packet, address = self.network.sent[number]
         message = decode(packet)
         message.response = True
-        message.answer = [Record(message.questions[0].name, A, 9, (b"\1\2\3\4",))]
+        message.answer = [ResourceRecord(message.questions[0].name, A, 9, (b"\1\2\3\4",))]
         for field, value in changes.items():
             setattr(message, field, value)
         for receiver in list(self.network.places):

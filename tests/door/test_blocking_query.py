@@ -66,7 +66,7 @@ from txconsul.records.mesh.service_config import ServiceConfigRequest
 from txconsul.records.peering import PeeringQuery, TrustBundleListByServiceRequest
 from txconsul.records.query import QueryOptions
 from txconsul.records.txn import TxnReadRequest
-from txconsul.state.catalog.list_rows import Row
+from txconsul.state.catalog.list_rows import LazyRow
 
 EXAMPLES = tries(4)
 
@@ -135,7 +135,7 @@ AT_ONCE = {"Txn.Read"}
 
 def plain(value: Any) -> Any:
     """An answer that can be compared."""
-    if isinstance(value, Row):
+    if isinstance(value, LazyRow):
         return value.record
     return [plain(one) for one in value] if isinstance(value, list | tuple) else value
 

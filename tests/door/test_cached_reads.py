@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served, evaluated
-from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.door.cached_reads import View, Views
@@ -171,7 +171,7 @@ class ViewsTests(SynchronousTestCase):
 
 def token(*rules: str) -> TokenAuthorizer:
     """A token with rules of its own."""
-    return TokenAuthorizer("a", Decision((read_rules(" ".join(rules)),), default=False), secret="s")
+    return TokenAuthorizer("a", PolicyAuthorizer((read_rules(" ".join(rules)),), default=False), secret="s")
 
 
 def rule(resource: str, name: str, policy: str = "read") -> str:

@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.door.key_requests import get, put
 from tests.endpoints.serving import SECOND, Served
 from txconsul.codec.gomsgpack import decode
-from txconsul.door.method_registry import ReadResponse, Rule
-from txconsul.door.request_routing import AgentStatus, Destination, place
+from txconsul.door.method_registry import ReadResponse, RoutingRule
+from txconsul.door.request_routing import AgentStatus, NextHop, place
 from txconsul.errors import (
     BadRequest,
     InvalidRequest,
@@ -38,26 +38,30 @@ class PlaceTests(SynchronousTestCase):
     def test_everyCase(self) -> None:
         """Every combination has a destination, and these rules hold for it."""
         flags = (False, True)
-        for rule, there, stale, server, leads, known, heard in product(Rule, flags, flags, flags, flags, flags, flags):
+        for rule, there, stale, server, leads, known, heard in product(
+            RoutingRule, flags, flags, flags, flags, flags, flags
+        ):
             status = AgentStatus("dc1", server, leads and server, known, heard)
             where = place(rule, "mars" if there else "dc1", stale, status)
             said = (rule, there, stale, status)
-            if rule is Rule.AGENT:
-                self.assertIs(where, Destination.HERE, said)
+            if rule is RoutingRule.AGENT:
+                self.assertIs(where, NextHop.HERE, said)
             elif not server:
-                self.assertIs(where, Destination.SERVER, said)
+                self.assertIs(where, NextHop.SERVER, said)
             elif there:
-                self.assertIs(where, Destination.DATACENTER, said)
+                self.assertIs(where, NextHop.DATACENTER, said)
             elif status.is_leader:
-                self.assertIs(where, Destination.HERE, said)
-            elif rule in (Rule.WRITE, Rule.PRIMARY) or (rule is Rule.READ and not (stale and heard)):
-                self.assertIs(where, Destination.LEADER if known else Destination.NOWHERE, said)
+                self.assertIs(where, NextHop.HERE, said)
+            elif rule in (RoutingRule.WRITE, RoutingRule.PRIMARY) or (
+                rule is RoutingRule.READ and not (stale and heard)
+            ):
+                self.assertIs(where, NextHop.LEADER if known else NextHop.NOWHERE, said)
             else:
-                self.assertIs(where, Destination.HERE, said)
+                self.assertIs(where, NextHop.HERE, said)
 
     def test_noDatacenterIsMine(self) -> None:
         """A request that names no datacenter is for this one."""
-        self.assertIs(place(Rule.READ, "", False, AgentStatus("dc1", True, True, True, True)), Destination.HERE)
+        self.assertIs(place(RoutingRule.READ, "", False, AgentStatus("dc1", True, True, True, True)), NextHop.HERE)
 
 
 class DoorTests(SynchronousTestCase):

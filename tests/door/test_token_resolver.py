@@ -11,9 +11,9 @@ from tests.door.guarded import Guarded, an_id
 from tests.door.key_requests import get, put
 from tests.endpoints.serving import Served
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.door.token_resolver import ACLNotFound, NewTokens, RootDenied, StateTokenResolver
-from txconsul.errors import NoLeader, PermissionDenied, TxconsulError, Unreachable
+from txconsul.errors import NoLeader, PermissionDenied, ServerUnreachable, TxconsulError
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.acl.objects import (
@@ -167,7 +167,7 @@ class TokensTests(SynchronousTestCase):
         sent: list[tuple[Any, Context]] = []
 
         class Elsewhere:
-            def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[None]:
+            def send(self, where: NextHop, method: str, request: Any, context: Context) -> Deferred[None]:
                 sent.append((request, context))
                 return succeed(None)
 
@@ -193,11 +193,11 @@ class NewTokensTests(SynchronousTestCase):
         served.context.token_resolver = StateTokenResolver(
             served.store, "dc1", "a", lambda: 0, default=False, arrival=tokens.arrival
         )
-        self.asked: list[tuple[Destination, str, str]] = []
+        self.asked: list[tuple[NextHop, str, str]] = []
         self.answer: Deferred[None] = Deferred()
         served.context.forwarder = self
 
-    def send(self, where: Destination, method: str, request: ACLTokenGetRequest, context: Context) -> Deferred[None]:
+    def send(self, where: NextHop, method: str, request: ACLTokenGetRequest, context: Context) -> Deferred[None]:
         """The way to the leader."""
         self.asked.append((where, method, request.token_id))
         return self.answer
@@ -209,7 +209,7 @@ class NewTokensTests(SynchronousTestCase):
     def test_arrives(self) -> None:
         """Requests with a token that the leader knows wait until it is here. The leader is asked once."""
         answers = [self.read("new"), self.read("new")]
-        self.assertEqual(self.asked, [(Destination.LEADER, "ACL.TokenRead", "new")])
+        self.assertEqual(self.asked, [(NextHop.LEADER, "ACL.TokenRead", "new")])
         self.answer.callback(None)
         self.served.token("other", 2)
         for answer in answers:
@@ -223,7 +223,7 @@ class NewTokensTests(SynchronousTestCase):
 
     def test_refused(self) -> None:
         """A token that the leader does not know is refused, as is any unknown one while the leader does not answer."""
-        for reason in PermissionDenied("rpc error making call: ACL not found"), Unreachable():
+        for reason in PermissionDenied("rpc error making call: ACL not found"), ServerUnreachable():
             self.answer = Deferred()
             answer = self.read("none")
             self.answer.errback(reason)

@@ -13,21 +13,21 @@ import msgspec
 
 from tests.endpoints.command_samples import START, Commands, Sample
 from tests.endpoints.serving import Served, evaluated
-from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError
 from txconsul.records.query import DEFAULT, QuerySource
-from txconsul.state.catalog.list_rows import Row
+from txconsul.state.catalog.list_rows import LazyRow
 from txconsul.state.commands import encode_command
 from txconsul.state.machine import StateMachine
 from txconsul.state.store import Store
 
 
 def _token(rules: str) -> Authorizer:
-    return TokenAuthorizer("accessor", Decision((read_rules(rules),), default=False), secret="secret")
+    return TokenAuthorizer("accessor", PolicyAuthorizer((read_rules(rules),), default=False), secret="secret")
 
 
 def _all(*resources: str) -> str:
@@ -55,7 +55,7 @@ class Response(NamedTuple):
 
 def plain(value: Any) -> Any:
     """The value of a read, in a form that can be compared."""
-    if type(value) is list and value and type(value[0]) is Row:
+    if type(value) is list and value and type(value[0]) is LazyRow:
         return [row.record for row in value if row.record is not None]
     return value
 

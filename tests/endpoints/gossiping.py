@@ -16,7 +16,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.serf.outputs import UserEventReceived
 from txconsul.serf.settings import Settings
 from txconsul.swim.keyring import Keyring
-from txconsul.swim.timing import LAN, Timing
+from txconsul.swim.timing import LAN, GossipTiming
 from txconsul.testing.clock import SimulatedClock
 
 
@@ -95,7 +95,7 @@ class Gossiping:
             network = self.wire.host(name, host)
 
             def pool(
-                name: str, port: int, timing: Timing, host: str = host, network: Any = network, **more: Any
+                name: str, port: int, timing: GossipTiming, host: str = host, network: Any = network, **more: Any
             ) -> GossipPool:
                 ring = None if key is None else Keyring([key])
                 made = GossipPool(

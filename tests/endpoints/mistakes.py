@@ -20,10 +20,10 @@ from txconsul.state import txn
 from txconsul.state.catalog import registrations
 from txconsul.state.catalog.coordinates import Coordinates
 from txconsul.state.catalog.reads import Catalog
-from txconsul.state.catalog.registrations import Registrations
+from txconsul.state.catalog.registrations import CatalogWriter
 from txconsul.state.db import watches
-from txconsul.state.kv.keys import KV
-from txconsul.state.kv.sessions import Sessions
+from txconsul.state.kv.keys import KVStore
+from txconsul.state.kv.sessions import SessionStore
 from txconsul.state.prepared_queries import PreparedQueries
 from txconsul.state.schema.tables import Tables
 
@@ -152,22 +152,22 @@ def coarse_extinction() -> Any:
 
 @mistake("an instance that gets another name is not missed under its old one", rare=True)
 def renamed_unnoticed() -> Any:
-    return _within(Registrations, "ensure_service", "_on_instance_removed")
+    return _within(CatalogWriter, "ensure_service", "_on_instance_removed")
 
 
 @mistake("a check that moves to another service is not missed by the old one", rare=True)
 def moved_check_unnoticed() -> Any:
-    return patch.object(Registrations, "_on_check_moved", lambda self, index, check: None)
+    return patch.object(CatalogWriter, "_on_check_moved", lambda self, index, check: None)
 
 
 @mistake("of the last proxy of a service nothing is remembered: the index goes back", rare=True)
 def no_mesh_extinction() -> Any:
-    return patch.object(Registrations, "_on_mesh_instance_removed", lambda self, index, service: None)
+    return patch.object(CatalogWriter, "_on_mesh_instance_removed", lambda self, index, service: None)
 
 
 @mistake("a change of a node does not change what its services show")
 def node_alone() -> Any:
-    return _within(Registrations, "ensure_node", "_raise_services_of")
+    return _within(CatalogWriter, "ensure_node", "_raise_services_of")
 
 
 @mistake("a deleted key leaves no tombstone: the index of its prefix goes back")
@@ -177,7 +177,7 @@ def no_tombstone() -> Any:
             self._tables.kv.remove(key)
             self._tables.indexes.put("kvs", index)
 
-    return patch.object(KV, "delete", delete)
+    return patch.object(KVStore, "delete", delete)
 
 
 @mistake("writing what is there already counts as a change")
@@ -190,12 +190,12 @@ def same_is_a_change() -> Any:
 
 @mistake("a critical check ends no session")
 def sessions_survive_checks() -> Any:
-    return patch.object(Sessions, "of_check", lambda self, node, check_id: [])
+    return patch.object(SessionStore, "of_check", lambda self, node, check_id: [])
 
 
 @mistake("a session ends and holds its keys")
 def locks_survive_sessions() -> Any:
-    return patch.object(KV, "held_by", lambda self, id: [])
+    return patch.object(KVStore, "held_by", lambda self, id: [])
 
 
 @mistake("a session ends, and its prepared queries stay")
@@ -212,13 +212,13 @@ def places_survive_nodes() -> Any:
         for pair, row in kept.items():
             tables.coordinates.put(pair, row)
 
-    original = Registrations.delete_node
-    return patch.object(Registrations, "delete_node", delete_node)
+    original = CatalogWriter.delete_node
+    return patch.object(CatalogWriter, "delete_node", delete_node)
 
 
 @mistake("a service goes without its checks", rare=True)
 def checks_survive_services() -> Any:
-    return _within(Registrations, "delete_service", "delete_check")
+    return _within(CatalogWriter, "delete_service", "delete_check")
 
 
 # ---- transactions ----

@@ -22,7 +22,7 @@ from txconsul.records.kv.sessions import Session
 from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotState
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration, Server
-from txconsul.state.kv_events.history import History, HistoryLimits
+from txconsul.state.kv_events.history import EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
 from txconsul.state.store import Store
@@ -232,7 +232,7 @@ class Served:
         log, wall = MemoryLogStore(MemoryDisk()), lambda: BEGINNING + int(self.clock.seconds() * SECOND)
         feed = Feed(
             self.store,
-            History(log, limits or HistoryLimits(), wall),
+            EventHistory(log, limits or HistoryLimits(), wall),
             lambda: self.consensus.last_index,
             lambda steps: self.machine.later(steps, 0.0),
             self.consensus.last_index,

@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
 from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import Destination
-from txconsul.errors import Unreachable
+from txconsul.door.request_routing import NextHop
+from txconsul.errors import ServerUnreachable
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage
 from txconsul.records.query import Context, QueryOptions
@@ -22,13 +22,13 @@ class FarAway:
     def __init__(self) -> None:
         self.tokens: list[str] = []
 
-    def send(self, where: Destination, method: str, request: OperatorUsageRequest, context: Context) -> Deferred[Any]:
+    def send(self, where: NextHop, method: str, request: OperatorUsageRequest, context: Context) -> Deferred[Any]:
         """Forwarded requests are not forwarded again."""
-        assert (where, method, request.global_) == (Destination.DATACENTER, "Operator.Usage", False)
+        assert (where, method, request.global_) == (NextHop.DATACENTER, "Operator.Usage", False)
         self.tokens.append(context.token)
         if request.datacenter == "dc2":
             return succeed(ReadResponse(5, {"dc2": ServiceUsage(nodes=7)}))
-        return fail(Unreachable())
+        return fail(ServerUnreachable())
 
 
 class UsageTests(SynchronousTestCase):

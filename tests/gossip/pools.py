@@ -12,13 +12,15 @@ from twisted.trial.unittest import TestCase
 from tests.waiting import working_seconds
 from txconsul.gossip import GossipPool
 from txconsul.net.direct import DirectNetwork
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.settings import Settings
-from txconsul.swim.timing import Timing
+from txconsul.swim.timing import GossipTiming
 
 KEY = bytes(range(32))
 #: Fast timing, for tests that wait for an event.
-QUICK = Timing(probe_interval=0.2, probe_timeout=0.1, gossip_interval=0.02, push_pull_interval=5.0, stream_timeout=2.0)
+QUICK = GossipTiming(
+    probe_interval=0.2, probe_timeout=0.1, gossip_interval=0.02, push_pull_interval=5.0, stream_timeout=2.0
+)
 
 
 class PoolCase(TestCase):
@@ -47,4 +49,4 @@ class PoolCase(TestCase):
 
     def alive(self, pool: GossipPool) -> set[str]:
         """Return the members that a node considers alive."""
-        return {one.name for one in pool.core.members if one.status is Status.ALIVE}
+        return {one.name for one in pool.core.members if one.status is MemberStatus.ALIVE}

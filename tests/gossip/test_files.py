@@ -21,7 +21,7 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.net.direct import DirectNetwork
 from txconsul.serf.keyring_file import read_keyring, write_keyring
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, RingChanged, UserEventReceived
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import DiskThread, Inline
@@ -44,7 +44,7 @@ class MeasuredTests(SynchronousTestCase):
             measured=lambda is_whole, seconds: took.update([is_whole]),
         )
         self.successResultOf(file.open())
-        member = Member("one", bytes(4), 1, {}, Status.ALIVE, bytes(6))
+        member = Member("one", bytes(4), 1, {}, MemberStatus.ALIVE, bytes(6))
         file.record(MemberEvent(EventKind.JOIN, member))
         clock.advance(1)
         self.assertEqual(took, {False: 1})
@@ -102,7 +102,7 @@ class SnapshotTests(PoolCase):
         yield two.leave()
         self.assertTrue(Path(self.path).read_bytes().endswith(b"leave\n"))
         yield two.stopService()
-        yield eventually(lambda: one.core.members.get("b").status is Status.LEFT)
+        yield eventually(lambda: one.core.members.get("b").status is MemberStatus.LEFT)
         again = yield self.open("b", snapshot=self.path)
         self.assertEqual((again._joins, self.alive(again)), ({}, {"b"}))
         yield again.stopService()
@@ -144,7 +144,7 @@ class SnapshotTests(PoolCase):
         one.do(lambda node, now: node.event("old", b"", now))
         yield eventually(lambda: two.core.l_times()[1] == 2)
         yield two.leave()
-        yield eventually(lambda: one.core.members.get("b").status is Status.LEFT)
+        yield eventually(lambda: one.core.members.get("b").status is MemberStatus.LEFT)
 
 
 class KeyringTests(PoolCase):

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.gossip.pool import GossipPool
 from txconsul.net.memory import Conditions, Wire
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.settings import Settings
 from txconsul.swim.timing import LAN
 from txconsul.testing.clock import SimulatedClock
@@ -42,19 +42,21 @@ class GossipInMemoryTests(SynchronousTestCase):
             self.successResultOf(join)
         return pools
 
-    def statuses(self, pool: GossipPool) -> dict[str, Status]:
+    def statuses(self, pool: GossipPool) -> dict[str, MemberStatus]:
         """Return a node's view of the others."""
         return {one.name: one.status for one in pool.core.members}
 
     def test_partition(self) -> None:
         """A node that is cut off for minutes has failed, and is alive again after that."""
         pools = self.pools(1)
-        alive = dict.fromkeys("abc", Status.ALIVE)
+        alive = dict.fromkeys("abc", MemberStatus.ALIVE)
         self.assertEqual([self.statuses(pool) for pool in pools], [alive] * 3)
         self.wire.part("c", "ab")
         self.clock.advance(120)
-        self.assertEqual(self.statuses(pools[0]), alive | {"c": Status.FAILED})
-        self.assertEqual(self.statuses(pools[2]), {"a": Status.FAILED, "b": Status.FAILED, "c": Status.ALIVE})
+        self.assertEqual(self.statuses(pools[0]), alive | {"c": MemberStatus.FAILED})
+        self.assertEqual(
+            self.statuses(pools[2]), {"a": MemberStatus.FAILED, "b": MemberStatus.FAILED, "c": MemberStatus.ALIVE}
+        )
         self.wire.mend()
         self.clock.advance(300)
         self.assertEqual([self.statuses(pool) for pool in pools], [alive] * 3)
@@ -65,7 +67,7 @@ class GossipInMemoryTests(SynchronousTestCase):
         pools[2].stopService()
         self.wire.hosts["c"].kill()
         self.clock.advance(30)
-        self.assertEqual(self.statuses(pools[0])["c"], Status.FAILED)
+        self.assertEqual(self.statuses(pools[0])["c"], MemberStatus.FAILED)
 
     def test_forcedToLeave(self) -> None:
         """The caller of a forced leave is notified when it was broadcast, or when the pool stops."""
@@ -77,7 +79,7 @@ class GossipInMemoryTests(SynchronousTestCase):
         self.assertNoResult(removed)
         while not removed.called:
             self.clock.advance(0.1)
-        self.assertEqual([self.statuses(pool)["c"] for pool in pools[:2]], [Status.LEFT] * 2)
+        self.assertEqual([self.statuses(pool)["c"] for pool in pools[:2]], [MemberStatus.LEFT] * 2)
         given_up = pools[0].force_leave("c")
         given_up.cancel()
         self.failureResultOf(given_up, CancelledError)

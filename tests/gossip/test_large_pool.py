@@ -15,7 +15,7 @@ from txconsul.serf.settings import Settings
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import NodeState
 from txconsul.swim.stream import PushPull
-from txconsul.swim.timing import Timing
+from txconsul.swim.timing import GossipTiming
 
 MEMBERS = [
     NodeState(addr=bytes([10, 9, 9, 9]), incarnation=1, name=f"n{number}", port=1, vsn=bytes([1, 5, 2, 2, 5, 4]))
@@ -40,7 +40,7 @@ class LargePoolTests(SynchronousTestCase):
         """A node in its own pool."""
         self.count += 1
         name, host = f"pool{self.count}", f"10.0.0.{self.count}"
-        settings = Settings(timing=Timing(probe_interval=0, gossip_interval=0, push_pull_interval=0))
+        settings = Settings(timing=GossipTiming(probe_interval=0, gossip_interval=0, push_pull_interval=0))
         pool = GossipPool(self.wire.host(name, host), name, host=host, port=7946, settings=settings, **options)
         self.successResultOf(pool.open())
         self.addCleanup(pool.stopService)

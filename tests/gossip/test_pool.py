@@ -19,7 +19,7 @@ from txconsul.gossip import GossipPool
 from txconsul.gossip import protocol as protocols
 from txconsul.gossip.pool import JoinFailed
 from txconsul.net.direct import DirectNetwork
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import QueryAnswer, QueryReceived, UserEventReceived
 from txconsul.serf.settings import Settings
 from txconsul.swim.keyring import Keyring
@@ -54,9 +54,9 @@ class GossipTests(PoolCase):
             yield eventually(lambda heard=heard: {one for one in heard["b"] if type(one) is str} == set("abc"))  # type: ignore[misc]
             yield pools[2].leave()
             yield pools[2].stopService()
-            yield eventually(lambda pools=pools: pools[0].core.members.get("c").status is Status.LEFT)  # type: ignore[misc]
+            yield eventually(lambda pools=pools: pools[0].core.members.get("c").status is MemberStatus.LEFT)  # type: ignore[misc]
             yield pools[1].stopService()
-            yield eventually(lambda pools=pools: pools[0].core.members.get("b").status is Status.FAILED)  # type: ignore[misc]
+            yield eventually(lambda pools=pools: pools[0].core.members.get("b").status is MemberStatus.FAILED)  # type: ignore[misc]
 
     def answering(self, pool: GossipPool, heard: list[Any]) -> Callable[[Any], None]:
         """Return a function that records a node's events, and answers queries with its name."""

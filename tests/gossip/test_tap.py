@@ -14,9 +14,9 @@ from twisted.plugin import getPlugins
 from twisted.python.usage import UsageError
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.gossip.tap import DEFAULT_PORT, RETRY_SECONDS, Options, PoolService
+from txconsul.gossip.tap import DEFAULT_PORT, RETRY_SECONDS, GossipOptions, PoolService
 from txconsul.net.memory import Wire
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.storage.disk_thread import Inline
 from txconsul.swim.timing import WAN
 from txconsul.testing.clock import SimulatedClock
@@ -24,9 +24,9 @@ from txconsul.testing.clock import SimulatedClock
 KEY = bytes(range(32))
 
 
-def options(*arguments: str) -> Options:
+def options(*arguments: str) -> GossipOptions:
     """Parse the options of a command line."""
-    parsed = Options()
+    parsed = GossipOptions()
     parsed.parseOptions(arguments)
     return parsed
 
@@ -37,7 +37,7 @@ class OptionsTests(SynchronousTestCase):
     def test_found(self) -> None:
         """There is one plugin with this name, with these options."""
         (plugin,) = [one for one in getPlugins(IServiceMaker) if one.tapname == "txconsul-gossip"]
-        self.assertIsInstance(plugin.options(), Options)
+        self.assertIsInstance(plugin.options(), GossipOptions)
 
     def test_all(self) -> None:
         """All options have an effect."""
@@ -124,7 +124,7 @@ class PoolServiceTests(SynchronousTestCase):
             stopping = two.stopService()
             self.clock.advance(10)
             self.successResultOf(stopping)
-        self.assertEqual(one.pool.core.members.get("two").status, Status.LEFT)
+        self.assertEqual(one.pool.core.members.get("two").status, MemberStatus.LEFT)
         self.assertIn("member-leave: two 10.0.0.2:7946 role=db", self.lines)
         self.assertEqual(self.failures, 0)
 

@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.errors import CallLost, NoLeader
 from txconsul.grpc.client import Call, CallFailed, UnaryConversation
 from txconsul.grpc.framing import frame_message
-from txconsul.grpc.server import GRPCServer, Misplaced, Status, Stream
+from txconsul.grpc.server import GRPCServer, Misplaced, ServerCall, StatusCode
 from txconsul.net.throttled_log import ThrottledLog
 
 PATH = "/test/Talk"
@@ -96,7 +96,7 @@ class Talk:
         self.here = Speaker(call)
         return self.here
 
-    def converse(self, stream: Stream) -> Speaker:
+    def converse(self, stream: ServerCall) -> Speaker:
         """Return the server's side."""
         if self.refusal is not None:
             raise self.refusal
@@ -144,7 +144,7 @@ class TalkTests(SynchronousTestCase):
         """The unread data of a failed or cancelled call is returned to the window of the connection."""
         clock, speakers = Clock(), list[Speaker]()
 
-        def converse(stream: Stream) -> Speaker:
+        def converse(stream: ServerCall) -> Speaker:
             speakers.append(Speaker(stream))
             speakers[-1].slow = True
             return speakers[-1]
@@ -190,12 +190,15 @@ class TalkTests(SynchronousTestCase):
 
     def test_refused(self) -> None:
         """The client gets the status and the text."""
-        for error, status in ((Misplaced("not here"), Status.FAILED_PRECONDITION), (NoLeader(), Status.UNAVAILABLE)):
+        for error, status in (
+            (Misplaced("not here"), StatusCode.FAILED_PRECONDITION),
+            (NoLeader(), StatusCode.UNAVAILABLE),
+        ):
             talk = Talk(refusal=error)
             failure = self.failureResultOf(talk.call.ended, CallFailed)
             self.assertEqual((failure.value.status, str(failure.value)), (status, str(error)))
         self.assertEqual(
-            self.failureResultOf(Talk("/test/None").call.ended, CallFailed).value.status, Status.UNIMPLEMENTED
+            self.failureResultOf(Talk("/test/None").call.ended, CallFailed).value.status, StatusCode.UNIMPLEMENTED
         )
 
     def test_failed(self) -> None:
@@ -225,7 +228,9 @@ class TalkTests(SynchronousTestCase):
             talk.call.http.send_data(talk.call._number, message)
             talk.call.flush()
             talk.carry()
-            self.assertEqual(self.failureResultOf(talk.call.ended, CallFailed).value.status, Status.INVALID_ARGUMENT)
+            self.assertEqual(
+                self.failureResultOf(talk.call.ended, CallFailed).value.status, StatusCode.INVALID_ARGUMENT
+            )
             self.assertEqual(talk.there.heard, [])
 
     def test_brokenListener(self) -> None:
@@ -234,7 +239,7 @@ class TalkTests(SynchronousTestCase):
         talk.there.received = lambda message: 1 // 0  # type: ignore[method-assign]
         talk.here.say(b"x")
         talk.carry()
-        self.assertEqual(self.failureResultOf(talk.call.ended, CallFailed).value.status, Status.INTERNAL)
+        self.assertEqual(self.failureResultOf(talk.call.ended, CallFailed).value.status, StatusCode.INTERNAL)
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_question(self) -> None:

@@ -11,13 +11,20 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc.grpc_client import Client, framed
 from txconsul.errors import BadRequest, NoLeader
-from txconsul.grpc.server import REQUEST_BYTES_MAX, SILENCE_SECONDS, WRITE_TIMEOUT, ResponseSource, Status, Stream
+from txconsul.grpc.server import (
+    REQUEST_BYTES_MAX,
+    SILENCE_SECONDS,
+    WRITE_TIMEOUT,
+    ResponseSource,
+    ServerCall,
+    StatusCode,
+)
 
 
 class Listed:
     """Returns the messages of a list."""
 
-    def __init__(self, messages: Iterable[bytes], stream: Stream) -> None:
+    def __init__(self, messages: Iterable[bytes], stream: ServerCall) -> None:
         self.waiting = list(messages)
         self.stream = stream
         self.stopped = 0
@@ -39,7 +46,7 @@ class CallTests(SynchronousTestCase):
         self.served: list[Listed] = []
         self.client = Client({"/test/List": self.serve})
 
-    def serve(self, request: bytes, stream: Stream) -> ResponseSource:
+    def serve(self, request: bytes, stream: ServerCall) -> ResponseSource:
         """See L{txconsul.grpc.server.Serve}."""
         if request == b"refuse":
             raise BadRequest("why: 100 % näh")
@@ -70,7 +77,7 @@ class CallTests(SynchronousTestCase):
         held = self.client.server._server.held
         held.most = 250
         first, second = (self.client.ask("/test/List", framed(bytes(200))[:150], end=False) for _ in range(2))
-        self.assertEqual(self.client.ended[second]["grpc-status"], str(int(Status.RESOURCE_EXHAUSTED)))
+        self.assertEqual(self.client.ended[second]["grpc-status"], str(int(StatusCode.RESOURCE_EXHAUSTED)))
         self.assertNotIn(first, self.client.ended)
         self.client.reset(first)
         self.assertEqual(held.taken, 0)
@@ -92,24 +99,24 @@ class CallTests(SynchronousTestCase):
     def test_refusals(self) -> None:
         """An invalid call ends with a status and a reason; others continue."""
         for path, request, status, text in (
-            ("/test/None", framed(b""), Status.UNIMPLEMENTED, "unknown method /test/None"),
-            ("/test/List", framed(b"refuse"), Status.INVALID_ARGUMENT, "why: 100 %25 n%C3%A4h"),
-            ("/test/List", b"\1" + framed(b"")[1:], Status.INTERNAL, "expected one message without compression"),
-            ("/test/List", framed(b"a") + b"b", Status.INTERNAL, "expected one message without compression"),
-            ("/test/List", b"", Status.INTERNAL, "expected one message without compression"),
+            ("/test/None", framed(b""), StatusCode.UNIMPLEMENTED, "unknown method /test/None"),
+            ("/test/List", framed(b"refuse"), StatusCode.INVALID_ARGUMENT, "why: 100 %25 n%C3%A4h"),
+            ("/test/List", b"\1" + framed(b"")[1:], StatusCode.INTERNAL, "expected one message without compression"),
+            ("/test/List", framed(b"a") + b"b", StatusCode.INTERNAL, "expected one message without compression"),
+            ("/test/List", b"", StatusCode.INTERNAL, "expected one message without compression"),
         ):
             number = self.client.ask(path, request or b"\0")
             headers = self.client.ended[number]
             self.assertEqual((headers["grpc-status"], headers["grpc-message"]), (str(int(status)), text))
         number = self.client.ask("/test/List", framed(b"break"))
-        self.assertEqual(self.client.ended[number]["grpc-status"], str(int(Status.INTERNAL)))
+        self.assertEqual(self.client.ended[number]["grpc-status"], str(int(StatusCode.INTERNAL)))
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
         self.assertEqual(self.client.messages(self.client.ask("/test/List", framed(b"fine"))), [b"fine"])
 
     def test_tooLarge(self) -> None:
         """A request that is too large is refused before it is complete."""
         number = self.client.ask("/test/List", framed(bytes(REQUEST_BYTES_MAX)), end=False)
-        self.assertEqual(self.client.ended[number]["grpc-status"], str(int(Status.RESOURCE_EXHAUSTED)))
+        self.assertEqual(self.client.ended[number]["grpc-status"], str(int(StatusCode.RESOURCE_EXHAUSTED)))
         self.assertEqual(self.served, [])
 
     def test_window(self) -> None:

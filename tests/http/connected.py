@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.http.connection import HTTPConnection
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 
 DATE = b"Date: Thu, 01 Jan 1970 00:00:00 GMT\r\n"
@@ -73,13 +73,13 @@ class Application:
         if target == b"/nonsense":
             return 7
         if target == b"/stream":
-            return Response(200, b"", self.pieces, self.length)
+            return HTTPResponse(200, b"", self.pieces, self.length)
         if target == b"/last":
-            return Response(200, b"", b"last", None, True)
-        return Response(200, b"X: y\r\n", target + request.body)
+            return HTTPResponse(200, b"", b"last", None, True)
+        return HTTPResponse(200, b"X: y\r\n", target + request.body)
 
     def answer(self, target: bytes) -> None:
-        self.waiting.pop(target).callback(Response(200, b"", target))
+        self.waiting.pop(target).callback(HTTPResponse(200, b"", target))
 
 
 class Case(SynchronousTestCase):

@@ -11,7 +11,7 @@ from txconsul.errors import DiskFull
 from txconsul.http import connection as limits
 from txconsul.http import server
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import BODY_BYTES_MAX_DEFAULT, HTTPFactory
 
 
@@ -88,7 +88,7 @@ class AnswerTests(Case):
 
     def test_noContent(self) -> None:
         """204 has no length."""
-        factory = HTTPFactory(lambda request: Response(204), self.clock, now_utc=self.clock.seconds)
+        factory = HTTPFactory(lambda request: HTTPResponse(204), self.clock, now_utc=self.clock.seconds)
         protocol, transport = self.open(factory)
         protocol.dataReceived(get())
         self.assertEqual(transport.value(), b"HTTP/1.1 204 No Content\r\n" + DATE + b"\r\n")
@@ -105,13 +105,13 @@ class AnswerTests(Case):
 
     def test_sharedResponse(self) -> None:
         """One response object can answer many requests, because it is never changed."""
-        shared = Response(200, b"", b"true")
+        shared = HTTPResponse(200, b"", b"true")
         factory = HTTPFactory(lambda request: shared, self.clock)
         for line in (b"Connection: close", b"X: y"):
             protocol, transport = self.open(factory)
             protocol.dataReceived(get(b"/", line))
             self.assertEqual(transport.disconnecting, line == b"Connection: close")
-        self.assertEqual(shared, Response(200, b"", b"true"))
+        self.assertEqual(shared, HTTPResponse(200, b"", b"true"))
 
 
 class PipelineTests(Case):
@@ -140,7 +140,7 @@ class PipelineTests(Case):
 
     def test_firedDeferreds(self) -> None:
         """Deferreds that have fired already are as good as answers, however many there are."""
-        factory = HTTPFactory(lambda request: succeed(Response(200, b"", request.target)), self.clock)
+        factory = HTTPFactory(lambda request: succeed(HTTPResponse(200, b"", request.target)), self.clock)
         protocol, transport = self.open(factory)
         protocol.dataReceived(b"".join(get(b"/%d" % i) for i in range(1000)))
         self.clock.pump([0] * 20)
@@ -179,9 +179,9 @@ class PipelineTests(Case):
 
     def test_boundedQueueBytes(self) -> None:
         """Large bodies fill the queue sooner."""
-        waiting: list[Deferred[Response]] = []
+        waiting: list[Deferred[HTTPResponse]] = []
 
-        def later(request: Request) -> Deferred[Response]:
+        def later(request: Request) -> Deferred[HTTPResponse]:
             waiting.append(Deferred())
             return waiting[-1]
 
@@ -192,7 +192,7 @@ class PipelineTests(Case):
         self.assertEqual(len(waiting), 3)
         self.assertTrue(transport.paused)  # the rest is ahead already
         for deferred in waiting:
-            deferred.callback(Response(200))
+            deferred.callback(HTTPResponse(200))
             self.clock.advance(0)
         self.assertEqual(len(waiting), 10)
         self.assertEqual(len(bodies(transport.value())), 10)
@@ -200,16 +200,16 @@ class PipelineTests(Case):
     def test_writesGoFirst(self) -> None:
         """Requests after a write are served after its answer (RFC 9112, 9.3.2)."""
         asked: list[bytes] = []
-        written: Deferred[Response] = Deferred()
+        written: Deferred[HTTPResponse] = Deferred()
 
-        def later(request: Request) -> Deferred[Response] | Response:
+        def later(request: Request) -> Deferred[HTTPResponse] | HTTPResponse:
             asked.append(request.method)
-            return written if request.method == b"PUT" else Response(200, b"", request.method)
+            return written if request.method == b"PUT" else HTTPResponse(200, b"", request.method)
 
         protocol, transport = self.open(HTTPFactory(later, self.clock))
         protocol.dataReceived(get(b"/") + put(1) + b"a" + get(b"/") * 2)
         self.assertEqual(asked, [b"GET", b"PUT"])
-        written.callback(Response(200, b"", b"PUT"))
+        written.callback(HTTPResponse(200, b"", b"PUT"))
         self.assertEqual(bodies(transport.value()), [b"GET", b"PUT", b"GET", b"GET"])
 
     def test_boundedTurn(self) -> None:
@@ -226,7 +226,7 @@ class PipelineTests(Case):
 
     def test_boundedTurnBytes(self) -> None:
         """Large answers use up a turn sooner."""
-        factory = HTTPFactory(lambda request: Response(200, b"", b"a" * 100_000), self.clock)
+        factory = HTTPFactory(lambda request: HTTPResponse(200, b"", b"a" * 100_000), self.clock)
         protocol, transport = self.open(factory)
         protocol.dataReceived(get() * 40)
         self.assertLess(len(transport.value()), 1_000_000)
@@ -252,9 +252,9 @@ class TurnTests(Case):
         """Busy connections take turns of limited time."""
         clock = self.clock
 
-        def slow(request: Request) -> Response:
+        def slow(request: Request) -> HTTPResponse:
             clock.rightNow += server.TURN_SECONDS_MAX / 50
-            return Response(200)
+            return HTTPResponse(200)
 
         factory = HTTPFactory(slow, clock)
         many = [self.open(factory) for _ in range(5)]
@@ -350,9 +350,9 @@ class RefusalTests(Case):
         """The application sets the size limit of a request's body, and creates the answer for larger ones."""
         refused: list[Any] = []
 
-        def refuse(request: Request, reason: Exception) -> Response:
+        def refuse(request: Request, reason: Exception) -> HTTPResponse:
             refused.append((request.target, reason.length, reason.limit))  # type: ignore[attr-defined]
-            return Response(413, b"", b"no")
+            return HTTPResponse(413, b"", b"no")
 
         factory = self.make_factory(take_body=lambda request: (len(request.target), None), refused=refuse)
         protocol, transport = self.open(factory)

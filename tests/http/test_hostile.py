@@ -14,7 +14,7 @@ from twisted.internet.protocol import Factory
 from twisted.trial.unittest import TestCase
 
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import DirectNetwork
 from txconsul.testing.contracts.networks import Collector
@@ -51,9 +51,9 @@ class HostileTests(TestCase):
     def application(self, request: Request) -> Any:
         if request.target == b"/wait":
             self.waiting += 1
-            deferred: Deferred[Response] = Deferred(self.cancelled)
+            deferred: Deferred[HTTPResponse] = Deferred(self.cancelled)
             return deferred
-        return Response(200, b"", self.large if request.target == b"/large" else b"here")
+        return HTTPResponse(200, b"", self.large if request.target == b"/large" else b"here")
 
     def cancelled(self, deferred: Any) -> None:
         self.waiting -= 1

@@ -19,7 +19,7 @@ from zope.interface.verify import verifyObject
 from tests import tries
 from tests.http.connected import Case, Transport, bodies, get, put
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 
 
@@ -123,7 +123,7 @@ class FuzzTests(Case):
             protocol.dataReceived(data[at : at + size])
         for deferred in list(self.application.waiting.values()):
             if not deferred.called:
-                deferred.callback(Response(200, b"", b"late"))
+                deferred.callback(HTTPResponse(200, b"", b"late"))
         self.clock.pump([0, 1, 1])
         answers = transport.value().count(b"HTTP/1.1 ") - transport.value().count(b"100 Continue")
         refused = transport.value().count(b"HTTP/1.1 4")
@@ -166,13 +166,13 @@ class Muddle:
 
     def answer(self, request: Request) -> Any:
         if request.target == b"/wait":
-            self.waiting.append((Deferred(), Response(200, b"", b"waited")))
+            self.waiting.append((Deferred(), HTTPResponse(200, b"", b"waited")))
             return self.waiting[-1][0]
         if request.target == b"/stream":
             later: Deferred[bytes] = Deferred()
             self.waiting.append((later, b"w"))
-            return Response(200, b"", iter([b"s", later, b"t" * 70_000]), 70_002)
-        return Response(200, b"", b"l" * 600_000 if request.target == b"/large" else request.body)
+            return HTTPResponse(200, b"", iter([b"s", later, b"t" * 70_000]), 70_002)
+        return HTTPResponse(200, b"", b"l" * 600_000 if request.target == b"/large" else request.body)
 
     def do(self, what: str) -> None:
         if what == "send" and self.unsent and not self.transport.paused:

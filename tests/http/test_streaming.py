@@ -14,7 +14,7 @@ from txconsul.errors import TakesTooLong
 from txconsul.http import connection as limits
 from txconsul.http import server
 from txconsul.http.connection import HTTPConnection
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 
 
@@ -84,7 +84,7 @@ class StreamTests(Case):
     def test_largeBody(self) -> None:
         """A large body is sent in slices, too, and one after it is unharmed."""
         body = bytes(range(256)) * 4096
-        factory = HTTPFactory(lambda request: Response(200, b"", body), self.clock)
+        factory = HTTPFactory(lambda request: HTTPResponse(200, b"", body), self.clock)
         protocol, transport = self.open(factory)
         protocol.dataReceived(get() * 3)
         self.assertLess(len(transport.value()), len(body))
@@ -198,7 +198,7 @@ class EndingTests(Case):
     def test_answeredTooLate(self) -> None:
         """A late answer that cannot be cancelled is dropped, and its pieces are released."""
         pieces = Pieces([b"a"])
-        deferred: Deferred[Response] = Deferred(lambda d: d.callback(Response(200, b"", pieces)))  # type: ignore[arg-type]
+        deferred: Deferred[HTTPResponse] = Deferred(lambda d: d.callback(HTTPResponse(200, b"", pieces)))  # type: ignore[arg-type]
         protocol, _ = self.open(HTTPFactory(lambda request: deferred, self.clock))
         protocol.dataReceived(get())
         self.close(protocol)

@@ -10,10 +10,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from txconsul.language.go.strconv import NumError, format_float, parse_bool, parse_float, parse_int
-from txconsul.language.query_template import BadEvaluation, Scope, Template
-from txconsul.language.query_template_syntax import DEPTH_MAX, BadTemplate
+from txconsul.language.query_template import BadEvaluation, CompiledTemplate, TemplateValues
+from txconsul.language.query_template_syntax import DEPTH_MAX, BadQueryTemplate
 
-SCOPE = Scope("geo-web-blue", "geo-", "web-blue", "alpha", ("geo-web-blue", "web", "12"))
+SCOPE = TemplateValues("geo-web-blue", "geo-", "web-blue", "alpha", ("geo-web-blue", "web", "12"))
 
 _PIECES = st.sampled_from(
     [
@@ -27,8 +27,8 @@ _PIECES = st.sampled_from(
 class TemplateTests(SynchronousTestCase):
     """Strings with C{${...}}."""
 
-    def render(self, text: str, scope: Scope = SCOPE) -> str:
-        return Template(text).render(scope)
+    def render(self, text: str, scope: TemplateValues = SCOPE) -> str:
+        return CompiledTemplate(text).render(scope)
 
     def test_filledIn(self) -> None:
         """Names and groups are filled in; the rest does not change."""
@@ -90,8 +90,8 @@ class TemplateTests(SynchronousTestCase):
                 '1:3: invalid integer: strconv.Atoi: parsing "99999999999999999999": value out of range',
             ),
         ):
-            with self.assertRaises(BadTemplate) as caught:
-                Template(text)
+            with self.assertRaises(BadQueryTemplate) as caught:
+                CompiledTemplate(text)
             self.assertEqual(str(caught.exception), f"parse error at {words}")
 
     def test_evaluationErrors(self) -> None:
@@ -121,7 +121,7 @@ class TemplateTests(SynchronousTestCase):
             ("${match(1) * 1.5}", '__builtin_StringToFloat: strconv.ParseFloat: parsing "web": invalid syntax'),
             ("${!match(1)}", '__builtin_StringToBool: strconv.ParseBool: parsing "web": invalid syntax'),
         ):
-            template = Template(text)
+            template = CompiledTemplate(text)
             with self.assertRaises(BadEvaluation) as caught:
                 template.render(SCOPE)
             self.assertEqual(str(caught.exception), words)
@@ -132,7 +132,7 @@ class TemplateTests(SynchronousTestCase):
         @settings(max_examples=tries(50))
         @given(st.lists(_PIECES, max_size=12).map("".join) | st.text(max_size=12))
         def decided(text: str) -> None:
-            with contextlib.suppress(BadTemplate, BadEvaluation):
+            with contextlib.suppress(BadQueryTemplate, BadEvaluation):
                 self.assertIsInstance(self.render(text), str)
 
         decided()
@@ -149,15 +149,15 @@ class TemplateTests(SynchronousTestCase):
     def test_depth(self) -> None:
         """The nesting of expressions is limited, in any notation."""
         for deep in ("(" * 50 + "1" + ")" * 50, "-" * 50 + "1", "!" * 50 + "true", "1" + "+1" * 50):
-            with self.assertRaises(BadTemplate) as caught:
-                Template("${" + deep + "}")
+            with self.assertRaises(BadQueryTemplate) as caught:
+                CompiledTemplate("${" + deep + "}")
             self.assertIn("nests too deeply", str(caught.exception))
         self.assertEqual(self.render("${" + "(" * (DEPTH_MAX - 1) + "1" + ")" * (DEPTH_MAX - 1) + "}"), "1")
         nested = "x"
         for _ in range(50):
             nested = '${"' + nested + '"}'
-        with self.assertRaises(BadTemplate):
-            Template(nested)
+        with self.assertRaises(BadQueryTemplate):
+            CompiledTemplate(nested)
 
 
 class NumberTests(SynchronousTestCase):

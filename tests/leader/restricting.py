@@ -5,14 +5,14 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from tests.endpoints.serving import Served
-from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import TokenAuthorizer
 
 
 def restrict(served: Served, rules: str) -> None:
     """Give every token only these permissions."""
-    decision = Decision((read_rules(rules),), default=False)
+    decision = PolicyAuthorizer((read_rules(rules),), default=False)
     served.context.token_resolver = SimpleNamespace(
         authorizer=lambda secret: TokenAuthorizer("a", decision, secret=secret)
     )

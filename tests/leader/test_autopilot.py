@@ -11,7 +11,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot
 from txconsul.leader.raft_membership import ACT_SECONDS, RaftMembership
-from txconsul.raft.autopilot import Change, ChangeKind, Known, NodeStatus
+from txconsul.raft.autopilot import ChangeKind, Known, NodeStatus, ServerChange
 from txconsul.raft.stats import Stats
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT
 from txconsul.records.raft.log import Suffrage
@@ -152,7 +152,7 @@ class AutopilotTests(SynchronousTestCase):
         raft.broken = False
         self.pass_(ACT_SECONDS)
         self.assertEqual([raft.servers["b"], raft.servers["c"]], [Suffrage.VOTER] * 2)
-        self.successResultOf(self.tending.carry_out(lambda: [Change(ChangeKind.REMOVE, "b")]))
+        self.successResultOf(self.tending.carry_out(lambda: [ServerChange(ChangeKind.REMOVE, "b")]))
         self.assertNotIn("b", raft.servers)
 
     def test_stopped(self) -> None:

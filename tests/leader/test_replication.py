@@ -12,7 +12,7 @@ from tests.endpoints.serving import Served
 from tests.leader.restricting import restrict
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import NoPathToDatacenter
-from txconsul.leader.mesh.config_entry_replication import ConfigEntries
+from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
 from txconsul.leader.replication import PAUSE_SECONDS, RETRY_SECONDS_MAX, ReplicatedType, Replicator
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -84,7 +84,7 @@ class ReplicatorTests(SynchronousTestCase):
     def test_follows(self) -> None:
         """New, changed and deleted entries are replicated; unchanged ones are not written again."""
         self.write(HTTP, SPLITTER)
-        duty = self.follow(ConfigEntries(self.here.context))
+        duty = self.follow(ReplicatedConfigEntries(self.here.context))
         self.same()
         self.assertEqual(duty.index, self.there.store.config_entries.index)
         written = self.here.consensus.last_index
@@ -98,13 +98,13 @@ class ReplicatorTests(SynchronousTestCase):
         self.assertEqual(self.here.consensus.last_index, written + 2)
         duty.stopService()
         self.assertEqual(self.here.clock.getDelayedCalls(), [])
-        self.follow(ConfigEntries(self.here.context))
+        self.follow(ReplicatedConfigEntries(self.here.context))
         self.assertEqual(self.here.consensus.last_index, written + 2)
 
     def test_order(self) -> None:
         """Entries that depend on each other are written in a valid order, whatever their names are."""
         self.write(HTTP, INGRESS, SPLITTER)
-        duty = self.follow(ConfigEntries(self.here.context))
+        duty = self.follow(ReplicatedConfigEntries(self.here.context))
         self.same()
         # the protocol is now in another entry: the old one can only be deleted after that is written
         self.write({"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}})
@@ -117,7 +117,7 @@ class ReplicatorTests(SynchronousTestCase):
     def test_lost(self) -> None:
         """While the primary datacenter is unreachable, the entries stay, with growing pauses between the requests."""
         self.write(HTTP)
-        duty = self.follow(ConfigEntries(self.here.context))
+        duty = self.follow(ReplicatedConfigEntries(self.here.context))
         self.lost = True
         self.write(SPLITTER)
         self.wait()
@@ -137,7 +137,7 @@ class ReplicatorTests(SynchronousTestCase):
             self.here.context.acl.replication_token = lambda secret=secret: secret
             api = {**HTTP, "Name": "api"}
             self.write(HTTP, api)
-            duty = self.follow(ConfigEntries(self.here.context))
+            duty = self.follow(ReplicatedConfigEntries(self.here.context))
             restrict(self.there, 'service "api" { policy = "read" }')
             self.write(api, method="ConfigEntry.Delete")
             self.wait()
@@ -152,7 +152,7 @@ class ReplicatorTests(SynchronousTestCase):
             "Services": [{"Name": "web", "Consumers": [{"Peer": "p"}]}],
         }
         self.write(exported)
-        self.follow(ConfigEntries(self.here.context))
+        self.follow(ReplicatedConfigEntries(self.here.context))
         self.assertEqual(self.entries(self.here), {})
 
     def test_federationStates(self) -> None:

@@ -20,7 +20,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl import replication as acl_replication
 from txconsul.leader.acl.replication import ACLReplication
-from txconsul.leader.mesh.config_entry_replication import ConfigEntries
+from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.replication import PAUSE_SECONDS, Replicator
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
@@ -162,7 +162,7 @@ class ConfigEntryTests(Datacenters):
         """Run one round. @return: the proposed commands."""
         self.secondary.consensus.proposed.clear()
         self.secondary.context.primary = "dc0"  # from now on it would forward writes
-        replicator = Replicator(self.secondary.context, ConfigEntries(self.secondary.context))
+        replicator = Replicator(self.secondary.context, ReplicatedConfigEntries(self.secondary.context))
         self.run_once(replicator, lambda: replicator.index > 0)
         return [request for _, request in self.secondary.consensus.proposed]
 

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import IMetricSink
-from txconsul.metrics.instruments import LABELS_MAX, OTHER, RECENT, Identity, RecentSample, Sample
+from txconsul.metrics.instruments import LABELS_MAX, OTHER, RECENT, InstrumentName, RecentSample, Sample
 from txconsul.metrics.metrics import IDLE_INTERVALS_MIN, Gauge, Metrics
 from txconsul.metrics.prefix_filter import PrefixRules
 
@@ -23,7 +23,7 @@ class SampleTests(SynchronousTestCase):
     @given(st.lists(st.floats(-1e6, 1e6), min_size=1, max_size=200))
     def test_aggregates(self, values: list[float]) -> None:
         """Count, sum, extremes, mean and standard deviation are right, in any order of the values."""
-        sample = Sample(Identity("a"))
+        sample = Sample(InstrumentName("a"))
         for value in values:
             sample.add(value)
         found = sample.aggregate()
@@ -37,7 +37,7 @@ class SampleTests(SynchronousTestCase):
 
     def test_quantiles(self) -> None:
         """Quantiles are computed from the newest values only."""
-        sample = RecentSample(Identity("a"))
+        sample = RecentSample(InstrumentName("a"))
         self.assertTrue(all(math.isnan(one) for one in sample.quantiles()))
         sample.add(7.0)
         self.assertEqual(sample.quantiles(), (7.0, 7.0, 7.0))
@@ -47,7 +47,7 @@ class SampleTests(SynchronousTestCase):
 
     def test_restingDistribution(self) -> None:
         """After an interval without values, there are no quantiles, but still the sum."""
-        sample = RecentSample(Identity("a"))
+        sample = RecentSample(InstrumentName("a"))
         sample.add(7.0)
         sample.end_interval()
         self.assertEqual(sample.quantiles()[0], 7.0)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from tests.mutations.mistakes import MISTAKES
 from txconsul.simulation.invariants import InvariantViolated
-from txconsul.simulation.raft_cluster import World
+from txconsul.simulation.raft_cluster import RaftWorld
 
 README = Path(__file__).parent / "README.md"
 
@@ -44,7 +44,7 @@ def hunt(name: str, seeds: Iterable[int]) -> Found | None:
         began = time.process_time()
         with plant():
             try:
-                world = World(seed)
+                world = RaftWorld(seed)
                 world.run()
             except InvariantViolated as broken:
                 return Found(seed, broken.invariant, world.clock.now, time.process_time() - began)

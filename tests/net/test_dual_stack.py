@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.isolation import require_isolation, run_isolated
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.configuration.addresses import Address, wildcard_last
+from txconsul.agent.configuration.addresses import ListenAddress, wildcard_last
 from txconsul.net.datagrams import open_datagrams
 from txconsul.net.listeners import open_listener
 from txconsul.net.stream import address_of
@@ -77,7 +77,7 @@ class DualStackTests(SynchronousTestCase):
 
     def test_besideIPv6Address(self) -> None:
         """C{0.0.0.0} can have the same port as an IPv6 address."""
-        for address in wildcard_last([Address("0.0.0.0", 8500), Address("::1", 8500)]):
+        for address in wildcard_last([ListenAddress("0.0.0.0", 8500), ListenAddress("::1", 8500)]):
             listener = open_listener(address.host, address.port)
             self.addCleanup(listener.close)
         self.assertEqual(self.peer(listener, "127.0.0.1"), (IPv4Address, "127.0.0.1"))

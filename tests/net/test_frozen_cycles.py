@@ -8,7 +8,7 @@ from twisted.internet.protocol import Protocol
 
 from tests.agent.certificates.issued import SERVER, Files
 from tests.net.live_objects import count
-from txconsul.errors import Unreachable
+from txconsul.errors import ServerUnreachable
 from txconsul.net.dialing import TLSHandshake
 from txconsul.net.http.http2_state import HTTP2State
 from txconsul.net.tls.client import ClientTLS
@@ -55,7 +55,7 @@ class ConnectionTests(Files):
         self.addCleanup(gc.unfreeze)
         gc.freeze()
         self.cluster.advance(1.0)
-        self.failureResultOf(dialed, Unreachable)
+        self.failureResultOf(dialed, ServerUnreachable)
         del dialed
         gc.collect()
         gc.unfreeze()
@@ -72,7 +72,7 @@ class ConnectionTests(Files):
         gc.freeze()
         self.cluster.advance(1.0)
         while calls:
-            self.failureResultOf(calls.pop(), Unreachable)
+            self.failureResultOf(calls.pop(), ServerUnreachable)
         gc.collect()
         gc.unfreeze()
         self.assertEqual([*map(count, kinds)], before)

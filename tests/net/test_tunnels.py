@@ -14,11 +14,11 @@ from tests.net.protocols import HalfSide, Side, Sides
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.memory import Wire
 from txconsul.net.protocol_switch import ProtocolSwitch
-from txconsul.net.tunnels import RESPONSE_BYTES_MAX, Proxy, ProxyError, open_tunnel
+from txconsul.net.tunnels import RESPONSE_BYTES_MAX, ProxyError, TunnelProxy, open_tunnel
 from txconsul.testing.clock import SimulatedClock
 
-HTTP = Proxy("http", "proxy", 3128)
-SOCKS = Proxy("socks5", "proxy", 3128)
+HTTP = TunnelProxy("http", "proxy", 3128)
+SOCKS = TunnelProxy("socks5", "proxy", 3128)
 HTTP_WITH_USER = replace(HTTP, user=b"me", password=b"secret")
 SOCKS_WITH_USER = replace(SOCKS, user=b"me", password=b"secret")
 HTTP_OK = b"HTTP/1.0 200 Connection established\r\nProxy-agent: test\r\n\r\n"
@@ -41,7 +41,7 @@ class TunnelTests(SynchronousTestCase):
         """The proxy's side of the last connection."""
         return self.accepted.made[-1]
 
-    def open(self, proxy: Proxy, *responses: bytes, host: str = "10.2.0.1") -> Deferred[IProtocol]:
+    def open(self, proxy: TunnelProxy, *responses: bytes, host: str = "10.2.0.1") -> Deferred[IProtocol]:
         """Start to open a tunnel to port 8300, and send the proxy's responses, one after the other."""
         opening = open_tunnel(self.network, proxy, host, 8300, self.inside)
         self.clock.advance(1)
@@ -50,7 +50,7 @@ class TunnelTests(SynchronousTestCase):
             self.clock.advance(1)
         return opening
 
-    def assert_fails(self, problem: str, proxy: Proxy, *responses: bytes) -> None:
+    def assert_fails(self, problem: str, proxy: TunnelProxy, *responses: bytes) -> None:
         """These responses give an error that names the proxy, and nothing is left open."""
         error = self.failureResultOf(self.open(proxy, *responses), ProxyError).value
         self.assertEqual(str(error), f"proxy {proxy.scheme}://proxy:3128: {problem}")

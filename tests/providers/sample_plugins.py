@@ -12,7 +12,7 @@ from zope.interface import implementer
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import read_certificate, read_key
 from txconsul.connect.spiffe import AuthorityID
-from txconsul.door.acl_context import Identity
+from txconsul.door.acl_context import LoginIdentity
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.interfaces import (
     IAuthMethod,
@@ -199,7 +199,7 @@ class ListFactory:
         return exporter
 
 
-def account(name: str) -> Identity:
+def account(name: str) -> LoginIdentity:
     """The identity of a service account."""
     names = ["serviceaccount.name", "serviceaccount.namespace"]
     return IdentitySchema(dict.fromkeys(names, str), names[:1]).identity(
@@ -221,10 +221,10 @@ class Believing:
             raise InvalidRequest("nothing is to be configured")
         return succeed(None)
 
-    async def empty_identity(self, method: ACLAuthMethod) -> Identity:
+    async def empty_identity(self, method: ACLAuthMethod) -> LoginIdentity:
         """Without a name."""
         return account("")
 
-    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
+    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[LoginIdentity]:
         """Accept the bearer token as the name."""
         return succeed(account(bearer_token))

@@ -13,12 +13,12 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.local.config_entry_merging import ServiceEntries
-from txconsul.net.http.agent_settings import Settings as AgentSettings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.tls.client import ClientTLS
 from txconsul.proxy.agent_client import AgentClient
-from txconsul.proxy.proxy import RETRY_SECONDS, Proxy
-from txconsul.proxy.registration import Registration
-from txconsul.proxy.settings import Public, Settings, Upstream
+from txconsul.proxy.proxy import RETRY_SECONDS, BuiltinProxy
+from txconsul.proxy.registration import SelfRegistration
+from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -69,21 +69,25 @@ class ProxyTests(SynchronousTestCase):
         self.web = cluster.wire.host("web", "10.9.0.2")
         cluster.result(self.db.listen("tcp:80:interface=127.0.0.1", Factory.forProtocol(Program)))
 
-    def run_proxy(self, network: Any, settings: Settings | None = None, id: str = "", files: int = 1024) -> Proxy:
+    def run_proxy(
+        self, network: Any, settings: BuiltinProxySettings | None = None, id: str = "", files: int = 1024
+    ) -> BuiltinProxy:
         """Start a proxy, and wait until it has its configuration."""
-        agent = AgentClient(network, AgentSettings(f"{self.agent.address}:8500"))
-        proxy = Proxy(agent, Random(1), network.clock.seconds, settings=settings, id=id, files=files)
+        agent = AgentClient(network, ClientSettings(f"{self.agent.address}:8500"))
+        proxy = BuiltinProxy(agent, Random(1), network.clock.seconds, settings=settings, id=id, files=files)
         if settings is not None and settings.public is not None:
-            Registration(agent, settings.service, settings.public).setServiceParent(proxy)
+            SelfRegistration(agent, settings.service, settings.public).setServiceParent(proxy)
         proxy.startService()
         self.addCleanup(lambda: proxy.running and self.cluster.result(proxy.stopService()))
         self.cluster.advance(3)
         return proxy
 
-    def both(self) -> tuple[Proxy, Proxy]:
+    def both(self) -> tuple[BuiltinProxy, BuiltinProxy]:
         """Return the proxies of C{db} and of C{web}."""
-        db = Settings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80)))
-        return self.run_proxy(self.db, db), self.run_proxy(self.web, Settings("web", None, (Upstream("db", 8181),)))
+        db = BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80)))
+        return self.run_proxy(self.db, db), self.run_proxy(
+            self.web, BuiltinProxySettings("web", None, (UpstreamPort("db", 8181),))
+        )
 
     def visit(self, data: bytes, port: int = 8181, seconds: float = 2.0) -> Customer:
         """Send data from the program C{web} to a local port, and return the response."""
@@ -216,9 +220,9 @@ class ProxyTests(SynchronousTestCase):
 
     def test_fullHouse(self) -> None:
         """The number of connections is limited; when one ends, the next is accepted."""
-        db = Settings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80), connections_max=2))
+        db = BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80), connections_max=2))
         self.run_proxy(self.db, db)
-        self.run_proxy(self.web, Settings("web", None, (Upstream("db", 8181),)))
+        self.run_proxy(self.web, BuiltinProxySettings("web", None, (UpstreamPort("db", 8181),)))
         first, *others = (self.visit(b"a") for _ in range(3))
         self.assertEqual([one.heard for one in (first, *others)], [b"A", b"A", b""])
         self.assertTrue(any("max_inbound_connections" in line for line in self.logged), self.logged)
@@ -229,8 +233,10 @@ class ProxyTests(SynchronousTestCase):
 
     def test_openFiles(self) -> None:
         """A listener accepts only as many connections as its share of the file descriptors allows."""
-        self.run_proxy(self.db, Settings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
-        self.run_proxy(self.web, Settings("web", None, (Upstream("db", 8181), Upstream("db", 8182))), files=16)
+        self.run_proxy(self.db, BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
+        self.run_proxy(
+            self.web, BuiltinProxySettings("web", None, (UpstreamPort("db", 8181), UpstreamPort("db", 8182))), files=16
+        )
         self.assertEqual([self.visit(b"a").heard for _ in range(3)], [b"A", b"A", b""])
 
     def test_strangers(self) -> None:
@@ -248,11 +254,11 @@ class ProxyTests(SynchronousTestCase):
 
     def test_impostor(self) -> None:
         """If the server has the certificate of another service, no data is sent."""
-        self.run_proxy(self.db, Settings("other", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
+        self.run_proxy(self.db, BuiltinProxySettings("other", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
         proxy = {"DestinationServiceName": "db"}
         lie = {"Kind": "connect-proxy", "Name": "db-proxy", "Address": "10.9.0.1", "Port": 8443, "Proxy": proxy}
         self.assertEqual(self.agent.ask("PUT", "/v1/agent/service/register", lie).status, 200)
-        self.run_proxy(self.web, Settings("web", None, (Upstream("db", 8181),)))
+        self.run_proxy(self.web, BuiltinProxySettings("web", None, (UpstreamPort("db", 8181),)))
         customer = self.visit(b"hello")
         self.assertEqual((customer.heard, customer.lost), (b"", True))
         self.assertTrue(any("/svc/other answers at 10.9.0.1:8443" in line for line in self.logged), self.logged)
@@ -263,13 +269,13 @@ class ProxyTests(SynchronousTestCase):
         self.cluster.result(db.stopService())
         self.assertTrue(self.visit(b"hello").lost)
         self.assertIn("no healthy instances found", self.logged)
-        self.run_proxy(self.db, Settings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 81))))
+        self.run_proxy(self.db, BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 81))))
         self.assertTrue(self.visit(b"hello").lost)
         self.assertTrue(any("10.9.0.1:81" in line or "127.0.0.1:81" in line for line in self.logged), self.logged)
 
     def test_registration(self) -> None:
         """A proxy follows its registration, also after changes."""
-        self.run_proxy(self.db, Settings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
+        self.run_proxy(self.db, BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
         proxy: dict[str, Any] = {"DestinationServiceName": "web"}
         sidecar = {"Kind": "connect-proxy", "Name": "web-proxy", "Port": 8443, "Proxy": proxy}
         for ports in ([8181], [8182], []):
@@ -349,7 +355,7 @@ class ProxyTests(SynchronousTestCase):
         """A wrong address for metrics is logged, and the proxy runs without."""
         for value, problem in (("127.0.0.1:8125", "object"), ({"statsd_address": 8125}, "statsd_address")):
             public = Public("10.9.0.1", 8443, ("127.0.0.1", 80))
-            proxy = self.run_proxy(self.db, Settings("db", public, telemetry=value))
+            proxy = self.run_proxy(self.db, BuiltinProxySettings("db", public, telemetry=value))
             self.assertTrue(self.db.port_at("TCP", "10.9.0.1", 8443))
             self.assertRegex("\n".join(self.logged), f"telemetry: .*{problem}")
             self.cluster.result(proxy.stopService())

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import InvalidRequest
-from txconsul.proxy.settings import Public, Settings, Upstream, read_service, read_upstream
+from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service, read_upstream
 
 
 def registration(**proxy: Any) -> dict[str, Any]:
@@ -25,10 +25,10 @@ class UpstreamTests(SynchronousTestCase):
     def test_read(self) -> None:
         """It has a name, which may be that of a query, optionally an address, and a port."""
         for text, upstream in (
-            ("db:8181", Upstream("db", 8181)),
-            ("db.service:127.0.0.9:0x10", Upstream("db", 16, "127.0.0.9")),
-            ("near.query:8181", Upstream("near", 8181, is_query=True)),
-            ("db:[::1]:81", Upstream("db", 81, "::1")),
+            ("db:8181", UpstreamPort("db", 8181)),
+            ("db.service:127.0.0.9:0x10", UpstreamPort("db", 16, "127.0.0.9")),
+            ("near.query:8181", UpstreamPort("near", 8181, is_query=True)),
+            ("db:[::1]:81", UpstreamPort("db", 81, "::1")),
         ):
             self.assertEqual(read_upstream(text), upstream)
 
@@ -50,7 +50,7 @@ class ServiceTests(SynchronousTestCase):
     def test_defaults(self) -> None:
         """A typical sidecar."""
         public = Public("", 21000, ("127.0.0.1", 80))
-        self.assertEqual(read_service(registration()), (Settings("web", public), []))
+        self.assertEqual(read_service(registration()), (BuiltinProxySettings("web", public), []))
 
     def test_all(self) -> None:
         """All settings."""
@@ -62,7 +62,7 @@ class ServiceTests(SynchronousTestCase):
         settings, problems = read_service(registration(Config=config, Upstreams=rows))
         self.assertEqual(problems, [])
         self.assertEqual(settings.public, Public("", 21000, ("127.0.0.1", 80), 0.5, 2.0))
-        upstreams = (Upstream("db", 81, seconds=0.7), Upstream("q", 82, is_query=True, datacenter="dc2"))
+        upstreams = (UpstreamPort("db", 81, seconds=0.7), UpstreamPort("q", 82, is_query=True, datacenter="dc2"))
         self.assertEqual(settings.upstreams, upstreams)
 
     def test_problems(self) -> None:
@@ -77,7 +77,7 @@ class ServiceTests(SynchronousTestCase):
         self.assertEqual(
             [problem.partition(":")[0] for problem in problems[1:]], ["upstream a", "upstream b", "upstream c"]
         )
-        self.assertEqual(settings, Settings("web", None, (Upstream("d", 80),)))
+        self.assertEqual(settings, BuiltinProxySettings("web", None, (UpstreamPort("d", 80),)))
 
     def test_invalidValues(self) -> None:
         """An invalid value costs its setting, or its upstream."""
@@ -86,7 +86,9 @@ class ServiceTests(SynchronousTestCase):
             {"DestinationName": "b", "LocalBindPort": 80, "Config": {"connect_timeout_ms": "soon"}},
         ]
         settings, problems = read_service(registration(Config={"max_inbound_connections": "many"}, Upstreams=rows))
-        self.assertEqual(settings, Settings("web", Public("", 21000, ("127.0.0.1", 80)), (Upstream("b", 80),)))
+        self.assertEqual(
+            settings, BuiltinProxySettings("web", Public("", 21000, ("127.0.0.1", 80)), (UpstreamPort("b", 80),))
+        )
         self.assertEqual(len(problems), 3)
 
     def test_bindAddress(self) -> None:

@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.raft.autopilot import (
-    Change,
+    AutopilotRole,
+    AutopilotSettings,
     ChangeKind,
     Health,
     Known,
     NodeStatus,
-    Role,
-    Settings,
+    ServerChange,
     Stats,
     TooManyRemovals,
     addition,
@@ -29,7 +29,7 @@ from txconsul.raft.autopilot import (
 from txconsul.raft.stats import NEVER
 from txconsul.records.raft.log import Configuration, Server, Suffrage
 
-SETTINGS = Settings()
+SETTINGS = AutopilotSettings()
 #: The end of the leader's log.
 LAST = Stats(0.0, 3, 1000)
 
@@ -67,7 +67,10 @@ class AssessTests(SynchronousTestCase):
         health = look(group("abc"), known("abc"))
         self.assertEqual((health.healthy, health.failure_tolerance, health.leader), (True, 1, "a"))
         self.assertEqual(health.voters, ("a", "b", "c"))
-        self.assertEqual([one.role for one in health.servers.values()], [Role.LEADER, Role.VOTER, Role.VOTER])
+        self.assertEqual(
+            [one.role for one in health.servers.values()],
+            [AutopilotRole.LEADER, AutopilotRole.VOTER, AutopilotRole.VOTER],
+        )
 
     def test_reasonsToBeUnwell(self) -> None:
         """
@@ -123,7 +126,9 @@ class PromotionsTests(SynchronousTestCase):
     def test_newGroup(self) -> None:
         """A new leader promotes every healthy server."""
         health = look(group("a", "bc"), known("abc"), now=0.0, c=Stats())
-        self.assertEqual(promotions(health, SETTINGS, 0.1), [Change(ChangeKind.ADD_VOTER, "b", "b:8300", "node-b")])
+        self.assertEqual(
+            promotions(health, SETTINGS, 0.1), [ServerChange(ChangeKind.ADD_VOTER, "b", "b:8300", "node-b")]
+        )
 
     def test_stabilizationTime(self) -> None:
         """Later, a server must be healthy for the whole stabilization time."""
@@ -138,7 +143,7 @@ class AdditionTests(SynchronousTestCase):
 
     def test_new(self) -> None:
         """A new server is a non-voter."""
-        self.assertEqual(addition(group("ab"), "c", "c:8300"), [Change(ChangeKind.ADD_NONVOTER, "c", "c:8300")])
+        self.assertEqual(addition(group("ab"), "c", "c:8300"), [ServerChange(ChangeKind.ADD_NONVOTER, "c", "c:8300")])
 
     def test_member(self) -> None:
         """For a member there is nothing to do."""
@@ -146,8 +151,10 @@ class AdditionTests(SynchronousTestCase):
 
     def test_moved(self) -> None:
         """A voter with a new address stays a voter."""
-        self.assertEqual(addition(group("ab", "c"), "b", "x:8300"), [Change(ChangeKind.ADD_VOTER, "b", "x:8300")])
-        self.assertEqual(addition(group("ab", "c"), "c", "x:8300"), [Change(ChangeKind.ADD_NONVOTER, "c", "x:8300")])
+        self.assertEqual(addition(group("ab", "c"), "b", "x:8300"), [ServerChange(ChangeKind.ADD_VOTER, "b", "x:8300")])
+        self.assertEqual(
+            addition(group("ab", "c"), "c", "x:8300"), [ServerChange(ChangeKind.ADD_NONVOTER, "c", "x:8300")]
+        )
 
     def test_addressTaken(self) -> None:
         """An earlier server with the same address is removed first: the machine was reinstalled."""
@@ -201,7 +208,7 @@ class RemovalsTests(SynchronousTestCase):
 
     def test_switchedOff(self) -> None:
         """Nothing is removed if the operator has disabled this."""
-        self.assertEqual(removals(group("abc"), [], Settings(cleanup_dead_servers=False)), [])
+        self.assertEqual(removals(group("abc"), [], AutopilotSettings(cleanup_dead_servers=False)), [])
 
     def test_minority(self) -> None:
         """At most a minority of the voters is removed at a time, and all dead non-voters."""
@@ -217,14 +224,14 @@ class RemovalsTests(SynchronousTestCase):
     def test_minQuorum(self) -> None:
         """At least C{min_quorum} voters remain."""
         found = [*known("abcd"), *known("e", NodeStatus.LEFT)]
-        self.assertEqual(removals(group("abcde"), found, Settings(min_quorum=5)), [])
-        self.assertEqual(len(removals(group("abcde"), found, Settings(min_quorum=4))), 1)
+        self.assertEqual(removals(group("abcde"), found, AutopilotSettings(min_quorum=5)), [])
+        self.assertEqual(len(removals(group("abcde"), found, AutopilotSettings(min_quorum=4))), 1)
 
     @given(st.integers(1, 9), st.integers(0, 9), st.integers(0, 9))
     def test_majorityStays(self, voters: int, gone: int, quorum: int) -> None:
         """More than half of the voters always remain, and C{min_quorum} of them."""
         letters = "abcdefghi"[:voters]
         found = known(letters[min(gone, voters) :])
-        removed = len(removals(group(letters), found, Settings(min_quorum=quorum)))
+        removed = len(removals(group(letters), found, AutopilotSettings(min_quorum=quorum)))
         self.assertGreater(voters - removed, removed)
         self.assertTrue(removed == 0 or voters - removed >= quorum)

@@ -31,7 +31,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
 from txconsul.process import monotonic
-from txconsul.simulation.agents_clients import Lost, Refused, Workload
+from txconsul.simulation.agents_clients import Lost, NoEffect, Workload
 from txconsul.simulation.agents_workloads import WORKLOADS
 from txconsul.testing.linearizability import History, check
 
@@ -234,7 +234,7 @@ class World:
     async def _can_check(self, client: Workload, key: str) -> bool:
         try:
             await client.final_check(key)
-        except (Refused, Lost):
+        except (NoEffect, Lost):
             return False
         return True
 

@@ -15,7 +15,7 @@ from random import Random
 
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase
 from txconsul.codec.gomsgpack import pack
-from txconsul.rpc.call import REQUEST_BYTES_MAX, RequestReader, request
+from txconsul.rpc.call import REQUEST_BYTES_MAX, RPCRequestReader, request
 
 PORT = 8300
 MIB = 1 << 20
@@ -86,7 +86,7 @@ class HostileTests(ProcessTestCase):
         self.assertEqual(self.value("honest"), b"1")
         with self.link() as link:
             link.sendall(b"\x00" + PING)
-            reader = RequestReader()
+            reader = RPCRequestReader()
             while (answer := reader.next()) is None:
                 received = link.recv(65536)
                 self.assertTrue(received, self.process.output)

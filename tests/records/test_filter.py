@@ -13,7 +13,7 @@ from tests import tries
 from txconsul.language.bexpr_grammar import MATCHES_MAX, BadExpression
 from txconsul.language.regexp.matching import TooCostly
 from txconsul.records import filter
-from txconsul.records.agent import AgentProxy, AgentService, AgentUpstream
+from txconsul.records.agent import AgentProxy, AgentServiceResponse, AgentUpstream
 from txconsul.records.base import Record, Text, Time, Uint
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.services import NodeService
@@ -308,7 +308,7 @@ class FieldTests(SynchronousTestCase):
 
     def test_agent(self) -> None:
         """An agent's services have the same fields as the catalog's, although they are other records."""
-        self.assertFalse(self.paths(AgentService) & {"ContentHash", "Datacenter", "Locality"})
+        self.assertFalse(self.paths(AgentServiceResponse) & {"ContentHash", "Datacenter", "Locality"})
         self.assertNotIn("Config", self.paths(AgentProxy))
         self.assertFalse(self.paths(AgentUpstream) & {"Config", "CentrallyConfigured"})
         self.assertIn("Datacenter", self.paths(AgentUpstream))

@@ -9,7 +9,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.language.bexpr_grammar import BadExpression, Operator
-from txconsul.records.agent import AgentService
+from txconsul.records.agent import AgentServiceResponse
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.services import NodeService
@@ -63,7 +63,7 @@ SELECTORS: dict[type[Record], dict[str, str]] = {
     Node: _NODE,
     HealthCheck: _CHECK,
     NodeService: _SERVICE,
-    AgentService: _SERVICE,
+    AgentServiceResponse: _SERVICE,
     CheckServiceNode: _together(
         {"records": "Checks"}, _below("Checks", _CHECK), _below("Node", _NODE), _below("Service", _SERVICE)
     ),

@@ -33,7 +33,7 @@ from txconsul.records.raft.log import Server as RaftServer
 from txconsul.rpc import frames
 from txconsul.rpc.call import request
 from txconsul.rpc.raft.decoding import (
-    Header,
+    RaftHeader,
 )
 from txconsul.rpc.raft.encoding import RequestEncoder
 from txconsul.rpc.server_port_protocols import FirstByte
@@ -84,7 +84,7 @@ _METHODS = sorted(SERVED)
 _SYN, _FIN, _RST = 1, 4, 8
 _LINGERING = 50
 _SUBSCRIBE = "/subscribe.StateChangeSubscription/Subscribe"
-_PEER = Header("9a0b3e55-0000-4000-8000-000000000009", "10.0.0.9:8300")
+_PEER = RaftHeader("9a0b3e55-0000-4000-8000-000000000009", "10.0.0.9:8300")
 
 
 def memory() -> float:

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred, fail, maybeDeferred
 
 from tests.endpoints.serving import Served
 from txconsul.door.request_routing import AgentStatus
-from txconsul.errors import CallLost, RemoteError, TxconsulError, Unreachable
+from txconsul.errors import CallLost, RemoteError, ServerUnreachable, TxconsulError
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc.router import Router
 from txconsul.rpc_api.bodies import TYPED_MARK
@@ -49,7 +49,7 @@ class Links:
         self.made.append((peer.address, method, body, timeout))
         there = self._agents.get(peer.address)
         if there is None:
-            return fail(Unreachable())
+            return fail(ServerUnreachable())
         assert framed == (FEATURE in peer.flags and len(body) <= BODY_BYTES_MAX)
         assert framed or body[:1] != TYPED_MARK
         asked = maybeDeferred(there.serving.serve, method, body, self._source)

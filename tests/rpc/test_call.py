@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
-from txconsul.rpc.call import EMPTY, Reply, ReplyReader, Request, RequestReader, reply, request
+from txconsul.rpc.call import EMPTY, Reply, ReplyReader, RPCRequest, RPCRequestReader, reply, request
 
 
 class VectorTests(SynchronousTestCase):
@@ -27,7 +27,7 @@ class VectorTests(SynchronousTestCase):
             sent = vectors.data(vector)
             asks = "Error" not in header
             for size in (1, 7, len(sent)):
-                reader: Any = RequestReader() if asks else ReplyReader()
+                reader: Any = RPCRequestReader() if asks else ReplyReader()
                 found = None
                 for begin in range(0, len(sent), size):
                     self.assertIsNone(found)
@@ -49,9 +49,9 @@ class VectorTests(SynchronousTestCase):
             body = vectors.data(vector)
             if "head" in vector["notes"]:  # of a long one, only the beginning is recorded
                 continue
-            reader = RequestReader()
+            reader = RPCRequestReader()
             reader.feed(request(1, "A.B", body) + request(2, "A.B", body))
-            self.assertEqual([reader.next(), reader.next()], [Request(1, "A.B", body), Request(2, "A.B", body)])
+            self.assertEqual([reader.next(), reader.next()], [RPCRequest(1, "A.B", body), RPCRequest(2, "A.B", body)])
 
 
 class ReaderTests(SynchronousTestCase):
@@ -67,16 +67,16 @@ class ReaderTests(SynchronousTestCase):
         """A reader knows whether its stream ended inside a message."""
         sent = request(1, "Status.Ping", EMPTY)
         for size in range(1, len(sent)):
-            reader = RequestReader()
+            reader = RPCRequestReader()
             reader.feed(sent[:size])
             self.assertIsNone(reader.next())
             self.assertTrue(reader.within)
 
     def test_leftOutFields(self) -> None:
         """Missing fields of a header are zero, unknown ones are ignored."""
-        reader = RequestReader()
+        reader = RPCRequestReader()
         reader.feed(pack({"Other": [1]}) + EMPTY)
-        self.assertEqual(reader.next(), Request(0, "", EMPTY))
+        self.assertEqual(reader.next(), RPCRequest(0, "", EMPTY))
 
     def test_badHeaders(self) -> None:
         """A header with a wrong structure is refused."""
@@ -90,20 +90,20 @@ class ReaderTests(SynchronousTestCase):
             pack({"ServiceMethod": b"x" * (1 << 16)}),
             b"\x91" * 3000,
         ):
-            reader = RequestReader()
+            reader = RPCRequestReader()
             reader.feed(header + EMPTY)
             self.assertRaises(BadMessage, reader.next)
 
     def test_tooLarge(self) -> None:
         """A body above the limit is refused before it is complete."""
-        reader = RequestReader(1000)
+        reader = RPCRequestReader(1000)
         reader.feed(request(1, "A.B", b"\xda\xff\xff" + b"x" * 1000))
         self.assertRaises(BadMessage, reader.next)
 
     @given(st.binary(max_size=80))
     def test_anyBytes(self, received: bytes) -> None:
         """Any bytes raise no other exception than L{BadMessage}."""
-        for reader in (RequestReader(200), ReplyReader(200)):
+        for reader in (RPCRequestReader(200), ReplyReader(200)):
             try:
                 reader.feed(received)
                 while reader.next() is not None:

@@ -10,7 +10,7 @@ from typing import Any
 from twisted.internet.defer import CancelledError, Deferred
 
 from tests.rpc.wire import PEER, Raw, WireCase
-from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, TakesTooLong, Unreachable
+from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, ServerUnreachable, TakesTooLong
 from txconsul.rpc import frame_server, frames
 from txconsul.rpc.frame_server import SILENT_SECONDS_MAX, serve_frames
 from txconsul.rpc.frames import BODY_BYTES_MAX, HEADER, WINDOW_STEP
@@ -138,7 +138,7 @@ class CallTests(FrameCase):
     def test_serverWithoutFrames(self) -> None:
         """A server that was downgraded closes the connection. The call was not sent, so even a write is repeated."""
         del self.port.protocols[FirstByte.FRAMES]
-        self.failureResultOf(self.call("Test.Echo"), Unreachable)
+        self.failureResultOf(self.call("Test.Echo"), ServerUnreachable)
 
     def test_stoppingServer(self) -> None:
         """It refuses new calls, and waits for pending ones."""

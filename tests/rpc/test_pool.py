@@ -8,7 +8,7 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from tests.rpc.wire import PEER, SERVER, WireCase
 from txconsul.codec.gomsgpack import unpack
-from txconsul.errors import CallLost, CallTimedOut, RemoteError, Unreachable
+from txconsul.errors import CallLost, CallTimedOut, RemoteError, ServerUnreachable
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX
 from txconsul.yamux.session import BACKLOG
@@ -78,14 +78,14 @@ class PoolTests(WireCase):
         for _ in range(2):
             called = self.pool.call(unknown, "Test.Echo", b"\x80")
             self.settle()
-            error = self.failureResultOf(called, Unreachable).value
+            error = self.failureResultOf(called, ServerUnreachable).value
             self.assertEqual(str(error), f"failed to get conn: dial tcp {SERVER}:8301: connect: connection refused")
         self.assertEqual(self.pool.peers, [])
 
     def test_badAddresses(self) -> None:
         """An invalid address fails immediately."""
         for address in ("", "10.0.0.1", ":8300", "host:x"):
-            self.failureResultOf(self.pool.call(Peer("bad", address), "Test.Echo", b"\x80"), Unreachable)
+            self.failureResultOf(self.pool.call(Peer("bad", address), "Test.Echo", b"\x80"), ServerUnreachable)
 
     def test_lost(self) -> None:
         """After a lost connection, the result of its calls is unknown; the next call opens a new one."""
@@ -128,10 +128,10 @@ class PoolTests(WireCase):
         self.wire.part(["client"], ["server"])
         slow = self.call("Test.Echo", b"\x80", 3.0)
         self.clock.advance(3.0)
-        self.assertEqual(str(self.failureResultOf(slow, Unreachable).value), "failed to get conn: i/o timeout")
+        self.assertEqual(str(self.failureResultOf(slow, ServerUnreachable).value), "failed to get conn: i/o timeout")
         slower = self.call("Test.Echo", b"\x80")
         self.until(lambda: slower.called, 15.0)
-        self.failureResultOf(slower, Unreachable)
+        self.failureResultOf(slower, ServerUnreachable)
         self.assertEqual(self.pool.peers, [])
 
     def test_cancel(self) -> None:
@@ -194,7 +194,7 @@ class PoolTests(WireCase):
         """A stopping pool lets pending calls continue for the given time, then cancels them, and accepts no more."""
         first, second = self.call("Test.Wait", b"\x80"), self.call("Test.Wait", b"\x80")
         stopped = self.pool.stop(5.0)
-        self.failureResultOf(self.pool.call(PEER, "Test.Echo", b"\x80"), Unreachable)
+        self.failureResultOf(self.pool.call(PEER, "Test.Echo", b"\x80"), ServerUnreachable)
         self.waiting[0].callback(b"\x01")
         self.settle()
         self.assertEqual(self.successResultOf(first), b"\x01")
@@ -212,7 +212,7 @@ class PoolTests(WireCase):
         self.wire.part(["client"], ["server"])
         called = self.call("Test.Echo", b"\x80")
         self.successResultOf(self.pool.stop())
-        self.failureResultOf(called, Unreachable)
+        self.failureResultOf(called, ServerUnreachable)
 
     def test_silentPeer(self) -> None:
         """A failed server is noticed by the keepalive within 40 seconds."""

@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
-from txconsul.rpc.server_port_protocols import Connection, FirstByte, ServerPort
+from txconsul.rpc.server_port_protocols import FirstByte, ServerPort, ServerPortConnection
 
 
 @implementer(IHalfCloseableProtocol)
@@ -150,7 +150,7 @@ class ServerPortTests(SynchronousTestCase):
     def inside(self, tls: _TLS) -> tuple[Any, _Secure]:
         """Return a new connection inside TLS."""
         self.port.tls = tls
-        protocol, transport = Connection(self.port, "", FirstByte.TLS), _Secure()
+        protocol, transport = ServerPortConnection(self.port, "", FirstByte.TLS), _Secure()
         protocol.makeConnection(transport)
         return protocol, transport
 

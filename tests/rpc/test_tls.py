@@ -12,7 +12,7 @@ from twisted.internet.ssl import CertificateOptions
 from tests.net.tls.issued import CA, SERVER, STRANGER
 from tests.rpc.snapshot.fake_door import PIECE, Door
 from tests.rpc.wire import CLIENT, PEER, Raw, WireCase
-from txconsul.errors import CallLost, Unreachable
+from txconsul.errors import CallLost, ServerUnreachable
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
@@ -98,7 +98,7 @@ class TLSTests(WireCase):
         asking.send(call.request(1, "Test.Echo", b"\x80"))
         self.until(lambda: asking.received)
         self.assertEqual(self.calls, [("Test.Echo", b"\x80")])
-        self.failureResultOf(Dialer(self.client).dial(PEER, FirstByte.TLS_INSECURE, Raw()), Unreachable)
+        self.failureResultOf(Dialer(self.client).dial(PEER, FirstByte.TLS_INSECURE, Raw()), ServerUnreachable)
 
     def test_serversDoNotWait(self) -> None:
         """While handshakes are queued, that of a server is done at once."""
@@ -130,7 +130,7 @@ class TLSTests(WireCase):
             self.pool = pool
             called = self.pool.call(PEER, "Test.Echo", b"\x80")
             self.until(lambda one=called: one.called)  # type: ignore[misc]
-            self.assertIn(why, str(self.failureResultOf(called, Unreachable).value))
+            self.assertIn(why, str(self.failureResultOf(called, ServerUnreachable).value))
         self.assertEqual(self.calls, [])
         self.until(lambda: not self.connections)
         self.assertEqual(self.pool.peers, [])
@@ -140,7 +140,7 @@ class TLSTests(WireCase):
         self.port.buildProtocol = lambda address: Raw()  # type: ignore[method-assign]
         called = self.pool.call(PEER, "Test.Echo", b"\x80")
         self.until(lambda: called.called, DIAL_TIMEOUT + 1.0)
-        error = self.failureResultOf(called, Unreachable).value
+        error = self.failureResultOf(called, ServerUnreachable).value
         self.assertEqual(str(error), f"failed to get conn: dial tcp {PEER.address}: i/o timeout")
         self.until(lambda: not self.connections)
 
@@ -150,7 +150,7 @@ class TLSTests(WireCase):
         called = self.pool.call(PEER, "Test.Echo", b"\x80")
         self.settle()
         stopped = self.pool.stop()
-        self.failureResultOf(called, Unreachable)
+        self.failureResultOf(called, ServerUnreachable)
         self.successResultOf(stopped)
         self.until(lambda: not self.connections)
 

@@ -13,7 +13,7 @@ from tests.rpc_api.key_requests import get, put
 from txconsul.codec.config_entry import entry_from
 from txconsul.codec.gomsgpack import pack
 from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.errors import (
     BadRequest,
     CallLost,
@@ -26,7 +26,7 @@ from txconsul.errors import (
     PeerMisbehaved,
     PermissionDenied,
     RemoteError,
-    Unreachable,
+    ServerUnreachable,
 )
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
@@ -192,7 +192,7 @@ class LeaderTests(SynchronousTestCase):
         for _ in range(75):
             self.advance(0.1)
             tries.append(len(self.follower.calls.made))
-        error = self.failureResultOf(asked, Unreachable).value
+        error = self.failureResultOf(asked, ServerUnreachable).value
         self.assertEqual(str(error), "rpc error getting client: failed to get conn")
         self.assertTrue(4 <= tries[-1] <= 40, tries)
         self.assertGreater(tries[9], 1)
@@ -249,7 +249,7 @@ class LeaderTests(SynchronousTestCase):
         self.follower.door.close()
         self.failureResultOf(asked, NoLeader)
         later = self.follower.call("KVS.Apply", put())
-        self.failureResultOf(later, Unreachable, NoLeader)
+        self.failureResultOf(later, ServerUnreachable, NoLeader)
 
     def test_nonsense(self) -> None:
         """A malformed reply is reported as an error of the other server."""
@@ -270,7 +270,7 @@ class TransferTests(SynchronousTestCase):
             leader_address=lambda: leader.address,
             call_by_grpc=lambda *arguments: succeed("by gRPC"),
         )
-        return forwarder.send(Destination.LEADER, "Operator.TransferLeader", TransferLeaderRequest(), Context())
+        return forwarder.send(NextHop.LEADER, "Operator.TransferLeader", TransferLeaderRequest(), Context())
 
     def test_olderRelease(self) -> None:
         """Older releases of txconsul have the method only by RPC."""
@@ -372,7 +372,7 @@ class DatacenterTests(SynchronousTestCase):
         """A failure is returned immediately, and the next request goes to another server."""
         first = self.here[0].router.remote_server("dc2")
         self.agents[first.address].gone(self.agents)
-        self.failureResultOf(self.here[0].call("KVS.Get", get(datacenter="dc2")), Unreachable)
+        self.failureResultOf(self.here[0].call("KVS.Get", get(datacenter="dc2")), ServerUnreachable)
         self.assertNotEqual(self.here[0].router.remote_server("dc2"), first)
         self.assertEqual(len(self.here[0].calls.made), 1)
 

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.endpoints.serving import Served
 from tests.rpc.grpc_client import Client, framed
 from txconsul.codec.peering import coder
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.language.go.time import pack_time
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -83,6 +83,6 @@ class AnsweringTests(SynchronousTestCase):
     def test_refused(self) -> None:
         """Errors have the endpoint's text; a malformed request is an error of the client."""
         _, headers = self.ask(f"{PEERING}GenerateToken", b"\x0a\x01-")
-        self.assertEqual(headers["grpc-status"], str(int(Status.INVALID_ARGUMENT)))
+        self.assertEqual(headers["grpc-status"], str(int(StatusCode.INVALID_ARGUMENT)))
         self.assertIn("- is not a valid peer name", headers["grpc-message"])
-        self.assertEqual(self.ask(EXPORTED, b"\x0a\xff")[1]["grpc-status"], str(int(Status.INVALID_ARGUMENT)))
+        self.assertEqual(self.ask(EXPORTED, b"\x0a\xff")[1]["grpc-status"], str(int(StatusCode.INVALID_ARGUMENT)))

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.door.cached_reads import View
-from txconsul.door.method_registry import ReadResponse, Rule
+from txconsul.door.method_registry import ReadResponse, RoutingRule
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
@@ -158,7 +158,7 @@ class TableTests(SynchronousTestCase):
 
     def test_everyMethodCanBeAsked(self) -> None:
         """Every method that can be forwarded is in the table."""
-        distant = {name for name, one in ENDPOINTS.items() if one.rule is not Rule.AGENT}
+        distant = {name for name, one in ENDPOINTS.items() if one.rule is not RoutingRule.AGENT}
         self.assertEqual(distant - set(CALLED) - _OWN, set())
 
     def test_everyRowIsServed(self) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from tests.swim.pool import Pool
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.node import SerfNode
 from txconsul.serf.settings import Settings
 from txconsul.swim.members import Address
@@ -32,7 +32,7 @@ class SerfPool(Pool[SerfNode]):
         """Join a node through the first one."""
         self.do(node, lambda: node.join(self.address(0), self.now))
 
-    def status(self, name: str) -> set[Status | None]:
+    def status(self, name: str) -> set[MemberStatus | None]:
         """Return all nodes' views of one member."""
         known = [node.members.get(name) for node in self.nodes.values()]
         return {None if member is None else member.status for member in known}

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.serf.coalesce import MemberCoalescer, UserEventCoalescer
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, UserEventReceived
 
 JOIN, LEAVE, FAILED, UPDATE, REAP = EventKind
@@ -16,7 +16,7 @@ JOIN, LEAVE, FAILED, UPDATE, REAP = EventKind
 
 def event(kind: EventKind, name: str) -> MemberEvent:
     """Return a member event."""
-    return MemberEvent(kind, Member(name, b"\x0a\0\0\1", 7946, {}, Status.ALIVE, b""))
+    return MemberEvent(kind, Member(name, b"\x0a\0\0\1", 7946, {}, MemberStatus.ALIVE, b""))
 
 
 class MemberTests(SynchronousTestCase):

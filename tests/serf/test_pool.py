@@ -10,7 +10,7 @@ from tests.serf.pool import SerfPool
 from txconsul.errors import InvalidRequest
 from txconsul.serf.keyring_queries import INSTALL, LIST, REMOVE, USE, KeyResults, request
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Kind, LeaveIntent, Status, write
+from txconsul.serf.messages import LeaveIntent, MemberStatus, SerfMessageKind, write
 from txconsul.serf.node import SerfNode
 from txconsul.serf.outputs import (
     BroadcastSent,
@@ -27,10 +27,10 @@ from txconsul.serf.outputs import (
     UserEventReceived,
 )
 from txconsul.serf.query import QueryParameters
-from txconsul.serf.settings import TooLarge
+from txconsul.serf.settings import MessageTooLarge
 from txconsul.serf.tags import TagsTooLong
 from txconsul.swim.keyring import Keyring
-from txconsul.swim.outputs import Problem
+from txconsul.swim.outputs import LogMessage
 
 OLD, NEW = bytes(range(16)), bytes(range(32))
 
@@ -65,7 +65,7 @@ class MemberTests(SerfCase):
         """All nodes see each other alive, with tags; a node that joined is notified."""
         pool = self.pool()
         for name in pool.nodes:
-            self.assertEqual(pool.status(name), {Status.ALIVE})
+            self.assertEqual(pool.status(name), {MemberStatus.ALIVE})
         self.assertEqual(pool.nodes["n3"].members.get("n7").tags, {"role": "web"})  # type: ignore[union-attr]
         self.assertEqual([one.problem for one in pool.outputs("n3", Joined)], [""])  # type: ignore[union-attr]
         self.assertEqual(self.events(pool, "n3", "n7"), [EventKind.JOIN])
@@ -85,10 +85,10 @@ class MemberTests(SerfCase):
         pool.do(node, lambda: node.leave(pool.now))
         self.assertTrue(pool.until(lambda: bool(pool.outputs("n4", Left)), 15.0))
         pool.kill("n4")
-        self.assertEqual(pool.status("n4"), {Status.LEFT})
+        self.assertEqual(pool.status("n4"), {MemberStatus.LEFT})
         self.assertEqual(self.events(pool, "n0", "n4"), [EventKind.JOIN, EventKind.LEAVE])
         pool.run(60.0)
-        self.assertEqual(pool.status("n4"), {Status.LEFT})
+        self.assertEqual(pool.status("n4"), {MemberStatus.LEFT})
 
     def test_leaveAlone(self) -> None:
         """A single node leaves immediately."""
@@ -105,7 +105,7 @@ class MemberTests(SerfCase):
         pool.do(node, lambda: node.join(pool.address(0), pool.now))
         pool.do(node, lambda: node.leave(pool.now))
         pool.run(30.0)
-        self.assertEqual(pool.status("n1"), {Status.LEFT})
+        self.assertEqual(pool.status("n1"), {MemberStatus.LEFT})
 
     def test_leaveTwice(self) -> None:
         """A second leave has no effect."""
@@ -119,12 +119,12 @@ class MemberTests(SerfCase):
     def test_failure(self) -> None:
         """A killed node has failed; after a forced leave, it has left; with prune, it is removed immediately."""
         for prune, status, kinds in (
-            (False, {Status.LEFT}, [EventKind.JOIN, EventKind.FAILED, EventKind.LEAVE]),
+            (False, {MemberStatus.LEFT}, [EventKind.JOIN, EventKind.FAILED, EventKind.LEAVE]),
             (True, {None}, [EventKind.JOIN, EventKind.FAILED, EventKind.LEAVE, EventKind.REAP]),
         ):
             pool = self.pool()
             pool.kill("n4")
-            self.assertTrue(pool.until(lambda pool=pool: pool.status("n4") == {Status.FAILED}, 40.0))  # type: ignore[misc]
+            self.assertTrue(pool.until(lambda pool=pool: pool.status("n4") == {MemberStatus.FAILED}, 40.0))  # type: ignore[misc]
             node = pool.nodes["n1"]
             pool.do(node, lambda pool=pool, node=node, prune=prune: node.force_leave("n4", pool.now, prune=prune))  # type: ignore[misc]
             self.assertTrue(pool.until(lambda pool=pool, status=status: pool.status("n4") == status, 5.0))  # type: ignore[misc]
@@ -138,16 +138,16 @@ class MemberTests(SerfCase):
         node = pool.nodes["n1"]
         pool.do(node, lambda: node.force_leave("n4", pool.now, token="t"))
         self.assertTrue(pool.until(lambda: pool.outputs("n1", BroadcastSent) == [BroadcastSent("t")], 5.0))
-        self.assertEqual(node.members.get("n4").status, Status.ALIVE)  # type: ignore[union-attr]
+        self.assertEqual(node.members.get("n4").status, MemberStatus.ALIVE)  # type: ignore[union-attr]
         pool.run(10.0)
-        self.assertEqual(pool.status("n4"), {Status.ALIVE})
+        self.assertEqual(pool.status("n4"), {MemberStatus.ALIVE})
 
     def test_rumour(self) -> None:
         """A node that is leaving only for some others learns this, and refutes it."""
         pool = self.pool()
         pool.nodes["n1"].members.receive_leave("n4", 50, pool.now, staying=True)
-        self.assertEqual(pool.status("n4"), {Status.ALIVE, Status.LEAVING})
-        self.assertTrue(pool.until(lambda: pool.status("n4") == {Status.ALIVE}, 300.0))
+        self.assertEqual(pool.status("n4"), {MemberStatus.ALIVE, MemberStatus.LEAVING})
+        self.assertTrue(pool.until(lambda: pool.status("n4") == {MemberStatus.ALIVE}, 300.0))
 
     def test_comesBack(self) -> None:
         """A failed node that returns is alive for all, by its own join or by the others' reconnects."""
@@ -158,10 +158,10 @@ class MemberTests(SerfCase):
         pool.cut_streams |= cut
         # This is long enough for SWIM to remove the others, so that only Serf has them.
         pool.run(150.0)
-        self.assertEqual(pool.nodes["n0"].members.get("n7").status, Status.FAILED)  # type: ignore[union-attr]
+        self.assertEqual(pool.nodes["n0"].members.get("n7").status, MemberStatus.FAILED)  # type: ignore[union-attr]
         pool.cut.clear()
         pool.cut_streams.clear()
-        self.assertTrue(pool.until(lambda: all(pool.status(name) == {Status.ALIVE} for name in pool.nodes), 60.0))
+        self.assertTrue(pool.until(lambda: all(pool.status(name) == {MemberStatus.ALIVE} for name in pool.nodes), 60.0))
 
     def test_reaped(self) -> None:
         """Failed and left members are removed after some time, which a member can set itself."""
@@ -174,11 +174,11 @@ class MemberTests(SerfCase):
             pool.kill(name)
         pool.run(15.0)
         pool.kill("n2")
-        self.assertEqual((pool.status("n2"), pool.status("n3")), ({Status.LEFT}, {Status.FAILED}))
+        self.assertEqual((pool.status("n2"), pool.status("n3")), ({MemberStatus.LEFT}, {MemberStatus.FAILED}))
         pool.run(40.0)
-        self.assertEqual((pool.status("brief"), pool.status("n3")), ({None}, {Status.FAILED}))
+        self.assertEqual((pool.status("brief"), pool.status("n3")), ({None}, {MemberStatus.FAILED}))
         pool.run(30.0)
-        self.assertEqual((pool.status("n2"), pool.status("n3")), ({None}, {Status.FAILED}))
+        self.assertEqual((pool.status("n2"), pool.status("n3")), ({None}, {MemberStatus.FAILED}))
         pool.run(60.0)
         self.assertEqual(pool.status("n3"), {None})
         self.assertEqual(self.events(pool, "n0", "n3"), [EventKind.JOIN, EventKind.FAILED, EventKind.REAP])
@@ -206,7 +206,7 @@ class MemberTests(SerfCase):
         pool.add("stranger", tags={"dc": "dc2"})
         pool.join_all()
         self.assertIs(pool.nodes["n0"].members.get("stranger"), None)
-        problems = [one.text for one in pool.outputs("n0", Problem) if isinstance(one, Problem)]
+        problems = [one.text for one in pool.outputs("n0", LogMessage) if isinstance(one, LogMessage)]
         self.assertTrue(any("another datacenter" in one for one in problems))
 
     def test_positions(self) -> None:
@@ -282,8 +282,8 @@ class EventTests(SerfCase):
         """The size of an event is limited; one that is refused uses no Lamport time."""
         node = self.pool(1).nodes["n0"]
         before = node.l_times()
-        self.assertRaises(TooLarge, node.event, "x" * 300, b"y" * 300, 0.0)
-        self.assertRaises(TooLarge, node.event, "x", b"y" * 505, 0.0)
+        self.assertRaises(MessageTooLarge, node.event, "x" * 300, b"y" * 300, 0.0)
+        self.assertRaises(MessageTooLarge, node.event, "x", b"y" * 505, 0.0)
         self.assertEqual(node.l_times(), before)
 
     def test_queuesAreBounded(self) -> None:
@@ -370,7 +370,7 @@ class QueryTests(SerfCase):
         [asked] = pool.outputs("n0", QueryReceived)
         assert isinstance(asked, QueryReceived)
         other = pool.nodes["n0"]
-        self.assertRaises(TooLarge, other.answer, asked.key, b"x" * 1100, pool.now)
+        self.assertRaises(MessageTooLarge, other.answer, asked.key, b"x" * 1100, pool.now)
         other.answer(asked.key, b"yes", pool.now)
         self.assertRaises(InvalidRequest, other.answer, asked.key, b"yes", pool.now)
         [mine] = pool.outputs("n1", QueryReceived)
@@ -381,7 +381,7 @@ class QueryTests(SerfCase):
     def test_tooLarge(self) -> None:
         """The size of a query is limited."""
         node = self.pool(1).nodes["n0"]
-        self.assertRaises(TooLarge, node.query, "q", b"x" * 1100, 0.0)
+        self.assertRaises(MessageTooLarge, node.query, "q", b"x" * 1100, 0.0)
 
     def test_ping(self) -> None:
         """Serf's own ping is only acknowledged, and not delivered to the application."""
@@ -398,12 +398,12 @@ class QueryTests(SerfCase):
         for raw in (
             b"",
             b"\x63",
-            bytes([Kind.KEY_REQUEST]) + b"\x80",
+            bytes([SerfMessageKind.KEY_REQUEST]) + b"\x80",
             b"\x05\x80",
             write(LeaveIntent(node="x")) + b"x",
         ):
             node._on_message(raw, 1.0)
-        problems = [one for one in node.take_output() if isinstance(one, Problem)]
+        problems = [one for one in node.take_output() if isinstance(one, LogMessage)]
         self.assertEqual(len(problems), 4)
 
 

@@ -17,13 +17,13 @@ from txconsul.serf.dedup_buffer import RING_SLOTS, DedupBuffer
 from txconsul.serf.lamport import LTIME_MAX, LamportClock
 from txconsul.serf.messages import (
     BadSerfMessage,
-    Destination,
     JoinIntent,
     PushPullState,
     Query,
     QueryResponse,
+    RelayAddress,
     RelayHeader,
-    UserEvent,
+    UserEventMessage,
     read,
     read_any,
     read_coordinate,
@@ -122,7 +122,7 @@ class MessageTests(SynchronousTestCase):
 
     def test_relay(self) -> None:
         """A relayed message has its destination, and the unchanged inner message."""
-        header = RelayHeader(dest_addr=Destination(ip=b"\x0a\0\0\1", port=7946), dest_name="a")
+        header = RelayHeader(dest_addr=RelayAddress(ip=b"\x0a\0\0\1", port=7946), dest_name="a")
         inner = write(QueryResponse(from_="b", id=4, l_time=3, payload=b"yes"))
         self.assertEqual(read_relay(write_relay(header, inner)), (header, inner))
 
@@ -156,7 +156,7 @@ class MessageTests(SynchronousTestCase):
             self.assertRaises(BadSerfMessage, read_coordinate, payload)
         for data in (b"", b"\x0a\x80", b"\x09\x80", b"\x01", b"\x01\x81\xa5LTime\xff", b"\x04\x81\xa4Port\xce\0\1\0\0"):
             self.assertRaises(BadSerfMessage, read_any, data)
-        self.assertRaises(BadSerfMessage, read, JoinIntent, write(UserEvent()))
+        self.assertRaises(BadSerfMessage, read, JoinIntent, write(UserEventMessage()))
         self.assertRaises(BadSerfMessage, read_relay, b"\x09\xc1")
 
     def test_mutated(self) -> None:

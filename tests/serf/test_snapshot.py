@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.serf.lamport import LTIME_MAX
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, UserEventReceived
 from txconsul.serf.snapshot import COMPACT_MIN_BYTES, LINE_BYTES_MAX, Snapshot
 from txconsul.swim.members import Address
@@ -21,7 +21,7 @@ OTHER = (bytes(15) + b"\1", 1)
 
 def event(kind: EventKind, name: str, address: Address = HOME) -> MemberEvent:
     """Return a member event."""
-    return MemberEvent(kind, Member(name, *address, {}, Status.ALIVE, b""))
+    return MemberEvent(kind, Member(name, *address, {}, MemberStatus.ALIVE, b""))
 
 
 def came(l_time: int) -> UserEventReceived:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.settings import Settings
 from txconsul.simulation import gossip_experiments as experiments
 from txconsul.simulation.__main__ import main
 from txconsul.simulation.gossip import GossipWorld, address_of
-from txconsul.swim.messages import State
+from txconsul.swim.messages import MemberState
 from txconsul.swim.timing import LAN
 
 #: The size of the larger pools here, and how many seconds their faults last.
@@ -45,7 +45,7 @@ class GossipWorldTests(SynchronousTestCase):
 
             def buried(world: GossipWorld = world) -> bool:
                 views = [node.members.get("node-4") for node in world.nodes if node is not None]
-                return all(view is None or view.state is State.DEAD for view in views)
+                return all(view is None or view.state is MemberState.DEAD for view in views)
 
             self.assertTrue(world.run(40.0, buried), converged)
             alive = {len([one for one in node.members if not one.is_gone]) for node in world.nodes if node is not None}
@@ -85,8 +85,8 @@ class GossipWorldTests(SynchronousTestCase):
             world.kill(7)
             world.do(3, lambda node: node.leave(world.now))
             world.run(20.0)
-            self.assertEqual(world.nodes[0].members.get("node-7").status, Status.FAILED)
-            self.assertEqual(world.nodes[0].members.get("node-3").status, Status.LEFT)
+            self.assertEqual(world.nodes[0].members.get("node-7").status, MemberStatus.FAILED)
+            self.assertEqual(world.nodes[0].members.get("node-3").status, MemberStatus.LEFT)
             return world.digest
 
         self.assertEqual(digest(1), digest(1))

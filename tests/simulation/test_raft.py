@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT, seeds
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.simulation.raft_cluster import World
+from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.seeds import simulate
 
 
@@ -21,7 +21,7 @@ class RaftTests(SynchronousTestCase):
         """The same seed gives the same run, up to the last message."""
         hashes = []
         for _ in range(2):
-            world = World(3)
+            world = RaftWorld(3)
             world.run()
             hashes.append((world.transcript.hash, world.transcript.count))
         self.assertEqual(hashes[0], hashes[1])
@@ -47,7 +47,7 @@ class RaftTests(SynchronousTestCase):
 
     def test_otherSeedOtherTranscript(self) -> None:
         """Another seed gives another run."""
-        worlds = [World(seed) for seed in (4, 5)]
+        worlds = [RaftWorld(seed) for seed in (4, 5)]
         for world in worlds:
             world.run(until=2.0)
         self.assertNotEqual(worlds[0].transcript.hash, worlds[1].transcript.hash)

@@ -35,10 +35,10 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.serf import keyring_queries, queries, query
 from txconsul.serf import node as serf_node
 from txconsul.serf.messages import BadSerfMessage, Query, read_any
-from txconsul.serf.settings import Settings, TooLarge
+from txconsul.serf.settings import MessageTooLarge, Settings
 from txconsul.swim import packet, stream
 from txconsul.swim.keyring import Keyring
-from txconsul.swim.messages import Ack, BadGossip, NodeState, Ping, State, User, write_message
+from txconsul.swim.messages import Ack, BadGossip, MemberState, NodeState, Ping, User, write_message
 from txconsul.swim.packet import Wrapping
 from txconsul.swim.stream import PushPull, StreamReader, write_stream
 from txconsul.swim.timing import LAN
@@ -185,7 +185,7 @@ class Target:
 
     def ask(self) -> None:
         """The target asks all members for their keys."""
-        self.pool.change_keys("list").addErrback(lambda failure: failure.trap(TooLarge))
+        self.pool.change_keys("list").addErrback(lambda failure: failure.trap(MessageTooLarge))
 
     def _answered(self) -> bytes | None:
         return self.attacker.stream() if self.random.random() < 0.7 else None
@@ -250,7 +250,7 @@ class Target:
     @property
     def alive(self) -> int:
         """Return the number of members that the target considers alive."""
-        return sum(1 for one in self.pool.core.swim.members if one.state is State.ALIVE)
+        return sum(1 for one in self.pool.core.swim.members if one.state is MemberState.ALIVE)
 
 
 def attack(

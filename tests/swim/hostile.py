@@ -25,12 +25,12 @@ from txconsul.swim.messages import (
     Dead,
     ErrorMessage,
     IndirectPing,
-    Kind,
     Nack,
     NodeState,
     Ping,
     PushPullHeader,
     Suspect,
+    SwimMessageKind,
     User,
     UserHeader,
     write_message,
@@ -108,7 +108,7 @@ class Attacker:
             size = wrapping.encrypted_size(len(data))
             if random.random() < 0.05:
                 size = random.choice((0, 1, size - 1, size + 1, 20 << 20, (20 << 20) + 1, 2**32 - 1))
-            head = bytes([Kind.ENCRYPT]) + size.to_bytes(4, "big")
+            head = bytes([SwimMessageKind.ENCRYPT]) + size.to_bytes(4, "big")
             data = head + wrapping.encrypt(data, head + self._label)
         data = with_label(self._label, data)
         return self._mangled(data) if random.random() < 0.05 else data
@@ -142,9 +142,11 @@ class Attacker:
         if chance < 0.9:
             return with_compression(data)
         if chance < 0.93:
-            return bytes([Kind.COMPRESS]) + gomsgpack.encode(Compressed(buf=random.choice(_BOMBS)))
+            return bytes([SwimMessageKind.COMPRESS]) + gomsgpack.encode(Compressed(buf=random.choice(_BOMBS)))
         if chance < 0.96:
-            return bytes([Kind.COMPRESS]) + gomsgpack.encode(Compressed(buf=self._mangled(lzw.compress(data))))
+            return bytes([SwimMessageKind.COMPRESS]) + gomsgpack.encode(
+                Compressed(buf=self._mangled(lzw.compress(data)))
+            )
         return self._edited(with_compression(data))
 
     def _compound(self, data: bytes) -> bytes:
@@ -152,7 +154,7 @@ class Attacker:
         count = random.choice((0, 1, 2, 3, 254)) if random.random() < 0.2 else random.randrange(3)
         if count == 254:
             parts = [data[:65535]] if len(data) > 100 else [data] * 200
-            return compound(parts + [bytes([Kind.COMPOUND, 0])] * (255 - len(parts)))
+            return compound(parts + [bytes([SwimMessageKind.COMPOUND, 0])] * (255 - len(parts)))
         whole = compound([data[:65535], *[self._message()[:65535] for _ in range(count)]])
         if random.random() < 0.15:  # wrong lengths
             at = random.randrange(1, 4)
@@ -317,7 +319,7 @@ class Attacker:
         raw = self._serf_message()
         if self._random.random() < 0.2:
             raw = self._edited(raw)
-        return bytes([Kind.USER]) + raw
+        return bytes([SwimMessageKind.USER]) + raw
 
     def _serf_message(self, depth: int = 0) -> bytes:
         random = self._random
@@ -328,7 +330,9 @@ class Attacker:
             return write(serf.JoinIntent(l_time=self._when(), node=self._name()))
         if kind == 2:
             payload = random.randbytes(random.choice((0, 5, 500, 9000)))
-            return write(serf.UserEvent(l_time=self._when(1), name=random.choice(("deploy", "")), payload=payload))
+            return write(
+                serf.UserEventMessage(l_time=self._when(1), name=random.choice(("deploy", "")), payload=payload)
+            )
         if kind < 6:
             return write(self._query())
         if kind == 6:
@@ -336,7 +340,7 @@ class Attacker:
         if kind == 7:
             return write(serf.ConflictResponse(addr=self._address(), name=self._name()))
         if kind == 8 and not depth:
-            to = serf.Destination(ip=self._address(), port=random.choice((7946, 0, 65535, 65536, -1)))
+            to = serf.RelayAddress(ip=self._address(), port=random.choice((7946, 0, 65535, 65536, -1)))
             return write_relay(serf.RelayHeader(dest_addr=to, dest_name=self._name()), self._serf_message(1))
         return self._state()
 
@@ -354,7 +358,7 @@ class Attacker:
         name = random.choice((*names, "who", "who"))
         payload = self._name().encode("utf-8", "surrogateescape")
         if name in names[:3]:
-            payload = write(serf.KeyRequest(key=random.randbytes(random.choice((15, 16, 24, 32)))))
+            payload = write(serf.KeyMessage(key=random.randbytes(random.choice((15, 16, 24, 32)))))
         pattern = random.choice(("web", ".*", "(", "(a*)*b", "(a{1,1000}){1,1000}"))
         filters = (b"\0" + gomsgpack.pack([self._name()]), b"\1" + gomsgpack.pack({"Expr": pattern, "Tag": "role"}))
         return serf.Query(
@@ -408,7 +412,7 @@ class Attacker:
         """Return Serf's part of a state exchange."""
         random = self._random
         entries = (serf.UserEventsEntry(name="deploy", payload=random.randbytes(20)),)
-        slots = [None, serf.UserEvents(events=entries, l_time=self._when(1)), serf.UserEvents(l_time=self._when(1))]
+        slots = [None, serf.EventsAtTime(events=entries, l_time=self._when(1)), serf.EventsAtTime(l_time=self._when(1))]
         times = {self._name(): self._when() for _ in range(3)}
         state = serf.PushPullState(
             event_l_time=self._when(1),
@@ -430,13 +434,13 @@ class Attacker:
         if kind == 1:
             raw = self._serf_message()
             size = len(raw) if random.random() < 0.7 else random.choice(NUMBERS[:-5])
-            return bytes([Kind.USER]) + gomsgpack.encode(UserHeader(user_msg_len=size)) + raw
+            return bytes([SwimMessageKind.USER]) + gomsgpack.encode(UserHeader(user_msg_len=size)) + raw
         if kind == 2:
             return random.choice((self._ping(), self._ack(), self._error()))
         nodes, state = [self._node() for _ in range(random.randrange(6))], self._state()
         count = len(nodes) if random.random() < 0.9 else random.choice(NUMBERS[:-5])
         size = len(state) if random.random() < 0.9 else random.choice(NUMBERS[:-5])
-        header = bytes([Kind.PUSH_PULL]) + gomsgpack.encode(
+        header = bytes([SwimMessageKind.PUSH_PULL]) + gomsgpack.encode(
             PushPullHeader(join=random.random() < 0.5, nodes=count, user_state_len=size)
         )
         if random.random() < 0.1:

@@ -8,14 +8,14 @@ from random import Random
 from typing import Any, Generic, TypeVar
 
 from txconsul.driver import finish
-from txconsul.swim.delegate import Delegate
+from txconsul.swim.delegate import SwimCallbacks
 from txconsul.swim.members import Address
-from txconsul.swim.messages import State
+from txconsul.swim.messages import MemberState
 from txconsul.swim.node import SwimNode
-from txconsul.swim.outputs import Output, Request, Send
+from txconsul.swim.outputs import Output, SendPacket, StreamRequest
 from txconsul.swim.packet import Wrapping
 from txconsul.swim.stream import StreamReader, write_stream
-from txconsul.swim.timing import LAN, Timing
+from txconsul.swim.timing import LAN, GossipTiming
 
 VSN = bytes.fromhex("010502020504")
 
@@ -32,7 +32,7 @@ class Pool(Generic[N]):
     @ivar stalled: names of nodes that are suspended.
     """
 
-    def __init__(self, count: int, seed: int = 1, timing: Timing = LAN, loss: float = 0.0) -> None:
+    def __init__(self, count: int, seed: int = 1, timing: GossipTiming = LAN, loss: float = 0.0) -> None:
         self.random = Random(seed)
         self.now = 0.0
         self.timing = timing
@@ -118,18 +118,18 @@ class Pool(Generic[N]):
             event()
         return True
 
-    def views(self) -> dict[str, dict[str, State]]:
+    def views(self) -> dict[str, dict[str, MemberState]]:
         """Return each node's view of all members."""
         return {name: {one.name: one.state for one in node.members} for name, node in self.nodes.items()}
 
-    def agrees(self, **states: State) -> bool:
+    def agrees(self, **states: MemberState) -> bool:
         """Return whether all nodes see each other alive, and the named ones in the given state, or not at all."""
         names = set(self.nodes)
         for view in self.views().values():
             for name in names | set(view):
                 if name in states and view.get(name, states[name]) is not states[name]:
                     return False
-                if name not in states and view.get(name) is not State.ALIVE:
+                if name not in states and view.get(name) is not MemberState.ALIVE:
                     return False
         return True
 
@@ -161,9 +161,9 @@ class Pool(Generic[N]):
     def drain(self, node: N) -> None:
         """Carry out the outputs of a node, and record its events."""
         for output in node.take_output():
-            if isinstance(output, Send):
+            if isinstance(output, SendPacket):
                 self._carry(node, output)
-            elif isinstance(output, Request):
+            elif isinstance(output, StreamRequest):
                 self._connect(node, output)
             else:
                 self.events[node.label].append((self.now, output))
@@ -178,7 +178,7 @@ class Pool(Generic[N]):
     def _is_cut(self, cut: set[tuple[str | None, str]], sender: str, to: str) -> bool:
         return (sender, to) in cut or (None, to) in cut
 
-    def _carry(self, sender: N, packet: Send) -> None:
+    def _carry(self, sender: N, packet: SendPacket) -> None:
         self.packets += 1
         target = self._find(packet.to)
         if target is None or self._is_cut(self.cut, sender.label, target.label) or self.random.random() < self.loss:
@@ -196,7 +196,7 @@ class Pool(Generic[N]):
 
         self._after(self._latency(), target.label, arrive)
 
-    def _connect(self, asker: N, request: Request) -> None:
+    def _connect(self, asker: N, request: StreamRequest) -> None:
         def fail() -> None:
             if self.nodes.get(asker.label) is asker:
                 asker.failed(request.number, "no route to host", self.now)
@@ -234,7 +234,9 @@ class Pool(Generic[N]):
 class SwimPool(Pool[SwimNode]):
     """A pool of SWIM nodes without another layer."""
 
-    def make(self, name: str, address: Address, *, meta: bytes = b"", delegate: Delegate | None = None) -> SwimNode:
+    def make(
+        self, name: str, address: Address, *, meta: bytes = b"", delegate: SwimCallbacks | None = None
+    ) -> SwimNode:
         """Create a node."""
         return SwimNode(
             name,
@@ -243,7 +245,7 @@ class SwimPool(Pool[SwimNode]):
             vsn=VSN,
             timing=self.timing,
             random=Random(self.random.random()),
-            delegate=delegate or Delegate(),
+            delegate=delegate or SwimCallbacks(),
             now=self.now,
         )
 

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.swim.fuzzing import LABEL, Target, attack, census
 from tests.swim.hostile import VSN
 from txconsul.driver import finish
-from txconsul.serf.messages import Destination, Query, RelayHeader, UserEvent, write, write_relay
+from txconsul.serf.messages import Query, RelayAddress, RelayHeader, UserEventMessage, write, write_relay
 from txconsul.swim import membership_state
 from txconsul.swim.keyring import KEYS_MAX, BadKey, Keyring
 from txconsul.swim.messages import Alive, NodeState, Suspect, User, write_message
@@ -90,7 +90,7 @@ class BoundTests(SynchronousTestCase):
         for query in (sent, Query(addr=bytes(15) + b"\1", flags=1, id=2, l_time=5, name="who", port=1)):
             self.hear(write_message(User(payload=write(query))))
         for ip, port in ((b"123", 1), (b"", 1), (bytes(4), -1), (bytes(4), 1 << 16), (bytes(4), 0)):
-            relay = write_relay(RelayHeader(dest_addr=Destination(ip=ip, port=port)), b"\x01")
+            relay = write_relay(RelayHeader(dest_addr=RelayAddress(ip=ip, port=port)), b"\x01")
             self.hear(write_message(User(payload=relay)))
         self.assertEqual(self.flushLoggedErrors(), [])
         packets = self.target.packets
@@ -109,18 +109,18 @@ class BoundTests(SynchronousTestCase):
     def test_events(self) -> None:
         """The total size of stored events is limited; one that is too long for a packet is not forwarded."""
         for number in range(2000):
-            event = UserEvent(l_time=1 + number // 100, name=str(number), payload=bytes(9000))
+            event = UserEventMessage(l_time=1 + number // 100, name=str(number), payload=bytes(9000))
             self.hear(write_message(User(payload=write(event))))
         self.assertLess(len(write(self.core.state())), 9 << 20)
         self.assertEqual([len(queue) for queue in self.core.queues], [0, 0, 0])
-        self.hear(write_message(User(payload=write(UserEvent(l_time=600, name="big", payload=bytes(1 << 15))))))
+        self.hear(write_message(User(payload=write(UserEventMessage(l_time=600, name="big", payload=bytes(1 << 15))))))
         self.assertNotIn("big", str(self.core.state()))
 
     def test_queues(self) -> None:
         """A flood of events is pruned immediately, not with the next periodic check."""
         most = self.core.settings.queue_min
         for number in range(2 * most + 50):
-            event = UserEvent(l_time=1 + number // 400, name=str(number), payload=b"")
+            event = UserEventMessage(l_time=1 + number // 400, name=str(number), payload=b"")
             self.core._on_message(write(event), 0.0)
         self.assertLessEqual(len(self.core.queues[2]), 2 * most)
 

@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.swim.pool import VSN
 from txconsul.swim import probing
-from txconsul.swim.delegate import Delegate
-from txconsul.swim.members import Address, Member
+from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.membership_state import INCARNATION_MAX
 from txconsul.swim.messages import (
     Ack,
@@ -19,32 +19,32 @@ from txconsul.swim.messages import (
     Dead,
     ErrorMessage,
     IndirectPing,
+    MemberState,
     Message,
     Nack,
     NodeState,
     Ping,
-    State,
     Suspect,
     User,
 )
 from txconsul.swim.node import MERGES_MAX, SwimNode
 from txconsul.swim.outputs import (
-    Change,
-    Conflict,
     Exchanged,
+    LogMessage,
+    MemberChange,
     MemberChanged,
+    NameConflict,
     Output,
     Ponged,
-    Problem,
-    Request,
-    Send,
+    SendPacket,
     Sent,
+    StreamRequest,
     UserMessage,
     UserState,
 )
 from txconsul.swim.packet import Wrapping
 from txconsul.swim.stream import STEP_NODES, PushPull, Steps
-from txconsul.swim.timing import LAN, Timing
+from txconsul.swim.timing import LAN, GossipTiming
 
 HOME: Address = (b"\x0a\0\0\1", 8301)
 THERE: Address = (b"\x0a\0\0\2", 8301)
@@ -60,7 +60,7 @@ def alive(
     return Alive(addr=address[0], incarnation=incarnation, meta=meta, node=name, port=address[1], vsn=vsn)
 
 
-def state_of(said: Alive, state: State = State.ALIVE) -> NodeState:
+def state_of(said: Alive, state: MemberState = MemberState.ALIVE) -> NodeState:
     """Return the same for a state exchange."""
     return NodeState(
         addr=said.addr,
@@ -81,7 +81,7 @@ class NodeCase(SynchronousTestCase):
         self.node = self.make()
         self.out()
 
-    def make(self, timing: Timing = LAN, delegate: Delegate | None = None) -> SwimNode:
+    def make(self, timing: GossipTiming = LAN, delegate: SwimCallbacks | None = None) -> SwimNode:
         """Create the node."""
         return SwimNode(
             "a",
@@ -90,7 +90,7 @@ class NodeCase(SynchronousTestCase):
             vsn=VSN,
             timing=timing,
             random=Random(5),
-            delegate=delegate or Delegate(),
+            delegate=delegate or SwimCallbacks(),
             now=self.now,
         )
 
@@ -120,10 +120,10 @@ class NodeCase(SynchronousTestCase):
 
     def messages(self, outputs: Sequence[Output], kind: type[T]) -> list[tuple[Address, T]]:
         """Return the messages of one type in packets, with their destinations."""
-        opened = [(one.to, Wrapping(entropy=bytes).open(one.data)) for one in self.of(outputs, Send)]
+        opened = [(one.to, Wrapping(entropy=bytes).open(one.data)) for one in self.of(outputs, SendPacket)]
         return [(to, message) for to, packet in opened for message in packet.messages if isinstance(message, kind)]
 
-    def state(self, name: str = "b") -> tuple[State, int] | None:
+    def state(self, name: str = "b") -> tuple[MemberState, int] | None:
         """Return the state and incarnation of a member."""
         member = self.node.members.get(name)
         return None if member is None else (member.state, member.incarnation)
@@ -136,7 +136,7 @@ class BeliefTests(NodeCase):
         """A new member has joined, and this is broadcast."""
         changed = self.of(self.hear(alive(meta=b"m")), MemberChanged)
         self.assertEqual(
-            [(one.change, one.member.name, one.member.meta) for one in changed], [(Change.JOINED, "b", b"m")]
+            [(one.change, one.member.name, one.member.meta) for one in changed], [(MemberChange.JOINED, "b", b"m")]
         )
         broadcast = [message for _, message in self.messages(self.until(0.3), Alive)]
         self.assertEqual({one.node for one in broadcast}, {"a", "b"})
@@ -147,19 +147,19 @@ class BeliefTests(NodeCase):
         suspected = [*begin, Suspect(from_="c", incarnation=5, node="b")]
         dead = [*begin, Dead(from_="c", incarnation=5, node="b")]
         for heard, said, state in (
-            (begin, Suspect(from_="c", incarnation=4, node="b"), (State.ALIVE, 5)),
-            (begin, Suspect(from_="c", incarnation=5, node="b"), (State.SUSPECT, 5)),
-            (begin, Suspect(from_="c", incarnation=6, node="b"), (State.SUSPECT, 6)),
-            (begin, Dead(from_="c", incarnation=4, node="b"), (State.ALIVE, 5)),
-            (begin, Dead(from_="c", incarnation=5, node="b"), (State.DEAD, 5)),
-            (begin, Dead(from_="b", incarnation=5, node="b"), (State.LEFT, 5)),
-            (suspected, alive(incarnation=5), (State.SUSPECT, 5)),
-            (suspected, alive(incarnation=6), (State.ALIVE, 6)),
-            (suspected, Dead(from_="c", incarnation=5, node="b"), (State.DEAD, 5)),
-            (dead, alive(incarnation=5), (State.DEAD, 5)),
-            (dead, alive(incarnation=6), (State.ALIVE, 6)),
-            (dead, Suspect(from_="c", incarnation=9, node="b"), (State.DEAD, 5)),
-            (dead, Dead(from_="b", incarnation=9, node="b"), (State.DEAD, 5)),
+            (begin, Suspect(from_="c", incarnation=4, node="b"), (MemberState.ALIVE, 5)),
+            (begin, Suspect(from_="c", incarnation=5, node="b"), (MemberState.SUSPECT, 5)),
+            (begin, Suspect(from_="c", incarnation=6, node="b"), (MemberState.SUSPECT, 6)),
+            (begin, Dead(from_="c", incarnation=4, node="b"), (MemberState.ALIVE, 5)),
+            (begin, Dead(from_="c", incarnation=5, node="b"), (MemberState.DEAD, 5)),
+            (begin, Dead(from_="b", incarnation=5, node="b"), (MemberState.LEFT, 5)),
+            (suspected, alive(incarnation=5), (MemberState.SUSPECT, 5)),
+            (suspected, alive(incarnation=6), (MemberState.ALIVE, 6)),
+            (suspected, Dead(from_="c", incarnation=5, node="b"), (MemberState.DEAD, 5)),
+            (dead, alive(incarnation=5), (MemberState.DEAD, 5)),
+            (dead, alive(incarnation=6), (MemberState.ALIVE, 6)),
+            (dead, Suspect(from_="c", incarnation=9, node="b"), (MemberState.DEAD, 5)),
+            (dead, Dead(from_="b", incarnation=9, node="b"), (MemberState.DEAD, 5)),
         ):
             self.node = self.make()
             self.hear(*heard, said)
@@ -174,8 +174,8 @@ class BeliefTests(NodeCase):
         """A member with new metadata is updated; one with the same metadata is not."""
         self.hear(alive(incarnation=1, meta=b"one"))
         outputs = self.hear(alive(incarnation=2, meta=b"two"), alive(incarnation=3, meta=b"two"))
-        self.assertEqual([one.change for one in self.of(outputs, MemberChanged)], [Change.UPDATED])
-        self.assertEqual(self.state(), (State.ALIVE, 3))
+        self.assertEqual([one.change for one in self.of(outputs, MemberChanged)], [MemberChange.UPDATED])
+        self.assertEqual(self.state(), (MemberState.ALIVE, 3))
 
     def test_comesBack(self) -> None:
         """A dead member that returns has joined again; a suspected one has not."""
@@ -183,23 +183,23 @@ class BeliefTests(NodeCase):
         self.assertEqual(self.of(self.hear(alive(incarnation=2)), MemberChanged), [])
         gone = self.of(self.hear(Dead(from_="c", incarnation=2, node="b")), MemberChanged)
         back = self.of(self.hear(alive(incarnation=3)), MemberChanged)
-        self.assertEqual([one.change for one in gone + back], [Change.GONE, Change.JOINED])
+        self.assertEqual([one.change for one in gone + back], [MemberChange.GONE, MemberChange.JOINED])
 
     def test_nameTaken(self) -> None:
         """A name belongs to its first member: another node with that name is a conflict, whatever its incarnation."""
         self.hear(alive())
         outputs = self.hear(alive(incarnation=7, address=ELSEWHERE))
-        conflict = self.of(outputs, Conflict)[0]
+        conflict = self.of(outputs, NameConflict)[0]
         self.assertEqual((conflict.known.address, conflict.other.address), (THERE, ELSEWHERE))
-        self.assertEqual(self.state(), (State.ALIVE, 1))
+        self.assertEqual(self.state(), (MemberState.ALIVE, 1))
 
     def test_nameFree(self) -> None:
         """A name is free when its member has left, or has been dead for the configured time."""
         for timing, said, seconds, moved in (
             (LAN, Dead(from_="b", incarnation=1, node="b"), 0, True),
             (LAN, Dead(from_="c", incarnation=1, node="b"), 20, False),
-            (Timing(dead_node_reclaim_time=30), Dead(from_="c", incarnation=1, node="b"), 20, False),
-            (Timing(dead_node_reclaim_time=10), Dead(from_="c", incarnation=1, node="b"), 20, True),
+            (GossipTiming(dead_node_reclaim_time=30), Dead(from_="c", incarnation=1, node="b"), 20, False),
+            (GossipTiming(dead_node_reclaim_time=10), Dead(from_="c", incarnation=1, node="b"), 20, True),
         ):
             self.node = self.make(timing)
             self.hear(alive(), said)
@@ -207,25 +207,25 @@ class BeliefTests(NodeCase):
             self.hear(alive(address=ELSEWHERE))
             member = self.node.members.get("b")
             assert member is not None
-            self.assertEqual(member.address == ELSEWHERE and member.state is State.ALIVE, moved, (timing, said))
+            self.assertEqual(member.address == ELSEWHERE and member.state is MemberState.ALIVE, moved, (timing, said))
 
     def test_impossibleVersions(self) -> None:
         """A member whose minimum version is above its maximum is refused."""
         outputs = self.hear(alive(vsn=bytes([3, 2, 2, 2, 5, 4])), alive(vsn=bytes(6)))
-        self.assertEqual((len(self.of(outputs, Problem)), self.state()), (2, None))
+        self.assertEqual((len(self.of(outputs, LogMessage)), self.state()), (2, None))
 
     def test_refused(self) -> None:
         """The layer above can refuse a member."""
 
-        class Picky(Delegate):
-            def refuse_alive(self, member: Member) -> str:
+        class Picky(SwimCallbacks):
+            def refuse_alive(self, member: SwimMember) -> str:
                 return "too fat" if member.meta == b"fat" else ""
 
         self.node = self.make(delegate=Picky())
         self.hear(alive(meta=b"slim"))
-        problems = self.of(self.hear(alive(incarnation=2, meta=b"fat")), Problem)
+        problems = self.of(self.hear(alive(incarnation=2, meta=b"fat")), LogMessage)
         self.assertIn("too fat", problems[0].text)
-        self.assertEqual(self.state(), (State.ALIVE, 1))
+        self.assertEqual(self.state(), (MemberState.ALIVE, 1))
 
 
 class DefenceTests(NodeCase):
@@ -250,7 +250,7 @@ class DefenceTests(NodeCase):
         ):
             self.node = self.make()
             self.assertEqual(self.defended(said), [incarnation], said)
-            self.assertEqual(self.state("a"), (State.ALIVE, incarnation))
+            self.assertEqual(self.state("a"), (MemberState.ALIVE, incarnation))
             self.assertEqual(self.node.health_score, 1)
 
     def test_nothingToDefend(self) -> None:
@@ -258,13 +258,13 @@ class DefenceTests(NodeCase):
         self.node.change_meta(b"other", self.now)
         for said in (Suspect(from_="b", incarnation=1, node="a"), alive("a", 2, HOME, b"other"), alive("a", 1, HOME)):
             self.hear(said)
-            self.assertEqual((self.state("a"), self.node.health_score), ((State.ALIVE, 2), 0), said)
+            self.assertEqual((self.state("a"), self.node.health_score), ((MemberState.ALIVE, 2), 0), said)
 
     def test_largestIncarnation(self) -> None:
         """A suspicion with the maximum incarnation cannot be refuted. This is reported, without other effects."""
         outputs = self.hear(Suspect(from_="b", incarnation=INCARNATION_MAX, node="a"))
-        self.assertTrue(self.of(outputs, Problem)[0].severe)
-        self.assertEqual(self.state("a"), (State.ALIVE, INCARNATION_MAX))
+        self.assertTrue(self.of(outputs, LogMessage)[0].severe)
+        self.assertEqual(self.state("a"), (MemberState.ALIVE, INCARNATION_MAX))
 
     def test_leaving(self) -> None:
         """When it leaves, it broadcasts this, refutes nothing, and reports when the broadcast is complete."""
@@ -274,7 +274,7 @@ class DefenceTests(NodeCase):
         broadcast = {message for _, message in self.messages(outputs, Dead)}
         self.assertEqual(broadcast, {Dead(from_="a", incarnation=1, node="a")})
         self.assertEqual(self.of(outputs, Sent), [Sent("gone")])
-        self.assertEqual((self.state("a"), self.node.is_leaving), ((State.LEFT, 1), True))
+        self.assertEqual((self.state("a"), self.node.is_leaving), ((MemberState.LEFT, 1), True))
 
 
 class ProbeTests(NodeCase):
@@ -311,22 +311,22 @@ class ProbeTests(NodeCase):
             {(one.node, one.target, one.port, one.seq_no, one.nack) for _, one in asked},
             {("b", *THERE, ping.seq_no, True)},
         )
-        stream = self.of(outputs, Request)[0]
+        stream = self.of(outputs, StreamRequest)[0]
         self.assertEqual((stream.to, stream.message), (THERE, ping))
         self.assertEqual(self.of(self.hear(Ack(seq_no=ping.seq_no)), Ponged), [])
         self.until(0.4)
-        self.assertEqual(self.state(), (State.ALIVE, 1))
+        self.assertEqual(self.state(), (MemberState.ALIVE, 1))
 
     def test_suspected(self) -> None:
         """Without any response, the member is suspected, and dead after the suspicion timeout."""
         self.hear(alive())
         self.pinged()
         self.until(1.0)
-        self.assertEqual(self.state(), (State.SUSPECT, 1))
+        self.assertEqual(self.state(), (MemberState.SUSPECT, 1))
         self.until(3.9)
-        self.assertEqual(self.state(), (State.SUSPECT, 1))
+        self.assertEqual(self.state(), (MemberState.SUSPECT, 1))
         gone = self.of(self.until(0.2), MemberChanged)
-        self.assertEqual([(one.change, one.member.state) for one in gone], [(Change.GONE, State.DEAD)])
+        self.assertEqual([(one.change, one.member.state) for one in gone], [(MemberChange.GONE, MemberState.DEAD)])
 
     def test_suspectHearsOfIt(self) -> None:
         """The next ping to a suspected member contains the suspicion, so that it can refute it immediately."""
@@ -342,11 +342,11 @@ class ProbeTests(NodeCase):
         """A member that responds only over a stream is not suspected, but a warning is reported."""
         self.hear(alive())
         ping, _ = self.pinged()
-        request = self.of(self.until(0.5), Request)[0]
+        request = self.of(self.until(0.5), StreamRequest)[0]
         self.node.answered(request.number, Ack(seq_no=ping.seq_no), self.now)
-        problems = self.of(self.until(0.6), Problem)
+        problems = self.of(self.until(0.6), LogMessage)
         self.assertEqual([one.severe for one in problems], [True])
-        self.assertEqual(self.state(), (State.ALIVE, 1))
+        self.assertEqual(self.state(), (MemberState.ALIVE, 1))
 
     def test_nacks(self) -> None:
         """Missing nacks raise this node's own health score, which extends its timeouts."""
@@ -359,12 +359,12 @@ class ProbeTests(NodeCase):
         self.hear(alive("b", 2))
         _, begin = self.pinged()
         self.until(begin + 1.9 - self.now)
-        self.assertEqual(self.state(), (State.ALIVE, 2))
+        self.assertEqual(self.state(), (MemberState.ALIVE, 2))
 
     def test_answers(self) -> None:
         """The response to a ping goes to the address in it, or to its sender; a ping for another node is ignored."""
 
-        class Placed(Delegate):
+        class Placed(SwimCallbacks):
             def ack_payload(self) -> bytes:
                 return b"here"
 
@@ -426,7 +426,7 @@ class ExchangeTests(NodeCase):
     def test_joins(self) -> None:
         """A node joins a pool by a state exchange with one of its members."""
         number = self.node.exchange(THERE, self.now, join=True)
-        request = self.of(self.out(), Request)[0]
+        request = self.of(self.out(), StreamRequest)[0]
         assert isinstance(request.message, PushPull)
         self.assertEqual((request.number, request.to, request.message.join), (number, THERE, True))
         self.assertEqual([one.name for one in request.message.nodes], ["a"])
@@ -435,11 +435,11 @@ class ExchangeTests(NodeCase):
         outputs = self.out()
         self.assertEqual(self.of(outputs, Exchanged), [Exchanged(number, THERE, "")])
         self.assertEqual(self.of(outputs, UserState), [UserState(b"above", True, number)])
-        self.assertEqual((self.state("b"), self.state("c")), ((State.ALIVE, 1), (State.ALIVE, 4)))
+        self.assertEqual((self.state("b"), self.state("c")), ((MemberState.ALIVE, 1), (MemberState.ALIVE, 4)))
 
     def test_large(self) -> None:
         """A large state is merged in steps. The user state and the end of the exchange follow the last one."""
-        self.node = self.make(Timing(probe_interval=0, gossip_interval=0, push_pull_interval=0))
+        self.node = self.make(GossipTiming(probe_interval=0, gossip_interval=0, push_pull_interval=0))
         nodes = [state_of(alive(f"n{number}")) for number in range(5 * STEP_NODES)]
         number = self.node.exchange(THERE, self.now, join=True)
         self.node.answered(number, PushPull(True, nodes, b"above"), self.now)
@@ -477,27 +477,27 @@ class ExchangeTests(NodeCase):
         answer = self.node.serve(PushPull(False, [state_of(alive("b"))], b""), self.now)
         assert isinstance(answer, PushPull)
         self.assertEqual({one.name for one in answer.nodes}, {"a", "c"})
-        self.assertEqual(self.state("b"), (State.ALIVE, 1))
+        self.assertEqual(self.state("b"), (MemberState.ALIVE, 1))
 
     def test_theirDead(self) -> None:
         """A member that is dead for the other side is only suspected; one that left has left."""
         self.hear(alive("b"), alive("c", 1, ELSEWHERE))
-        broadcast = [state_of(alive("b"), State.DEAD), state_of(alive("c", 1, ELSEWHERE), State.LEFT)]
+        broadcast = [state_of(alive("b"), MemberState.DEAD), state_of(alive("c", 1, ELSEWHERE), MemberState.LEFT)]
         self.node.serve(PushPull(False, broadcast, b""), self.now)
-        self.assertEqual((self.state("b"), self.state("c")), ((State.SUSPECT, 1), (State.LEFT, 1)))
+        self.assertEqual((self.state("b"), self.state("c")), ((MemberState.SUSPECT, 1), (MemberState.LEFT, 1)))
 
     def test_versionsClash(self) -> None:
         """Pools with different protocol versions cannot be joined."""
         stranger = state_of(alive("b", vsn=bytes([3, 5, 3, 2, 5, 4])))
         self.node.serve(PushPull(True, [stranger], b""), self.now)
-        [problem] = self.of(self.out(), Problem)
+        [problem] = self.of(self.out(), LogMessage)
         self.assertIn("protocol version", problem.text)
         self.assertIs(self.state("b"), None)
 
     def test_refused(self) -> None:
         """The layer above can refuse a join, but not an exchange between members."""
 
-        class Picky(Delegate):
+        class Picky(SwimCallbacks):
             def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
                 yield
                 return "other datacenter"
@@ -506,13 +506,13 @@ class ExchangeTests(NodeCase):
         self.node.serve(PushPull(True, [state_of(alive())], b""), self.now)
         self.assertIs(self.state("b"), None)
         self.node.serve(PushPull(False, [state_of(alive())], b""), self.now)
-        self.assertEqual(self.state("b"), (State.ALIVE, 1))
+        self.assertEqual(self.state("b"), (MemberState.ALIVE, 1))
 
     def test_periodically(self) -> None:
         """A state exchange with a random member takes place at intervals."""
-        self.node = self.make(Timing(probe_interval=0))
+        self.node = self.make(GossipTiming(probe_interval=0))
         self.hear(alive())
-        asked = [one for one in self.of(self.until(70.0), Request) if isinstance(one.message, PushPull)]
+        asked = [one for one in self.of(self.until(70.0), StreamRequest) if isinstance(one.message, PushPull)]
         self.assertTrue(1 <= len(asked) <= 3)
 
     def test_otherStreams(self) -> None:
@@ -542,7 +542,7 @@ class TellingTests(NodeCase):
     def test_layerAbove(self) -> None:
         """The layer above may use the remaining space, in gossip and in responses."""
 
-        class Talking(Delegate):
+        class Talking(SwimCallbacks):
             rooms: list[int] = []
 
             def has_broadcasts(self) -> bool:
@@ -567,13 +567,13 @@ class TellingTests(NodeCase):
             vsn=VSN,
             timing=LAN,
             random=Random(1),
-            delegate=Delegate(),
+            delegate=SwimCallbacks(),
             now=self.now,
             overhead_bytes=29,
         )
         self.hear(*(alive(f"node-{number}", 1, (bytes([10, 1, 1, number]), 8301), b"m" * 200) for number in range(100)))
         outputs = self.until(3.0) + self.hear(Ping(node="a", seq_no=4))
-        sizes = [len(one.data) + 29 + 5 for one in self.of(outputs, Send)]
+        sizes = [len(one.data) + 29 + 5 for one in self.of(outputs, SendPacket)]
         self.assertLessEqual(max(sizes), LAN.packet_bytes)
         self.assertGreater(max(sizes), LAN.packet_bytes - 300)
 
@@ -583,7 +583,7 @@ class TellingTests(NodeCase):
         self.node.send_user_reliably(THERE, b"two", self.now)
         outputs = self.out()
         self.assertEqual([message for _, message in self.messages(outputs, User)], [User(payload=b"one")])
-        self.assertEqual([one.message for one in self.of(outputs, Request)], [User(payload=b"two")])
+        self.assertEqual([one.message for one in self.of(outputs, StreamRequest)], [User(payload=b"two")])
         self.assertEqual(self.of(self.hear(User(payload=b"three")), UserMessage), [UserMessage(b"three")])
 
     def test_metaIsBounded(self) -> None:

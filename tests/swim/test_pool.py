@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.swim.pool import SwimPool
-from txconsul.swim.messages import State
-from txconsul.swim.outputs import MemberChanged, Problem, Sent
+from txconsul.swim.messages import MemberState
+from txconsul.swim.outputs import LogMessage, MemberChanged, Sent
 
 
 class PoolTests(SynchronousTestCase):
@@ -24,7 +24,7 @@ class PoolTests(SynchronousTestCase):
         pool = SwimPool(20)
         pool.join_all()
         pool.kill("n7")
-        self.assertTrue(pool.until(lambda: pool.agrees(n7=State.DEAD), 30.0))
+        self.assertTrue(pool.until(lambda: pool.agrees(n7=MemberState.DEAD), 30.0))
         pool.run(60.0)
         self.assertTrue(pool.agrees())
         self.assertEqual({len(view) for view in pool.views().values()}, {19})
@@ -35,11 +35,11 @@ class PoolTests(SynchronousTestCase):
         pool.join_all()
         node = pool.nodes["n7"]
         pool.do(node, lambda: node.leave(pool.now, "left"))
-        self.assertTrue(pool.until(lambda: pool.agrees(n7=State.LEFT), 3.0))
+        self.assertTrue(pool.until(lambda: pool.agrees(n7=MemberState.LEFT), 3.0))
         self.assertTrue(pool.until(lambda: pool.outputs("n7", Sent) == [Sent("left")], 5.0))
         pool.kill("n7")
         pool.run(30.0)
-        self.assertTrue(pool.agrees(n7=State.LEFT))
+        self.assertTrue(pool.agrees(n7=MemberState.LEFT))
 
     def test_restart(self) -> None:
         """A member that restarts immediately with the same name and address is accepted, and refutes older messages."""
@@ -72,7 +72,7 @@ class PoolTests(SynchronousTestCase):
         pool.cut_streams |= {("n1", "n2"), ("n2", "n1")}
         pool.run(120.0)
         self.assertTrue(pool.agrees())
-        self.assertEqual([one for name in pool.nodes for one in pool.outputs(name, Problem)], [])
+        self.assertEqual([one for name in pool.nodes for one in pool.outputs(name, LogMessage)], [])
 
     def test_packetsCut(self) -> None:
         """A member that gets no packets, but streams, is not dead, and a warning is reported."""
@@ -82,9 +82,9 @@ class PoolTests(SynchronousTestCase):
         pool.run(60.0)
         for name, view in pool.views().items():
             if name != "n2":
-                self.assertIs(view["n2"], State.ALIVE)
-        problems = [one for name in pool.nodes for one in pool.outputs(name, Problem)]
-        self.assertTrue(any(isinstance(one, Problem) and "TCP" in one.text for one in problems))
+                self.assertIs(view["n2"], MemberState.ALIVE)
+        problems = [one for name in pool.nodes for one in pool.outputs(name, LogMessage)]
+        self.assertTrue(any(isinstance(one, LogMessage) and "TCP" in one.text for one in problems))
 
     def test_healedPartition(self) -> None:
         """Two halves merge again after a short partition."""
@@ -94,7 +94,7 @@ class PoolTests(SynchronousTestCase):
         cut = {(one, other) for one in pool.nodes for other in pool.nodes if (one in half) != (other in half)}
         pool.cut |= cut
         pool.cut_streams |= cut
-        self.assertTrue(pool.until(lambda: pool.views()["n0"]["n9"] is State.DEAD, 30.0))
+        self.assertTrue(pool.until(lambda: pool.views()["n0"]["n9"] is MemberState.DEAD, 30.0))
         pool.cut.clear()
         pool.cut_streams.clear()
         self.assertTrue(pool.until(pool.agrees, 60.0))

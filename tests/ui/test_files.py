@@ -14,7 +14,7 @@ from tests.api.asking import Asking, settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.responses import UI_DISABLED
 from txconsul.api.route_table import ROUTES
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.ui import files as routes_ui_files
 from txconsul.ui.files import disabled_routes, web_routes
 
@@ -30,7 +30,7 @@ class WebTests(SynchronousTestCase):
         asking.api = API(asking.served.door, settings(), [*ROUTES, *web_routes(content_path, directory, "dc<1>")])
         return asking
 
-    def page(self, answer: Response) -> str:
+    def page(self, answer: HTTPResponse) -> str:
         """The text of what must be the page."""
         self.assertEqual(answer.status, 200)
         self.assertIn(b"Content-Type: text/html; charset=utf-8\r\n", answer.head)

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.watches.change_detection import BadResponse, Cursor, Progress
+from txconsul.watches.change_detection import BadResponse, ChangeDetector, Cursor
 from txconsul.watches.plan import parse
 from txconsul.watches.result_json import render
 
@@ -24,23 +24,23 @@ def events(*ids: str) -> bytes:
 
 
 class ProgressTests(SynchronousTestCase):
-    """L{Progress}."""
+    """L{ChangeDetector}."""
 
-    def change(self, progress: Progress, index: int, services: dict[str, Any]) -> Any:
+    def change(self, progress: ChangeDetector, index: int, services: dict[str, Any]) -> Any:
         """Return the reported change for a response."""
         change = progress.response_received(200, index, json.dumps(services).encode())
         return None if change is None else (change.index, change.data)
 
     def test_first(self) -> None:
         """The first query does not block, and its result is reported."""
-        progress = Progress(SERVICES)
+        progress = ChangeDetector(SERVICES)
         self.assertEqual(progress.next_params(), {})
         self.assertEqual(self.change(progress, 7, {"b": [], "a": []}), (7, {"a": [], "b": []}))
         self.assertEqual(progress.next_params(), {"index": "7"})
 
     def test_changes(self) -> None:
         """An unchanged result is not reported, whatever its index."""
-        progress = Progress(SERVICES)
+        progress = ChangeDetector(SERVICES)
         self.change(progress, 7, {"a": []})
         self.assertIsNone(self.change(progress, 7, {"a": []}))
         self.assertIsNone(self.change(progress, 9, {"a": []}))
@@ -49,7 +49,7 @@ class ProgressTests(SynchronousTestCase):
 
     def test_indexGoesBack(self) -> None:
         """After a decreased index, the next query does not block."""
-        progress = Progress(SERVICES)
+        progress = ChangeDetector(SERVICES)
         self.change(progress, 7, {"a": []})
         self.assertEqual(self.change(progress, 3, {"b": []}), (3, {"b": []}))
         self.assertEqual(progress.next_params(), {})
@@ -58,7 +58,7 @@ class ProgressTests(SynchronousTestCase):
 
     def test_noIndex(self) -> None:
         """After a response without an index, the next query still blocks."""
-        progress = Progress(SERVICES)
+        progress = ChangeDetector(SERVICES)
         self.change(progress, 0, {})
         self.assertEqual(progress.next_params(), {"index": "1"})
 
@@ -67,7 +67,7 @@ class ProgressTests(SynchronousTestCase):
         After failures, the pauses grow up to three minutes; a response resets them, and an unchanged result is not
         reported.
         """
-        progress = Progress(SERVICES)
+        progress = ChangeDetector(SERVICES)
         self.change(progress, 7, {"a": []})
         self.assertEqual([progress.failed() for _ in range(8)], [5, 10, 20, 40, 80, 160, 180, 180])
         self.assertEqual(progress.next_params(), {})
@@ -76,10 +76,10 @@ class ProgressTests(SynchronousTestCase):
 
     def test_cursor(self) -> None:
         """After a restart, the watch continues from the last reported result."""
-        first = Progress(SERVICES).response_received(200, 7, b'{"a": ["x"]}')
+        first = ChangeDetector(SERVICES).response_received(200, 7, b'{"a": ["x"]}')
         assert first is not None
         cursor = Cursor.read(json.loads(json.dumps(first.cursor.write())))
-        again = Progress(SERVICES, cursor)
+        again = ChangeDetector(SERVICES, cursor)
         self.assertIsNone(again.response_received(200, 9, b'{"a": ["x"]}'))
         self.assertIsNotNone(again.response_received(200, 10, b'{"a": ["y"]}'))
 
@@ -92,7 +92,7 @@ class ProgressTests(SynchronousTestCase):
     def test_absent(self) -> None:
         """A missing key is null; an existing one is returned without its list."""
         plan = parse({"type": "key", "key": "a"})
-        progress = Progress(plan)
+        progress = ChangeDetector(plan)
         change = progress.response_received(404, 5, b"")
         assert change is not None
         self.assertIsNone(change.data)
@@ -107,11 +107,11 @@ class ProgressTests(SynchronousTestCase):
 
     def test_datacenter(self) -> None:
         """The request has the plan's datacenter."""
-        self.assertEqual(Progress(KEYS).next_params(), {"recurse": "", "dc": "dc2"})
+        self.assertEqual(ChangeDetector(KEYS).next_params(), {"recurse": "", "dc": "dc2"})
 
     def test_hash(self) -> None:
         """A blocking query for an agent's service uses its hash, and the result has no index."""
-        progress = Progress(parse({"type": "agent_service", "service_id": "w"}))
+        progress = ChangeDetector(parse({"type": "agent_service", "service_id": "w"}))
         change = progress.response_received(200, 0, b'{"ID": "w", "ContentHash": "abc"}')
         assert change is not None
         self.assertEqual((change.index, progress.next_params()), (0, {"hash": "abc"}))
@@ -120,9 +120,9 @@ class ProgressTests(SynchronousTestCase):
 
     def test_statuses(self) -> None:
         """Another status is an error with the agent's text."""
-        error = self.assertRaises(BadResponse, Progress(SERVICES).response_received, 501, 0, b"not served\n")
+        error = self.assertRaises(BadResponse, ChangeDetector(SERVICES).response_received, 501, 0, b"not served\n")
         self.assertEqual(str(error), "Unexpected response code: 501 (not served)")
-        self.assertRaises(BadResponse, Progress(SERVICES).response_received, 404, 0, b"")
+        self.assertRaises(BadResponse, ChangeDetector(SERVICES).response_received, 404, 0, b"")
 
     @given(
         st.binary(max_size=30)
@@ -141,7 +141,7 @@ class ProgressTests(SynchronousTestCase):
         """Any body is a result or a L{BadResponse}, and the result can be rendered."""
         for values in ({"type": "service", "service": "a"}, {"type": "nodes"}, {"type": "event"}, {"type": "checks"}):
             try:
-                change = Progress(parse(values)).response_received(200, 5, body)
+                change = ChangeDetector(parse(values)).response_received(200, 5, body)
             except BadResponse:
                 continue
             assert change is not None
@@ -151,14 +151,14 @@ class ProgressTests(SynchronousTestCase):
 class EventTests(SynchronousTestCase):
     """Events: only new ones are reported."""
 
-    def ids(self, progress: Progress, index: int, body: bytes) -> Any:
+    def ids(self, progress: ChangeDetector, index: int, body: bytes) -> Any:
         """Return the IDs of the reported events."""
         change = progress.response_received(200, index, body)
         return None if change is None else [one["ID"] for one in change.data]
 
     def test_new(self) -> None:
         """Events after the last one are reported; their indexes are not sorted."""
-        progress = Progress(EVENTS)
+        progress = ChangeDetector(EVENTS)
         self.assertEqual(self.ids(progress, 1, b"[]"), [])
         self.assertEqual(self.ids(progress, 900, events("a", "b")), ["a", "b"])
         self.assertEqual(self.ids(progress, 20, events("a", "b", "c")), ["c"])
@@ -167,13 +167,13 @@ class EventTests(SynchronousTestCase):
 
     def test_forgotten(self) -> None:
         """If the last one is missing, all are new."""
-        progress = Progress(EVENTS, Cursor("events", "z"))
+        progress = ChangeDetector(EVENTS, Cursor("events", "z"))
         self.assertEqual(self.ids(progress, 5, events("a")), ["a"])
 
     def test_again(self) -> None:
         """After a restart, only newer events are reported."""
-        self.assertIsNone(self.ids(Progress(EVENTS, Cursor("events", "b")), 5, events("a", "b")))
-        self.assertEqual(self.ids(Progress(EVENTS, Cursor("events", "b")), 5, events("b", "c")), ["c"])
+        self.assertIsNone(self.ids(ChangeDetector(EVENTS, Cursor("events", "b")), 5, events("a", "b")))
+        self.assertEqual(self.ids(ChangeDetector(EVENTS, Cursor("events", "b")), 5, events("b", "c")), ["c"])
 
 
 class RenderTests(SynchronousTestCase):

@@ -33,7 +33,7 @@ from txconsul.xds.builders.upstreams import (
 )
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy, make_proxy
 from txconsul.xds.kinds.sidecar import Sidecar
-from txconsul.xds.output import Configuration, Output
+from txconsul.xds.output import Output, ProxyResources
 from txconsul.xds.proxy_config import upstream_settings
 
 TRUST = "t.consul"
@@ -84,7 +84,7 @@ def reach(chain: CompiledDiscoveryChain, *nodes: CheckServiceNode, **upstream: A
     return resolved_upstream(to, upstream_settings(to.config), chain, targets)
 
 
-def configuration(snapshot: ConfigSnapshot) -> Configuration:
+def configuration(snapshot: ConfigSnapshot) -> ProxyResources:
     """Return the result of all steps."""
     out = Output(snapshot.proxy.options, WeakValueDictionary())
     finish(snapshot.configure(out))

@@ -25,7 +25,7 @@ from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream
 from txconsul.records.base import DURATION_INPUT, DURATION_TEXT
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.xds.builders import filters
-from txconsul.xds.output import Configuration
+from txconsul.xds.output import ProxyResources
 
 #: The kinds that nobody may write, with the errors.
 REFUSED_KINDS = {"bound-api-gateway": "only writeable by controller", "sameness-group": "enterprise"}
@@ -84,11 +84,11 @@ class EntryFieldTests(MeshTestCase):
     def setUp(self) -> None:
         """Write the entries and register the services that the examples refer to."""
         self.start()
-        self.configurations: dict[XDSStream, Configuration] = {}
+        self.configurations: dict[XDSStream, ProxyResources] = {}
         self.outcomes: dict[str, Outcome] = {}
         log_problems = XDSStream._log_problems
 
-        def record(stream: XDSStream, configuration: Configuration) -> None:
+        def record(stream: XDSStream, configuration: ProxyResources) -> None:
             self.configurations[stream] = configuration
             log_problems(stream, configuration)
 

@@ -38,7 +38,7 @@ from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECR
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
 from txconsul.xds.kinds.mesh_gateway import MeshGateway
-from txconsul.xds.kinds.terminating_gateway import LinkedService, TerminatingGateway
+from txconsul.xds.kinds.terminating_gateway import RepresentedService, TerminatingGateway
 
 EXT = "ext.default.dc1.internal.t.consul"
 
@@ -98,7 +98,7 @@ class TerminatingTests(SynchronousTestCase):
     def gateway(self, *instances: CheckServiceNode, protocol: str = "tcp", **link: Any) -> dict[str, dict[str, Any]]:
         """Return Envoy's configuration for a service C{ext} with a subset C{v1}."""
         balancer = LoadBalancer(policy="maglev", hash_policies=(HashPolicy(source_ip=True),))
-        linked = LinkedService(
+        linked = RepresentedService(
             link=GatewayService(service=ServiceName(name="ext"), **link),
             leaf=IssuedCert(cert_pem="EXT", private_key_pem="KEY"),
             intentions=(self.intention,),

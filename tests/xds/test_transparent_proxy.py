@@ -24,10 +24,10 @@ from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.kinds import transparent_proxy
-from txconsul.xds.kinds.destinations import Destination
+from txconsul.xds.kinds.destinations import ExternalDestination
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 from txconsul.xds.kinds.sidecar import Sidecar
-from txconsul.xds.kinds.terminating_gateway import LinkedService, TerminatingGateway
+from txconsul.xds.kinds.terminating_gateway import RepresentedService, TerminatingGateway
 from txconsul.xds.kinds.transparent_proxy import Outbound
 from txconsul.xds.kinds.upstream_addresses import ImplicitUpstream
 from txconsul.xds.output import Output
@@ -52,9 +52,9 @@ def tagged(tags: dict[str, str], **more: Any) -> CheckServiceNode:
     return instance("10.0.0.1", tagged_addresses={tag: ServiceAddress(address=ip) for tag, ip in tags.items()}, **more)
 
 
-def destination(name: str, port: int, *addresses: str, protocol: str = "tcp", **config: Any) -> Destination:
+def destination(name: str, port: int, *addresses: str, protocol: str = "tcp", **config: Any) -> ExternalDestination:
     """A destination with one gateway."""
-    return Destination(
+    return ExternalDestination(
         name=name,
         config=DestinationConfig(addresses=addresses, port=port),
         protocol=protocol,
@@ -64,11 +64,11 @@ def destination(name: str, port: int, *addresses: str, protocol: str = "tcp", **
 
 
 def transparent(
-    *reached: ImplicitUpstream | Destination, mesh: MeshConfigEntry | None = None, port: int = 0
+    *reached: ImplicitUpstream | ExternalDestination, mesh: MeshConfigEntry | None = None, port: int = 0
 ) -> Sidecar:
     """A transparent proxy."""
     upstreams = [one for one in reached if isinstance(one, ImplicitUpstream)]
-    destinations = [one for one in reached if isinstance(one, Destination)]
+    destinations = [one for one in reached if isinstance(one, ExternalDestination)]
     outbound = Outbound(port=port, upstreams=upstreams, destinations=destinations)
     return replace(known(mesh=mesh, mode="transparent"), outbound=outbound)
 
@@ -260,7 +260,7 @@ class DestinationTests(SynchronousTestCase):
 
     def test_gateway(self) -> None:
         """Each address has a filter chain with the intentions, and a cluster. The Host header stays."""
-        linked = LinkedService(
+        linked = RepresentedService(
             link=GatewayService(service=ServiceName(name="pay"), ca_file="ca.pem", auto_host_rewrite=True),
             leaf=LEAF,
             intentions=(),

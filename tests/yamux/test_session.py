@@ -14,8 +14,18 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries, vectors
 from tests.yamux.framing import AWAY, DATA, PING, WINDOW, data, frame, frames
 from txconsul.yamux import session as yamux_session
-from txconsul.yamux.session import Broken, Closed, Ended, Flushed, GoneAway, Opened, Received, Send, Session
-from txconsul.yamux.stream import INITIAL_WINDOW, TRANSITIONS, Event, State, Stream
+from txconsul.yamux.session import (
+    Broken,
+    Ended,
+    Flushed,
+    GoneAway,
+    Received,
+    SendBytes,
+    SessionClosed,
+    StreamOpened,
+    YamuxSession,
+)
+from txconsul.yamux.stream import INITIAL_WINDOW, TRANSITIONS, StreamEvent, StreamState, YamuxStream
 
 SYN, ACK, FIN, RST = 1, 2, 4, 8
 
@@ -24,10 +34,10 @@ class Side:
     """A session and its outputs, with a user that handles all data immediately."""
 
     def __init__(self, client: bool, takes: bool = True) -> None:
-        self.session = Session(client, 0.0)
+        self.session = YamuxSession(client, 0.0)
         self.takes = takes
         self.outputs: list[Any] = []
-        self.streams: list[Stream] = []
+        self.streams: list[YamuxStream] = []
         self.received: dict[int, bytes] = {}
 
     def drain(self) -> bytes:
@@ -35,11 +45,11 @@ class Side:
         sent = b""
         while output := self.session.take_output():
             for one in output:
-                if isinstance(one, Send):
+                if isinstance(one, SendBytes):
                     sent += one.data
                     continue
                 self.outputs.append(one)
-                if isinstance(one, Opened):
+                if isinstance(one, StreamOpened):
                     self.streams.append(one.stream)
                     self.session.accept(one.stream)
                 elif isinstance(one, Received):
@@ -57,7 +67,7 @@ class Side:
     @property
     def closed(self) -> str | None:
         """Return why the session has ended; None if it has not."""
-        return next((one.why for one in self.outputs if isinstance(one, Closed)), None)
+        return next((one.why for one in self.outputs if isinstance(one, SessionClosed)), None)
 
 
 def pair(takes: bool = True) -> tuple[Side, Side]:
@@ -86,7 +96,7 @@ class FrameTests(SynchronousTestCase):
         sent = bytes.fromhex(captured["hex"])[1:]
         client, server = Side(True), Side(False)
         ours = b""
-        streams: dict[int, Stream] = {}
+        streams: dict[int, YamuxStream] = {}
         payloads: dict[int, bytes] = {}
         for one in captured["decoded"]["frames"]:
             id = one["stream_id"]
@@ -157,7 +167,7 @@ class FrameTests(SynchronousTestCase):
         for _ in range(5):
             client.session.write(client.session.open(0.0), b"x")
         output = client.session.take_output()
-        self.assertEqual([type(one) for one in output], [Send])
+        self.assertEqual([type(one) for one in output], [SendBytes])
 
     def test_dataWithFlags(self) -> None:
         """A data frame may open a stream, and end it after its payload."""
@@ -166,7 +176,7 @@ class FrameTests(SynchronousTestCase):
         self.assertEqual(sent, frame(WINDOW, ACK, 1))
         self.assertEqual(server.received, {1: b"hello"})
         self.assertIsInstance(server.outputs[-1], Ended)
-        self.assertIs(server.streams[0].state, State.REMOTE_ENDED)
+        self.assertIs(server.streams[0].state, StreamState.REMOTE_ENDED)
 
 
 class WindowTests(SynchronousTestCase):
@@ -198,11 +208,11 @@ class WindowTests(SynchronousTestCase):
         client.session.end(stream, 0.0)
         client.session.write(stream, b"too late")
         exchange(client, server)
-        self.assertIs(stream.state, State.OPEN)
+        self.assertIs(stream.state, StreamState.OPEN)
         server.session.consumed(server.streams[0], INITIAL_WINDOW)
         exchange(client, server)
         self.assertEqual(len(server.received[1]), INITIAL_WINDOW + 1)
-        self.assertIs(server.streams[0].state, State.REMOTE_ENDED)
+        self.assertIs(server.streams[0].state, StreamState.REMOTE_ENDED)
 
     def test_beyondTheWindow(self) -> None:
         """Data above the window is a protocol error, which is reported and ends the session."""
@@ -237,12 +247,12 @@ class StreamTests(SynchronousTestCase):
 
     def test_transitions(self) -> None:
         """The table has all valid transitions; all others are ignored or protocol errors."""
-        live = {State.OPEN, State.LOCAL_ENDED, State.REMOTE_ENDED}
+        live = {StreamState.OPEN, StreamState.LOCAL_ENDED, StreamState.REMOTE_ENDED}
         self.assertEqual({state for state, _ in TRANSITIONS}, live)
-        for state, event in itertools.product(live, (Event.SENT_RST, Event.GOT_RST)):
-            self.assertIs(TRANSITIONS[state, event], State.RESET)
-        self.assertNotIn((State.REMOTE_ENDED, Event.GOT_FIN), TRANSITIONS)
-        self.assertNotIn((State.LOCAL_ENDED, Event.SENT_FIN), TRANSITIONS)
+        for state, event in itertools.product(live, (StreamEvent.SENT_RST, StreamEvent.GOT_RST)):
+            self.assertIs(TRANSITIONS[state, event], StreamState.RESET)
+        self.assertNotIn((StreamState.REMOTE_ENDED, StreamEvent.GOT_FIN), TRANSITIONS)
+        self.assertNotIn((StreamState.LOCAL_ENDED, StreamEvent.SENT_FIN), TRANSITIONS)
 
     def test_bothEnd(self) -> None:
         """A stream is closed when both sides have ended it, in any order."""
@@ -255,7 +265,7 @@ class StreamTests(SynchronousTestCase):
                 side.session.end(stream, 0.0)
                 exchange(client, server)
             for side, stream in ends:
-                self.assertIs(stream.state, State.CLOSED)
+                self.assertIs(stream.state, StreamState.CLOSED)
                 self.assertEqual(side.session.streams, {})
                 self.assertEqual(side.session.next_deadline(), yamux_session.KEEPALIVE_INTERVAL)
 
@@ -323,9 +333,9 @@ class StreamTests(SynchronousTestCase):
         for number in range(2 * yamux_session.BACKLOG):
             server.session.receive(frame(WINDOW, SYN, 1 + 2 * number), 0.0)
             opened = server.session.take_output()[0]
-            assert isinstance(opened, Opened)
+            assert isinstance(opened, StreamOpened)
             server.session.reset(opened.stream, 0.0)
-            self.assertEqual(server.session.take_output(), [Send(frame(WINDOW, RST, opened.stream.id))])
+            self.assertEqual(server.session.take_output(), [SendBytes(frame(WINDOW, RST, opened.stream.id))])
 
     def test_protocolErrors(self) -> None:
         """Each of these ends the session, and reports the protocol error to the other side."""
@@ -381,7 +391,7 @@ class SessionTests(SynchronousTestCase):
         client.session.wake(75.0)
         client.drain()
         self.assertEqual(client.closed, "a stream was not acknowledged in time")
-        self.assertIs(stream.state, State.RESET)
+        self.assertIs(stream.state, StreamState.RESET)
 
     def test_halfClosedTooLong(self) -> None:
         """A stream that the other side does not end is reset after 5 minutes, and uses no more memory."""
@@ -437,8 +447,8 @@ class SessionTests(SynchronousTestCase):
             exchange(client, server)
             client.feed(frame(AWAY, 0, 0, code))
             self.assertTrue(client.closed)
-            self.assertEqual([type(one) for one in client.outputs], [Broken, Closed])
-            self.assertIs(stream.state, State.RESET)
+            self.assertEqual([type(one) for one in client.outputs], [Broken, SessionClosed])
+            self.assertIs(stream.state, StreamState.RESET)
 
     def test_close(self) -> None:
         """Closing sends a go away first, then aborts all streams."""
@@ -448,7 +458,7 @@ class SessionTests(SynchronousTestCase):
         client.session.close()
         self.assertEqual(
             client.session.take_output(),
-            [Broken(stream, "session closed"), Send(frame(AWAY)), Closed("")],
+            [Broken(stream, "session closed"), SendBytes(frame(AWAY)), SessionClosed("")],
         )
         client.session.close()
         client.session.lost()
@@ -459,7 +469,7 @@ class SessionTests(SynchronousTestCase):
         client, _ = pair()
         client.session.write(client.session.open(0.0), b"x")
         client.session.lost()
-        self.assertEqual([type(one) for one in client.session.take_output()], [Broken, Closed])
+        self.assertEqual([type(one) for one in client.session.take_output()], [Broken, SessionClosed])
 
 
 class PropertyTests(SynchronousTestCase):
@@ -530,7 +540,7 @@ class PropertyTests(SynchronousTestCase):
             side.session.open(0.0)
         for one in received:
             side.feed(one)
-        ends = [one for one in side.outputs if isinstance(one, Closed)]
+        ends = [one for one in side.outputs if isinstance(one, SessionClosed)]
         if ends:
             self.assertEqual(len(ends), 1)
             self.assertIs(side.outputs[-1], ends[0])

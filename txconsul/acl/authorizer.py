@@ -100,7 +100,7 @@ def _same_for_all_names(*verbs: str) -> _Names:
     return _Names((), [Rule("", verb) for verb in verbs], _access)
 
 
-class Authorizer:
+class PolicyAuthorizer:
     """
     The permissions that some policies grant together.
 
@@ -186,7 +186,7 @@ def intention_access(rule: Rule) -> str:
 
 def authorizer(
     policies: Iterable[ACLPolicy], *, default: bool, read: Callable[[str], Policy] = read_stored
-) -> Authorizer:
+) -> PolicyAuthorizer:
     """
     Make the authorizer for stored policies.
 
@@ -201,4 +201,4 @@ def authorizer(
         except InvalidRequest as error:
             name = quote(policy.name)
             raise InvalidRequest(f"failed to parse the ACL policies: failed to parse {name}: {error}") from None
-    return Authorizer(decisions, default=default)
+    return PolicyAuthorizer(decisions, default=default)

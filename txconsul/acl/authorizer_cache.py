@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from txconsul.acl.authorizer import Authorizer, authorizer
+from txconsul.acl.authorizer import PolicyAuthorizer, authorizer
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_stored
 from txconsul.records.acl.objects import ACLPolicy
@@ -35,11 +35,11 @@ class AuthorizerCache:
     def __init__(self, tokens: SizedCache[str, Any]) -> None:
         self._tokens = tokens
         self._policies: SizedCache[str, Policy] = SizedCache("acl_rules", tokens.budget)
-        self._sizes: WeakKeyDictionary[Authorizer, Held] = WeakKeyDictionary()
-        self._authorizers: WeakValueDictionary[tuple[bool, tuple[str, ...]], Authorizer] = WeakValueDictionary()
-        self._newest: SizedCache[int, Authorizer] = SizedCache("acl_authorizers", tokens.budget)
+        self._sizes: WeakKeyDictionary[PolicyAuthorizer, Held] = WeakKeyDictionary()
+        self._authorizers: WeakValueDictionary[tuple[bool, tuple[str, ...]], PolicyAuthorizer] = WeakValueDictionary()
+        self._newest: SizedCache[int, PolicyAuthorizer] = SizedCache("acl_authorizers", tokens.budget)
 
-    def of(self, policies: tuple[ACLPolicy, ...], *, default: bool) -> Authorizer:
+    def of(self, policies: tuple[ACLPolicy, ...], *, default: bool) -> PolicyAuthorizer:
         """Return the authorizer for these policies. The same rules return the same object, while it is in use."""
         key = default, tuple([policy.rules for policy in policies])
         cached = self._authorizers.get(key)

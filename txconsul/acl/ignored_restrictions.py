@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from txconsul.acl.authorizer import Authorizer
+from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, READ, WRITE, Policy
 from txconsul.acl.rule_parser import parse_simple_rules
 from txconsul.language.go.quote import quote
@@ -48,7 +48,7 @@ def ignored_restrictions(text: str, policy: Policy, *, default: bool) -> Iterato
     for kind, rules in policy.rules.items():
         used.update((kind, rule.name, "policy", rule.policy) for rule in rules)
         used.update((kind, rule.name, "intentions", rule.intentions) for rule in rules)
-    authorizer = Authorizer([policy], default=default)
+    authorizer = PolicyAuthorizer([policy], default=default)
     for value in _values(read(text), ()):
         first, *others = value.keys
         is_used = (first.lower(), *others[:1], *map(str.lower, others[1:]), value.text) in used
@@ -81,7 +81,7 @@ def _values_in(node: Node, keys: tuple[str, ...], line: int) -> Iterator[_Value]
             return
 
 
-def _restricts(value: _Value, authorizer: Authorizer) -> bool:
+def _restricts(value: _Value, authorizer: PolicyAuthorizer) -> bool:
     """Whether a value would take a permission away if it had an effect."""
     keys, permission = value.keys, value.text.strip().lower()
     if permission == DENY or _is_sentinel(value):

@@ -22,7 +22,7 @@ PERMISSIONS_MAX = 2000
 _IDENTITIES = {SERVICE_TEMPLATE: "service identity", NODE_TEMPLATE: "node identity"}
 
 
-class Source(NamedTuple):
+class RuleSource(NamedTuple):
     """
     Rules, and where they come from.
 
@@ -39,7 +39,7 @@ class Source(NamedTuple):
 
 def sources_of(
     token: ACLToken, roles: Mapping[str, ACLRole], policies: Mapping[str, ACLPolicy], datacenter: str
-) -> list[Source]:
+) -> list[RuleSource]:
     """
     The policies, identities and templated policies of a token and of its roles.
 
@@ -55,9 +55,9 @@ def sources_of(
         named: list[tuple[str, ACLPolicy | None]] = [(f"policy {policy.name}", policy) for policy in linked]
         named += [(_name_of(applied), synthetic_policy(applied)) for applied in templated_policies([holder])]
         sources += [
-            Source(name + suffix, policy.rules, positions.get(policy), policy.datacenters)
+            RuleSource(name + suffix, policy.rules, positions.get(policy), policy.datacenters)
             if policy
-            else Source(name + suffix, "", None)
+            else RuleSource(name + suffix, "", None)
             for name, policy in named
         ]
     return sources
@@ -68,7 +68,7 @@ def _name_of(applied: ACLTemplatedPolicy) -> str:
     return f"{kind} {applied.template_variables.name}".strip() if applied.template_variables else kind
 
 
-def explain(sources: Sequence[Source], datacenter: str) -> Explanation:
+def explain(sources: Sequence[RuleSource], datacenter: str) -> Explanation:
     """Parse and merge the rules as the authorizer does. Long rules take long, so call it in a thread."""
     from txconsul.acl.rule_warnings import warnings_for_rules  # idle agents do not load difflib
 

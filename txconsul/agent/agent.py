@@ -11,7 +11,7 @@ from twisted.python.failure import Failure
 from txconsul import CONSUL_VERSION, __version__
 from txconsul.agent import reloading
 from txconsul.agent.catalog_sync import registration_of
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.introspection.agent_self import agent_info
 from txconsul.agent.joining.retry_join_setup import configured_joins
 from txconsul.agent.logs.file import LogFile
@@ -76,11 +76,11 @@ class Agent(AgentParts):
             parts.append(reloading.log_level(self._change_log_level))
         return parts
 
-    def _configured_watches(self, configuration: Configuration) -> reloading.Change:
+    def _configured_watches(self, configuration: AgentConfiguration) -> reloading.Change:
         watches = configured_watches(configuration.watches)
         return lambda: self._watchers.change(watches)
 
-    def _change_node_meta(self, configuration: Configuration) -> None:
+    def _change_node_meta(self, configuration: AgentConfiguration) -> None:
         if configuration.node_meta != self._configuration.node_meta:
             now = self._configuration = msgspec.structs.replace(self._configuration, node_meta=configuration.node_meta)
             self._introspection.info = agent_info(now, self._stores.node_id)

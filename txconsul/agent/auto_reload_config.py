@@ -15,7 +15,7 @@ from contextlib import suppress
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.own_files import DATA_FILES
 from txconsul.agent.timers import PeriodicService
 from txconsul.metrics.jobs import NoJob
@@ -25,7 +25,7 @@ from txconsul.storage.disk_thread import Inline, Worker
 INTERVAL_SECONDS = 1.0
 
 
-def files_of(configuration: Configuration) -> Iterator[str]:
+def files_of(configuration: AgentConfiguration) -> Iterator[str]:
     """The files that a configuration was read from, and its certificates and keys. This reads directories."""
     yield from configuration.files
     tls = configuration.tls

@@ -12,7 +12,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul import CONSUL_VERSION
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.delegate import Delegate
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.agent.local.config_entry_merging import ServiceEntries
@@ -27,7 +27,7 @@ from txconsul.leader.catalog.member_registration import own_registration
 from txconsul.records.catalog.nodes import RegisterRequest
 
 
-def registration_of(configuration: Configuration, node_id: str) -> RegisterRequest:
+def registration_of(configuration: AgentConfiguration, node_id: str) -> RegisterRequest:
     """The catalog registration of the agent's own node."""
     return own_registration(
         datacenter=configuration.datacenter,
@@ -62,7 +62,7 @@ class CatalogSync(ReportingMultiService):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         registration: RegisterRequest,
         local: LocalState,
         entries: ServiceEntries,

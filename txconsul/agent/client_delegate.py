@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from twisted.internet.defer import Deferred
 
 from txconsul.agent import reloading
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
@@ -46,7 +46,7 @@ class ClientDelegate(ReportingMultiService):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         network: INetwork,
         environment: Environment,
         *,

@@ -17,7 +17,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import in_background
 
@@ -36,7 +36,7 @@ class GracefulLeave:
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         pools: Pools,
         clock: IReactorTime,
         ended: Callable[[], object],

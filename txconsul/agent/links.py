@@ -8,8 +8,8 @@ from typing import NamedTuple
 from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
-from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.transports import LINKS, hide_secrets, installed_transports
 from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import IMetricSink, INetwork, ITransportProvider
@@ -50,7 +50,7 @@ _USES: tuple[tuple[Link, Traffic], ...] = (
 
 
 def make_links(
-    configuration: Configuration,
+    configuration: AgentConfiguration,
     below: INetwork,
     tls: AgentTLS,
     metrics: IMetricSink,
@@ -96,18 +96,18 @@ def make_links(
     return Links(*networks)
 
 
-def has_wan_link(configuration: Configuration) -> bool:
+def has_wan_link(configuration: AgentConfiguration) -> bool:
     """Whether the agent is in the WAN pool."""
     return configuration.server and configuration.serf_wan_bind is not None
 
 
-def transports_in_use(configuration: Configuration) -> dict[str, str]:
+def transports_in_use(configuration: AgentConfiguration) -> dict[str, str]:
     """The name of each link's transport. Options are left out, because any of them may be a secret."""
     links = [link for link in LINKS if link != "wan" or has_wan_link(configuration)]
     return {link: configuration.transports.choice(link).name for link in links}
 
 
-def _find_provider(configuration: Configuration, link: str) -> ITransportProvider:
+def _find_provider(configuration: AgentConfiguration, link: str) -> ITransportProvider:
     name = configuration.transports.choice(link).name
     try:
         provider = TRANSPORTS.including(configuration.plugins).find(name)
@@ -119,7 +119,7 @@ def _find_provider(configuration: Configuration, link: str) -> ITransportProvide
 
 
 def _make_network(
-    configuration: Configuration, provider: ITransportProvider, below: INetwork, context: TransportContext
+    configuration: AgentConfiguration, provider: ITransportProvider, below: INetwork, context: TransportContext
 ) -> INetwork:
     name, options = configuration.transports.choice(context.link)
     try:
@@ -141,7 +141,7 @@ def _make_network(
     return network
 
 
-def _refusal(configuration: Configuration, link: str, reason: str) -> ConfigurationError:
+def _refusal(configuration: AgentConfiguration, link: str, reason: str) -> ConfigurationError:
     key = f"transports.{link}"
     message = f"{key}: {reason}; {installed_transports(configuration.plugins)}"
-    return Values({}, dict(configuration.origins)).refusal(message, key)
+    return MergedValues({}, dict(configuration.origins)).refusal(message, key)

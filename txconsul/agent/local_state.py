@@ -87,7 +87,7 @@ def with_servers_addresses(service: NodeService, known: NodeService) -> NodeServ
 E = TypeVar("E", LocalService, LocalCheck)
 
 
-class Entries(MutableMapping[str, E]):
+class LocalEntries(MutableMapping[str, E]):
     """Entries by their ID, with indexes so that no request has to search all of them."""
 
     def __init__(self, owner_of: Callable[[E], str]) -> None:
@@ -166,8 +166,8 @@ class LocalState:
         self._rng = rng
         self._watchers: dict[str, set[Callable[[], object]]] = {}
         self._deferred_ids: dict[str, None] | None = None
-        self.services: Entries[LocalService] = Entries(lambda entry: "")
-        self.checks: Entries[LocalCheck] = Entries(lambda entry: entry.check.service_id)
+        self.services: LocalEntries[LocalService] = LocalEntries(lambda entry: "")
+        self.checks: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
         self._sends_at_once = False
 

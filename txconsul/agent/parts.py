@@ -25,7 +25,7 @@ from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.mesh_roots import MeshRoots
 from txconsul.agent.client_delegate import ClientDelegate
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.reporter import Reporter
@@ -91,7 +91,7 @@ if TYPE_CHECKING:
     from txconsul.agent.public_grpc import PublicServices
     from txconsul.agent.server.delegate import ServerDelegate
     from txconsul.agent.server.gateway_federation import GatewayFederation
-    from txconsul.agent.server.server import Server
+    from txconsul.agent.server.server import ServerService
 
 
 class AgentParts(ReportingMultiService, ABC):
@@ -119,12 +119,12 @@ class AgentParts(ReportingMultiService, ABC):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         stores: Stores,
         network: INetwork,
         environment: Environment,
         failed: Callable[[Failure], object],
-        reread: Callable[[], Configuration] | None = None,
+        reread: Callable[[], AgentConfiguration] | None = None,
         change_log_level: Callable[[str], object] | None = None,
         ended: Callable[[], object] = lambda: None,
         received: ReceivedConfiguration | None = None,
@@ -514,7 +514,7 @@ class AgentParts(ReportingMultiService, ABC):
         return streams
 
     @property
-    def server(self) -> Server:
+    def server(self) -> ServerService:
         """The server of a server agent."""
         assert not isinstance(self.delegate, ClientDelegate), "a client agent has no server"
         return self.delegate.server
@@ -651,7 +651,7 @@ class AgentParts(ReportingMultiService, ABC):
         handler = handler_of(watch, self._check_environment.start, self._network)
         return Watcher(watch, self._api, handler, self._cursors, self._clock)
 
-    def _check_identities(self, configuration: Configuration) -> reloading.Change:
+    def _check_identities(self, configuration: AgentConfiguration) -> reloading.Change:
         identity = check_identity(configuration, self.tls.issued_identity)
         return lambda: self._check_environment.tls.change(*identity)
 

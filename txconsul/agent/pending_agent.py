@@ -16,7 +16,7 @@ from txconsul.agent.agent import Agent, reopen_log
 from txconsul.agent.auto_config.client import AutoConfigRequest, ReceivedConfiguration
 from txconsul.agent.certificates.automatic import request_until_issued
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.links import make_links
 from txconsul.agent.logs.file import LogFile
@@ -35,13 +35,13 @@ class PendingAgent(Service):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         stores: Stores,
         network: INetwork,
         environment: Environment,
         failed: Callable[[Failure], object],
-        reread: Callable[[Mapping[str, object]], Configuration],
-        make_agent: Callable[[Configuration, Callable[[], Configuration], ReceivedConfiguration], Agent],
+        reread: Callable[[Mapping[str, object]], AgentConfiguration],
+        make_agent: Callable[[AgentConfiguration, Callable[[], AgentConfiguration], ReceivedConfiguration], Agent],
     ) -> None:
         """
         @param configuration: from the user's files alone.
@@ -68,7 +68,7 @@ class PendingAgent(Service):
         if not reason.check(CancelledError):
             self._failed(reason)
 
-    def _read_configuration(self) -> Configuration:
+    def _read_configuration(self) -> AgentConfiguration:
         return self._reread(self._received.settings)
 
     async def _start(self) -> None:
@@ -81,7 +81,7 @@ class PendingAgent(Service):
         self._agent = self._make_agent(configuration, self._read_configuration, self._received)
         self._agent.startService()
 
-    async def _stored_configuration(self) -> Configuration | None:
+    async def _stored_configuration(self) -> AgentConfiguration | None:
         """The configuration with the stored response; None if there is none for this node."""
         received = self._received
         await received.read()

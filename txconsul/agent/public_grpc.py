@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
 from txconsul.agent.grpc_services.dataplane import DataplaneService
 from txconsul.agent.grpc_services.dns import dns_methods
@@ -23,7 +23,7 @@ from txconsul.grpc.server import Converse, GRPCServer
 from txconsul.rpc_api.grpc_methods import CONFIG_ENTRY_SERVICE, GRPCMethods
 
 if TYPE_CHECKING:
-    from txconsul.agent.server.server import Server
+    from txconsul.agent.server.server import ServerService
 
 
 class PublicServices:
@@ -31,12 +31,12 @@ class PublicServices:
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         door: RateLimiter,
         agent: DoorContext,
         dns: DNSServer,
         routing: Routing,
-        server: Server | None,
+        server: ServerService | None,
     ) -> None:
         """@param server: None in a client agent."""
         self._node_name = configuration.node_name
@@ -51,7 +51,7 @@ class PublicServices:
             capacity = XDSCapacity(server.context, server.consensus.id, routing, enabled=is_balanced)
             self._from_catalog = partial(CatalogRegistration, server.store, capacity, LeaderContact(server.context))
 
-    def _add_methods_of_server(self, door: RateLimiter, server: Server) -> None:
+    def _add_methods_of_server(self, door: RateLimiter, server: ServerService) -> None:
         from txconsul.agent.server.cluster_peering_port import serve_secret_exchange
         from txconsul.leader.peering.connections import STREAM
         from txconsul.leader.peering.tokens import EXCHANGE

@@ -18,7 +18,7 @@ from twisted.internet.defer import Deferred, DeferredLock, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.transports import LINKS
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.driver import finish
@@ -39,10 +39,10 @@ if TYPE_CHECKING:
 Change = Callable[[], object]
 #: Prepares a L{Change} for a configuration. It raises L{TxconsulError} if the configuration cannot be used. It
 #: runs in a thread, and must not change anything.
-Part = Callable[[Configuration], Change]
+Part = Callable[[AgentConfiguration], Change]
 
 
-def prepare_all(configuration: Configuration, parts: Iterable[Part]) -> list[Change]:
+def prepare_all(configuration: AgentConfiguration, parts: Iterable[Part]) -> list[Change]:
     """
     Prepare the changes of all parts.
 
@@ -62,8 +62,8 @@ class Reloading:
 
     def __init__(
         self,
-        configuration: Configuration,
-        reread: Callable[[], Configuration] | None,
+        configuration: AgentConfiguration,
+        reread: Callable[[], AgentConfiguration] | None,
         parts: Callable[[], Iterable[Part]],
         worker: Worker | None = None,
         run_steps: Callable[[Generator[None, None, None]], Deferred[None]] = lambda steps: maybeDeferred(finish, steps),
@@ -125,7 +125,7 @@ class Reloading:
                 )
         self._log.info("The configuration was read again")
 
-    async def _apply(self, configuration: Configuration, parts: Callable[[], Iterable[Part]]) -> None:
+    async def _apply(self, configuration: AgentConfiguration, parts: Callable[[], Iterable[Part]]) -> None:
         changes = [] if self._stopped else await self._worker.run(prepare_all, configuration, list(parts()))
         await self._run_steps(self._make_changes(changes))
 
@@ -168,7 +168,7 @@ class Reloading:
         renewal.addErrback(lambda reason: self._log.failure("Cannot use the renewed certificate", reason))
 
 
-def at_once(change: Callable[[Configuration], object]) -> Part:
+def at_once(change: Callable[[AgentConfiguration], object]) -> Part:
     """Return a reloadable part that has nothing to prepare, and only calls C{change}."""
     return lambda configuration: lambda: change(configuration)
 
@@ -178,7 +178,7 @@ def log_level(change: Callable[[str], object]) -> Part:
     return at_once(lambda configuration: change(configuration.log.level))
 
 
-def certificates(renewable: RenewableOptions, read: Callable[[Configuration], CertificateOptions]) -> Part:
+def certificates(renewable: RenewableOptions, read: Callable[[AgentConfiguration], CertificateOptions]) -> Part:
     """
     Reloads the certificates of listeners from their files, for new connections.
 
@@ -186,7 +186,7 @@ def certificates(renewable: RenewableOptions, read: Callable[[Configuration], Ce
     @param read: returns the options of a configuration.
     """
 
-    def prepare(configuration: Configuration) -> Change:
+    def prepare(configuration: AgentConfiguration) -> Change:
         options = read(configuration)
 
         def change() -> None:
@@ -200,7 +200,7 @@ def certificates(renewable: RenewableOptions, read: Callable[[Configuration], Ce
 def connections(factory: HTTPFactory) -> Part:
     """Reloads C{limits.http_max_conns_per_client}, for new connections."""
 
-    def change(configuration: Configuration) -> None:
+    def change(configuration: AgentConfiguration) -> None:
         factory.connections_per_client_max = configuration.limits.http_max_conns_per_client
 
     return at_once(change)
@@ -209,7 +209,7 @@ def connections(factory: HTTPFactory) -> Part:
 def xds_updates(rate: UpdateRate) -> Part:
     """Reloads C{xds.update_max_per_second}."""
 
-    def change(configuration: Configuration) -> None:
+    def change(configuration: AgentConfiguration) -> None:
         rate.per_second = configuration.xds_updates_per_second
 
     return at_once(change)
@@ -218,7 +218,7 @@ def xds_updates(rate: UpdateRate) -> Part:
 def metric_rules(telemetry: Telemetry) -> Part:
     """Reloads C{telemetry.prefix_filter} and C{filter_default}."""
 
-    def change(configuration: Configuration) -> None:
+    def change(configuration: AgentConfiguration) -> None:
         telemetry.metrics.rules = rules_for(configuration.telemetry)
 
     return at_once(change)
@@ -227,7 +227,7 @@ def metric_rules(telemetry: Telemetry) -> Part:
 def check_output(local: LocalState) -> Part:
     """Reloads C{discard_check_output}, for new output."""
 
-    def change(configuration: Configuration) -> None:
+    def change(configuration: AgentConfiguration) -> None:
         local.discard_output = configuration.discard_check_output
 
     return at_once(change)

@@ -24,7 +24,7 @@ from twisted.logger import Logger
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, Start
 from txconsul.agent.timers import cancel, in_background
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.codec import json
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.kv import keys
@@ -136,7 +136,7 @@ class RemoteExec(Service):
             pieces = Pieces(self._clock)
             program = self._start(args, pieces)
             return await self._upload_output(job, spec, program, pieces)
-        except (CannotStart, OSError, ValueError) as error:
+        except (CannotStartProgram, OSError, ValueError) as error:
             self._log.debug("failed to start remote exec: error={error}", error=error)
             return FAILED
         finally:

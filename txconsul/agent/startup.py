@@ -14,7 +14,7 @@ from twisted.logger import ILogObserver, Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent
-from txconsul.agent.configuration import Configuration
+from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.logs.file import LogFile
@@ -39,11 +39,11 @@ _log = Logger("txconsul.agent")
 class Reread(Protocol):
     """Reads the configuration again. It may raise L{TxconsulError}."""
 
-    def __call__(self, received: Mapping[str, object] = ..., /) -> Configuration:
+    def __call__(self, received: Mapping[str, object] = ..., /) -> AgentConfiguration:
         """@param received: the settings from the servers, for C{auto_config}."""
 
 
-def log_file(configuration: Configuration) -> LogFile | None:
+def log_file(configuration: AgentConfiguration) -> LogFile | None:
     """
     The log file of C{log_file}; None if that is not set.
 
@@ -57,7 +57,7 @@ def log_file(configuration: Configuration) -> LogFile | None:
     )
 
 
-def syslog(configuration: Configuration) -> ILogObserver | None:
+def syslog(configuration: AgentConfiguration) -> ILogObserver | None:
     """
     The observer of C{enable_syslog}; None if that is not set. A warning says why nothing may arrive there.
     """
@@ -72,7 +72,7 @@ def syslog(configuration: Configuration) -> ILogObserver | None:
     return observer
 
 
-def open_stores(configuration: Configuration, reactor: IReactor, new_id: Callable[[], str]) -> Stores:
+def open_stores(configuration: AgentConfiguration, reactor: IReactor, new_id: Callable[[], str]) -> Stores:
     """
     The stores of the data directory, or in memory without one.
 
@@ -97,7 +97,7 @@ def open_stores(configuration: Configuration, reactor: IReactor, new_id: Callabl
 
 
 def agent_service(
-    configuration: Configuration,
+    configuration: AgentConfiguration,
     stores: Stores,
     network: INetwork,
     environment: Environment,
@@ -116,7 +116,9 @@ def agent_service(
     """
 
     def make(
-        complete: Configuration, read: Callable[[], Configuration] | None, received: ReceivedConfiguration | None
+        complete: AgentConfiguration,
+        read: Callable[[], AgentConfiguration] | None,
+        received: ReceivedConfiguration | None,
     ) -> Agent:
         agent = Agent(complete, stores, network, environment, failed, read, change_log_level, ended, received)
         made(agent)
@@ -131,7 +133,7 @@ def agent_service(
 
 
 def open_agent(
-    configuration: Configuration,
+    configuration: AgentConfiguration,
     reactor: IReactor,
     network: INetwork,
     environment: Environment,
@@ -157,7 +159,7 @@ def open_agent(
 
 
 def assemble(
-    configuration: Configuration,
+    configuration: AgentConfiguration,
     reactor: Any,
     stop: Callable[[], object],
     reread: Reread | None = None,

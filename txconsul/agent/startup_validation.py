@@ -19,9 +19,9 @@ from typing import Any, cast
 import msgspec
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration import Configuration, load
+from txconsul.agent.configuration import AgentConfiguration, load
 from txconsul.agent.configuration.flags import AgentFlags
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.transports import DEFAULT_TRANSPORT
 from txconsul.agent.configuration.start_validation import validate_tls
 from txconsul.agent.links import TransportFileError, has_wan_link, make_links
@@ -43,12 +43,12 @@ from txconsul.net.reactor import ReactorNetwork
 from txconsul.transports.context import AgentTLS
 
 #: Configuration keys, and the rule that checks them. The rule raises an error, or adds a warning.
-Rules = tuple[tuple[tuple[str, ...], Callable[[Configuration, INetwork, Callable[[str], object]], object]], ...]
+Rules = tuple[tuple[tuple[str, ...], Callable[[AgentConfiguration, INetwork, Callable[[str], object]], object]], ...]
 
 
 def load_and_validate(
     flags: AgentFlags, reactor: Any, received: Mapping[str, object] = {}, *, here: bool = True
-) -> Configuration:
+) -> AgentConfiguration:
     """
     Load the configuration for these flags, and check that an agent can run with it.
 
@@ -61,7 +61,7 @@ def load_and_validate(
     return validate_configuration(load(flags, received=received, for_start=True), reactor, here=here)
 
 
-def validate_configuration(configuration: Configuration, reactor: Any, *, here: bool = True) -> Configuration:
+def validate_configuration(configuration: AgentConfiguration, reactor: Any, *, here: bool = True) -> AgentConfiguration:
     """Check a loaded configuration; see L{load_and_validate}. With C{here}, create the data directory."""
     configuration, network = check(configuration), ReactorNetwork(reactor)
     warnings = [*configuration.warnings]
@@ -84,7 +84,9 @@ def validate_configuration(configuration: Configuration, reactor: Any, *, here: 
     return msgspec.structs.replace(configuration, warnings=tuple(warnings))
 
 
-def apply_rules(configuration: Configuration, network: INetwork, rules: Rules, warn: Callable[[str], object]) -> None:
+def apply_rules(
+    configuration: AgentConfiguration, network: INetwork, rules: Rules, warn: Callable[[str], object]
+) -> None:
     """
     Apply rules, which do what the agent does at its start, but start nothing.
 
@@ -96,7 +98,7 @@ def apply_rules(configuration: Configuration, network: INetwork, rules: Rules, w
         try:
             rule(configuration, network, warn)
         except (TxconsulError, ValueError, OSError) as error:
-            raise Values({}, dict(configuration.origins)).refusal(str(error), *keys) from error
+            raise MergedValues({}, dict(configuration.origins)).refusal(str(error), *keys) from error
 
 
 class _LazyTLS:
@@ -105,14 +107,14 @@ class _LazyTLS:
     a machine without these files.
     """
 
-    def __init__(self, configuration: Configuration) -> None:
+    def __init__(self, configuration: AgentConfiguration) -> None:
         self._load = cache(lambda: InternalTLS(configuration))
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._load(), name)
 
 
-def _validate_transports(configuration: Configuration, network: INetwork, warn: Callable[[str], object]) -> None:
+def _validate_transports(configuration: AgentConfiguration, network: INetwork, warn: Callable[[str], object]) -> None:
     """Make the networks of all links, and discard them. @raise ConfigurationError: see L{make_links}."""
     if configuration.transports.are_default:
         return
@@ -122,7 +124,7 @@ def _validate_transports(configuration: Configuration, network: INetwork, warn: 
     make_links(configuration, network, cast(AgentTLS, _LazyTLS(configuration)), Metrics())
 
 
-def _check_domains(configuration: Configuration, *_: object) -> None:
+def _check_domains(configuration: AgentConfiguration, *_: object) -> None:
     for key, domain in (("domain", configuration.domain), ("alt_domain", configuration.alt_domain)):
         try:
             make_name(domain)
@@ -130,12 +132,12 @@ def _check_domains(configuration: Configuration, *_: object) -> None:
             raise ConfigurationError(f"{key}: {domain!r} is not a domain name") from None
 
 
-def _check_dns(configuration: Configuration, *_: object) -> None:
+def _check_dns(configuration: AgentConfiguration, *_: object) -> None:
     if configuration.dns_addresses:
         dns_settings(configuration)
 
 
-def _check_definitions(configuration: Configuration, network: INetwork, warn: Callable[[str], object]) -> None:
+def _check_definitions(configuration: AgentConfiguration, network: INetwork, warn: Callable[[str], object]) -> None:
     if not configuration.services and not configuration.checks:
         return
     registered = DefinitionFiles(configuration.data_dir or None).services() if configuration.checks else []
@@ -150,11 +152,11 @@ def _check_definitions(configuration: Configuration, network: INetwork, warn: Ca
     )
 
 
-def _check_metric_sinks(configuration: Configuration, network: INetwork, *_: object) -> None:
+def _check_metric_sinks(configuration: AgentConfiguration, network: INetwork, *_: object) -> None:
     sinks_for(configuration.telemetry, network, configuration.plugins)
 
 
-def _check_socket_owner(configuration: Configuration, *_: object) -> None:
+def _check_socket_owner(configuration: AgentConfiguration, *_: object) -> None:
     sockets = configuration.unix_sockets
     for key, name, find in (("user", sockets.user, pwd.getpwnam), ("group", sockets.group, grp.getgrnam)):
         if not name or name.isdigit():
@@ -178,22 +180,22 @@ def _check_file_path(key: str, path: str, data_dir: str) -> None:
         raise ConfigurationError(f"{key} {path}: is a directory")
 
 
-def _check_log_file(configuration: Configuration, *_: object) -> None:
+def _check_log_file(configuration: AgentConfiguration, *_: object) -> None:
     _check_file_path("log_file", log_path(configuration.log.file), configuration.data_dir)
 
 
-def _check_pid_file(configuration: Configuration, *_: object) -> None:
+def _check_pid_file(configuration: AgentConfiguration, *_: object) -> None:
     _check_file_path("pid_file", configuration.pid_file, configuration.data_dir)
 
 
-def _check_backend(configuration: Configuration, _: INetwork, warn: Callable[[str], object]) -> None:
+def _check_backend(configuration: AgentConfiguration, _: INetwork, warn: Callable[[str], object]) -> None:
     if configuration.server:
         from txconsul.agent.server.backends import validate_backend
 
         validate_backend(configuration, warn)
 
 
-def _check_scheduled_snapshots(configuration: Configuration, _: INetwork, warn: Callable[[str], object]) -> None:
+def _check_scheduled_snapshots(configuration: AgentConfiguration, _: INetwork, warn: Callable[[str], object]) -> None:
     if not configuration.server:
         return
     from txconsul.agent.snapshots.destinations import storages_of
@@ -204,7 +206,7 @@ def _check_scheduled_snapshots(configuration: Configuration, _: INetwork, warn: 
         warn("snapshot_agent takes no snapshots: neither local_storage.path nor aws_storage.s3_bucket is set in it")
 
 
-def _check_auto_config_authorizer(configuration: Configuration, network: INetwork, *_: object) -> None:
+def _check_auto_config_authorizer(configuration: AgentConfiguration, network: INetwork, *_: object) -> None:
     if configuration.auto_config_authorization.enabled:
         from txconsul.agent.auto_config.authorizer import StaticAuthorizer
 

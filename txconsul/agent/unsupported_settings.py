@@ -10,19 +10,19 @@ from collections.abc import Mapping
 
 import msgspec
 
-from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.plugins import CA_PROVIDERS
 
 
-def check(configuration: Configuration) -> Configuration:
+def check(configuration: AgentConfiguration) -> AgentConfiguration:
     """
     Check for unsupported settings. @return: the configuration, with a warning that lists those without effect.
 
     @raise ConfigurationError: the agent would not do what a setting promises.
     """
-    values, connect = Values({}, dict(configuration.origins)), configuration.connect
+    values, connect = MergedValues({}, dict(configuration.origins)), configuration.connect
     values.refuse_if(
         configuration.server
         and connect.enabled

@@ -23,13 +23,13 @@ from twisted.python.failure import Failure
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_log import HIDDEN, redact_target, without_tokens
 from txconsul.api.request_resolver import CACHED_TARGET_BYTES_MAX
-from txconsul.api.request_target import BadQuery, Target, parse_query
+from txconsul.api.request_target import BadQuery, RequestTarget, parse_query
 from txconsul.api.route_definition import V, datacenter
 from txconsul.codec import json
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import NotCaughtUp, NotYetWritten, TxconsulError
 from txconsul.http.request import Request, RequestUnreadable
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import Application
 from txconsul.http.streaming import close
 from txconsul.language.duration import SECOND
@@ -101,7 +101,7 @@ class AuditLog:
     def wrap_application(self, application: Application) -> Application:
         """Wrap an application, so that its requests are recorded as events."""
 
-        def handle(request: Request) -> Response | Deferred[Response]:
+        def handle(request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
             operation = self._start_operation(request)
             response = application(request)
             if isinstance(response, Deferred):
@@ -111,17 +111,17 @@ class AuditLog:
         return handle
 
     def wrap_refusal_handler(
-        self, refuse: Callable[[Request, Exception], Response]
-    ) -> Callable[[Request, Exception], Response]:
+        self, refuse: Callable[[Request, Exception], HTTPResponse]
+    ) -> Callable[[Request, Exception], HTTPResponse]:
         """Wrap the handler of refused bodies, so that their requests are recorded as events."""
         return lambda request, reason: self.wrap_application(lambda _: refuse(request, reason))(request)  # type: ignore[return-value]
 
     def wrap_unreadable_handler(
-        self, refuse: Callable[[str, RequestUnreadable], Response]
-    ) -> Callable[[str, RequestUnreadable], Response]:
+        self, refuse: Callable[[str, RequestUnreadable], HTTPResponse]
+    ) -> Callable[[str, RequestUnreadable], HTTPResponse]:
         """Wrap the handler of unparsable requests, so that each response is recorded as one event."""
 
-        def handle(client: str, error: RequestUnreadable) -> Response:
+        def handle(client: str, error: RequestUnreadable) -> HTTPResponse:
             response = refuse(client, error)
             operation = _Operation("", _encode({"remote_addr": client}), b"")
             self._log_event(operation, _COMPLETE, _response_json(response))
@@ -160,7 +160,7 @@ class AuditLog:
             "endpoint": _decode(path),
             "query": _decode(query),
             "route": self._api.path_of(target),
-            "datacenter": datacenter(self._api, Target(b"", parameters)),
+            "datacenter": datacenter(self._api, RequestTarget(b"", parameters)),
             "user_agent": _decode(user_agent),
             "host": _decode(host),
         }
@@ -184,11 +184,11 @@ class AuditLog:
         else:
             self._identify_token(operation)
 
-    def _on_response(self, response: V, operation: _Operation) -> V | Response:
+    def _on_response(self, response: V, operation: _Operation) -> V | HTTPResponse:
         """Log the C{OperationComplete} event, now or when a streamed body has ended."""
         if operation.auth is None and operation.resolving is None:
             self._identify_token(operation)
-        if not isinstance(response, Response):  # the only failure is that the request was cancelled
+        if not isinstance(response, HTTPResponse):  # the only failure is that the request was cancelled
             self._log_event(operation, _COMPLETE, _DISCONNECTED)
             return response
         outcome = _response_json(response)
@@ -196,7 +196,7 @@ class AuditLog:
             self._log_event(operation, _COMPLETE, outcome)
             return response
         body = _Body(response.body, lambda: self._log_event(operation, _COMPLETE, outcome))
-        return Response(response.status, response.head, body, response.length, response.close)
+        return HTTPResponse(response.status, response.head, body, response.length, response.close)
 
     def _log_event(self, operation: _Operation, stage: bytes, response: bytes = b"") -> None:
         timestamp, id = self._timestamp(), self._next_id()
@@ -265,7 +265,7 @@ def _auth_error_json(error: str) -> bytes:
     return b'"auth":%b,' % _encode({"error": error})
 
 
-def _response_json(response: Response) -> bytes:
+def _response_json(response: HTTPResponse) -> bytes:
     """The part of an audit event with the response's status, and with the message of an error."""
     status, body = response.status, response.body
     if status < 400 or not body or not isinstance(body, bytes) or _ERROR_TYPE not in response.head:

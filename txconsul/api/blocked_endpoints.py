@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 
 _KV = b"/v1/kv/"
 _KV_EXTENSIONS = b"/v1/txconsul/kv"
 
 
-def is_blocked(prefixes: tuple[bytes, ...], method: str, target: Target) -> bool:
+def is_blocked(prefixes: tuple[bytes, ...], method: str, target: RequestTarget) -> bool:
     """Whether the path of a request, or the path of the same keys below C{/v1/kv/}, starts with a blocked prefix."""
     return any(path.startswith(prefixes) for path in (target.path, *_standard_paths(method, target)))
 
 
-def _standard_paths(method: str, target: Target) -> list[bytes]:
+def _standard_paths(method: str, target: RequestTarget) -> list[bytes]:
     """The paths in Consul's API with the same data. The extensions name keys in their path or in a parameter."""
     if not target.path.startswith(_KV_EXTENSIONS):
         return []

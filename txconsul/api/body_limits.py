@@ -15,7 +15,7 @@ from txconsul.api.responses import error_response
 from txconsul.api.settings import HTTPSettings
 from txconsul.errors import TooLarge, TxconsulError
 from txconsul.http.request import BodyTooLarge, Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 
 #: The limit for paths without one of their own. Consul has none for them, and accepts what fits into its memory. This
 #: is enough for a config entry with more than a hundred thousand intentions. L{txconsul.http.parser} limits the sum of
@@ -85,7 +85,7 @@ class Bodies:
             return ARCHIVE_BYTES_MAX, Spool(partial(self._authorize, request)) if request.method == b"PUT" else None
         return BODY_BYTES_MAX, None
 
-    def refusal_response(self, request: Request, reason: Exception) -> Response:
+    def refusal_response(self, request: Request, reason: Exception) -> HTTPResponse:
         """The response to a request whose body was refused."""
         if isinstance(reason, TooLarge):
             return error_response(self._settings, self._too_large(request, reason))

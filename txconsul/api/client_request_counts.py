@@ -13,7 +13,7 @@ from msgspec import Struct
 from twisted.internet.defer import Deferred
 
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import Application
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.doctor import RequestCount, RequestCounts
@@ -54,7 +54,7 @@ class RequestCounting:
     def wrap_application(self, application: Application) -> Application:
         """Wrap an application, so that its requests are counted."""
 
-        def handle(request: Request) -> Response | Deferred[Response]:
+        def handle(request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
             started = self._thread_seconds()
             try:
                 return application(request)

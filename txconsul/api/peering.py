@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
 from txconsul.api.route_definition import (
     PARTITION,
-    Call,
+    PreparedCall,
     Route,
     calls,
     decode_path,
@@ -28,7 +28,7 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints import peering as methods
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import format_time
 from txconsul.records.peering import (
@@ -47,18 +47,18 @@ _BAD_BODY = "Body decoding failed"
 # ---- tokens ----
 
 
-def _generate_request(api: API, call: Call, request: Request) -> PeeringGenerateTokenRequest:
+def _generate_request(api: API, call: PreparedCall, request: Request) -> PeeringGenerateTokenRequest:
     peering_request = read_body(PeeringGenerateTokenRequest, request.body, _BAD_BODY)
     if not peering_request.peer_name:
         raise BadRequest("PeerName is required in the payload when generating a new peering token.")
     return replace(peering_request, datacenter="", token="")
 
 
-def _render_token(api: API, call: Call, token: object) -> Response:
+def _render_token(api: API, call: PreparedCall, token: object) -> HTTPResponse:
     return json_value(api.settings, {"PeeringToken": token}, call.pretty)
 
 
-def _establish_request(api: API, call: Call, request: Request) -> PeeringEstablishRequest:
+def _establish_request(api: API, call: PreparedCall, request: Request) -> PeeringEstablishRequest:
     peering_request = read_body(PeeringEstablishRequest, request.body, _BAD_BODY)
     for name, value in (("PeerName", peering_request.peer_name), ("PeeringToken", peering_request.peering_token)):
         if not value:
@@ -66,25 +66,25 @@ def _establish_request(api: API, call: Call, request: Request) -> PeeringEstabli
     return replace(peering_request, datacenter="", token="")
 
 
-def _render_empty_object(api: API, call: Call, _: object) -> Response:
+def _render_empty_object(api: API, call: PreparedCall, _: object) -> HTTPResponse:
     return json_value(api.settings, {}, call.pretty)
 
 
 # ---- peerings ----
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> PeeringQuery:
+def _list_request(api: API, target: RequestTarget, rest: bytes) -> PeeringQuery:
     """The request for all peerings. It is never stale, since only the leader has the state of their streams."""
     return PeeringQuery(options=replace(options_of(api, target), allow_stale=False))
 
 
-def _read_request(api: API, target: Target, rest: bytes) -> PeeringQuery:
+def _read_request(api: API, target: RequestTarget, rest: bytes) -> PeeringQuery:
     if not rest:
         raise BadRequest("Must specify a name to fetch.")
     return replace(_list_request(api, target, rest), name=decode_path(rest))
 
 
-def _delete_request(api: API, call: Call, request: Request) -> PeeringQuery:
+def _delete_request(api: API, call: PreparedCall, request: Request) -> PeeringQuery:
     if not call.path_suffix:
         raise BadRequest("Must specify a name to fetch.")
     return PeeringQuery(name=decode_path(call.path_suffix))
@@ -118,13 +118,13 @@ def _peering_json(peering: Peering) -> dict[str, object]:
     }
 
 
-def _render_peerings(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -> Response:
+def _render_peerings(api: API, call: PreparedCall, result: ReadResponse[Sequence[Peering]]) -> HTTPResponse:
     return json_value(
         api.settings, [_peering_json(peering) for peering in result.value], call.pretty, meta_head(result)
     )
 
 
-def _render_peering(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -> Response:
+def _render_peering(api: API, call: PreparedCall, result: ReadResponse[Sequence[Peering]]) -> HTTPResponse:
     if not result.value:
         raise NotFound(f"Peering not found for {quote(call.prepared.name)}")
     (peering,) = result.value

@@ -20,7 +20,7 @@ from txconsul.api.large_bodies import UNCHECKED_BYTES_MAX, serve_with_limits
 from txconsul.api.request_log import without_tokens
 from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.request_target import BadCacheControl, BadQuery, Misdirected, TooManyParameters, parse_query
-from txconsul.api.route_definition import Call, Route
+from txconsul.api.route_definition import PreparedCall, Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
@@ -28,7 +28,7 @@ from txconsul.door.long_reads import Steps
 from txconsul.driver import finish
 from txconsul.errors import Forbidden, TxconsulError
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -43,7 +43,7 @@ _LOGGED_CHARACTERS_MAX = 2000
 
 class _Headers(Struct, frozen=True, gc=False):
     """
-    What the headers of a request mean for every route; see L{Call}.
+    What the headers of a request mean for every route; see L{PreparedCall}.
 
     @ivar context: None if they have no token.
     @ivar has_tenancy: they name a namespace or partition.
@@ -92,28 +92,28 @@ class API:
         resolver = RequestResolver(self, routes, metrics or Metrics())
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
-        self.true_response = Response(200, settings.common_head + responses.JSON, b"true")
-        #: For requests without a token. A L{Call} that a head keeps is valid while this is the same object.
+        self.true_response = HTTPResponse(200, settings.common_head + responses.JSON, b"true")
+        #: For requests without a token. A L{PreparedCall} that a head keeps is valid while this is the same object.
         self._anonymous = Context()
 
     def change_token(self, token: str) -> None:
         """Change the token for requests without one."""
         self._anonymous = Context(token=token)
 
-    def __call__(self, request: Request) -> Response | Deferred[Response]:
+    def __call__(self, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         """
         Handle a request.
 
-        @return: a L{Response}, or a Deferred that always fires with one.
+        @return: a L{HTTPResponse}, or a Deferred that always fires with one.
         """
         started = self._seconds()
         head = request.head
-        call: Call | None = head.prepared if head is not None and head.prepared_by is self._anonymous else None
+        call: PreparedCall | None = head.prepared if head is not None and head.prepared_by is self._anonymous else None
         try:
             if call is None:
                 headers = _read_headers(request)
                 resolved = self._resolve(request.method, request.target, headers.context or self._anonymous)
-                if isinstance(resolved, Response):
+                if isinstance(resolved, HTTPResponse):
                     return resolved
                 call = resolved
                 call.control, call.accepts_gzip = headers.control, headers.accepts_gzip
@@ -133,7 +133,7 @@ class API:
             return result.addBoth(self._finish, call, request, started)
         return self._finish(result, call, request, started)  # type: ignore[return-value]  # nothing was cancelled
 
-    def _finish(self, result: object, call: Call, request: Request, started: float) -> Response | Failure:
+    def _finish(self, result: object, call: PreparedCall, request: Request, started: float) -> HTTPResponse | Failure:
         """
         Make the response from an action's result, or the failure of its Deferred, and measure the request.
 
@@ -142,7 +142,7 @@ class API:
         if isinstance(result, Failure):
             return self._on_failure(result, call, request, started)
         try:
-            response = result if type(result) is Response else call.action.render(self, call, result)
+            response = result if type(result) is HTTPResponse else call.action.render(self, call, result)
         except Exception as error:
             return self._fail(error, call, request, started)
         call.timer.add((self._seconds() - started) * 1000)
@@ -168,7 +168,7 @@ class API:
 
     # ---- errors ----
 
-    def _refuse(self, error: TxconsulError, call: Call | None, request: Request) -> Response:
+    def _refuse(self, error: TxconsulError, call: PreparedCall | None, request: Request) -> HTTPResponse:
         text = str(error)[:_LOGGED_CHARACTERS_MAX]
         self.log.logger.debug(
             "Request error: method={method} from={source} error={error}",
@@ -186,7 +186,9 @@ class API:
         head = responses.NO_META if has_meta else b""
         return responses.error_response(self.settings, error, head)
 
-    def _on_failure(self, reason: Failure, call: Call, request: Request, started: float) -> Response | Failure:
+    def _on_failure(
+        self, reason: Failure, call: PreparedCall, request: Request, started: float
+    ) -> HTTPResponse | Failure:
         call.timer.add((self._seconds() - started) * 1000)
         if isinstance(reason.value, CancelledError):
             return reason  # the client has disconnected, which its connection handles
@@ -195,7 +197,7 @@ class API:
             return self._compress(response) if call.accepts_gzip else response
         return self._internal_error(reason, request)
 
-    def _fail(self, error: Exception, call: Call | None, request: Request, started: float) -> Response:
+    def _fail(self, error: Exception, call: PreparedCall | None, request: Request, started: float) -> HTTPResponse:
         """The response to the exception that is being handled."""
         if call is not None:
             call.timer.add((self._seconds() - started) * 1000)
@@ -203,7 +205,7 @@ class API:
             return self._refuse(error, call, request)
         return self._internal_error(Failure(), request)
 
-    def _internal_error(self, reason: Failure, request: Request) -> Response:
+    def _internal_error(self, reason: Failure, request: Request) -> HTTPResponse:
         self.log.failure("Request failed: method={method}", reason, method=request.method)
         return responses.error_response(self.settings, TxconsulError())
 

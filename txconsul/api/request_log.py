@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import Application
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
@@ -71,7 +71,7 @@ class RequestLog:
         self._application = application
         self._seconds = seconds
 
-    def __call__(self, request: Request) -> Response | Deferred[Response]:
+    def __call__(self, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         """Pass a request on."""
         started = self._seconds()
         response = self._application(request)

@@ -1,8 +1,8 @@
 """
 Finds what a request's method and target ask for: the route, its action, the parsed query and the request record.
 
-Most requests differ only in the name at the end of their path, such as a key or a service. Their L{Call} is made from
-a cached one with the same method, route and query, so that only the name is new work.
+Most requests differ only in the name at the end of their path, such as a key or a service. Their L{PreparedCall} is
+made from a cached one with the same method, route and query, so that only the name is new work.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from txconsul.api.request_target import (
     PLAIN_NAME,
     Misdirected,
     Redirected,
-    Target,
+    RequestTarget,
     parse_query,
     parse_target,
     read_options,
     without_false,
 )
-from txconsul.api.route_definition import Call, Route
+from txconsul.api.route_definition import PreparedCall, Route
 from txconsul.errors import BadRequest, Forbidden, MethodNotAllowed
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.metrics.instruments import OTHER, Counter, Sample
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.query import Context
@@ -79,11 +79,11 @@ class RequestResolver:
             for path, (method, name) in COUNTED.items()
         }
         self._match_name = _name_matcher([*self._exact, *self._prefixes])
-        self._cache: SizedCache[tuple[bytes, ...], Call] = SizedCache(
+        self._cache: SizedCache[tuple[bytes, ...], PreparedCall] = SizedCache(
             "http_calls", api.budget, share=CACHED_CALLS_SHARE
         )
 
-    def resolve(self, verb: bytes, raw: bytes, context: Context) -> Call | Response:
+    def resolve(self, verb: bytes, raw: bytes, context: Context) -> PreparedCall | HTTPResponse:
         """
         Make a new call for a method and a target. For C{OPTIONS}, the result is the response itself.
 
@@ -100,11 +100,15 @@ class RequestResolver:
         similar = self._cache.get(key)
         if similar is None:
             if name:
-                route, target, suffix = self._prefixes[prefix], Target(prefix + name, parse_query(query[1:])), name
+                route, target, suffix = (
+                    self._prefixes[prefix],
+                    RequestTarget(prefix + name, parse_query(query[1:])),
+                    name,
+                )
             else:
                 route, target, suffix = self._find(verb, raw)
             resolved = self._resolve(verb, route, target, suffix)
-            if isinstance(resolved, Response):
+            if isinstance(resolved, HTTPResponse):
                 return resolved
             if is_short and verb in _COMMON_METHODS:
                 self._cache.offer(key, resolved, _CALL_BYTES + 4 * len(raw) + raw.count(b"&") * _PARAMETER_BYTES)
@@ -113,14 +117,14 @@ class RequestResolver:
             self._cache.hits += 1
         action, target, prepared = similar.action, similar.target, similar.prepared
         if name and name != similar.path_suffix:
-            target = Target(prefix + name, target.query, target.options)
+            target = RequestTarget(prefix + name, target.query, target.options)
             if self._settings.blocked:
                 self._refuse_blocked(verb, target)
             if action.rename is not None:
                 prepared = action.rename(prepared, name)
             elif action.prepare is not None:
                 prepared = action.prepare(self._api, target, name)
-        return Call(
+        return PreparedCall(
             action,
             target,
             name or similar.path_suffix,
@@ -137,7 +141,7 @@ class RequestResolver:
         route, _ = self._route(path, path)
         return "other" if route is None else route.path.decode()
 
-    def _resolve(self, verb: bytes, route: Route, target: Target, suffix: bytes) -> Call | Response:
+    def _resolve(self, verb: bytes, route: Route, target: RequestTarget, suffix: bytes) -> PreparedCall | HTTPResponse:
         """See L{resolve}. @param suffix: the path after the route's own."""
         method = verb.decode("latin-1")
         self._refuse_blocked(verb, target)
@@ -149,7 +153,7 @@ class RequestResolver:
         if route.path.startswith(b"/v1/txconsul/"):
             target = without_false(target)
         with suppress(BadRequest):  # only the routes that use the options refuse malformed ones
-            target = Target(target.path, target.query, read_options(target, self._settings.read_defaults))
+            target = RequestTarget(target.path, target.query, read_options(target, self._settings.read_defaults))
         for parameter, variant in action.variants:
             if parameter in target.query:
                 action = variant
@@ -157,7 +161,7 @@ class RequestResolver:
         prepared = None if action.prepare is None else action.prepare(self._api, target, suffix)
         action.tenancy.check_query(target)
         token = target.get("token")
-        return Call(
+        return PreparedCall(
             action,
             target,
             suffix,
@@ -168,7 +172,7 @@ class RequestResolver:
             self._errors.get((route.path, method)),
         )
 
-    def _find(self, verb: bytes, raw: bytes) -> tuple[Route, Target, bytes]:
+    def _find(self, verb: bytes, raw: bytes) -> tuple[Route, RequestTarget, bytes]:
         """Parse a target, and find its route and the rest of its path."""
         raw_path, _, query = raw.partition(b"?")
         try:
@@ -185,7 +189,7 @@ class RequestResolver:
             raise NotAPath(_NOT_API[b"/v1/" in target.path])
         return route, target, suffix
 
-    def _refuse_blocked(self, verb: bytes, target: Target) -> None:
+    def _refuse_blocked(self, verb: bytes, target: RequestTarget) -> None:
         blocked = self._settings.blocked
         if blocked and is_blocked(blocked, verb.decode("latin-1"), target):
             raise Forbidden("Endpoint is blocked by agent configuration")

@@ -84,7 +84,7 @@ class Redirected(Misdirected):
 _UNESCAPED = "$&+,/:;=@!'()*[]%"
 
 
-class Target(msgspec.Struct, frozen=True, gc=False):
+class RequestTarget(msgspec.Struct, frozen=True, gc=False):
     """
     @ivar path: decoded bytes, which need not be UTF-8.
     @ivar query: the values of each parameter, in order; C{?a&b=1} has the parameters C{a} and C{b}.
@@ -111,7 +111,7 @@ _PLAIN_SEGMENT = rb"[!-$&-\-0->@-~][!-$&-.0->@-~]*"  # printable ASCII without %
 PLAIN_NAME = rb"%b(?:/%b)*/?" % (_PLAIN_SEGMENT, _PLAIN_SEGMENT)
 
 
-def parse_target(raw: bytes, keep_unprintable: bool = False, keep_segments: bool = False) -> Target:
+def parse_target(raw: bytes, keep_unprintable: bool = False, keep_segments: bool = False) -> RequestTarget:
     """
     Parse a request target.
 
@@ -131,14 +131,14 @@ def parse_target(raw: bytes, keep_unprintable: bool = False, keep_segments: bool
     clean = raw_path if keep_segments else _clean(raw_path)
     if clean != raw_path:
         raise Redirected(clean, raw_query)
-    return Target(path, parse_query(raw_query) if raw_query else {})
+    return RequestTarget(path, parse_query(raw_query) if raw_query else {})
 
 
 #: The parameters of txconsul's own paths that are true if they are present.
 _BOOLEANS = frozenset({"cached", "consistent", "leader", "pretty", "reverse", "stale", "values"})
 
 
-def without_false(target: Target) -> Target:
+def without_false(target: RequestTarget) -> RequestTarget:
     """
     A target without the boolean parameters that are set to false. This is for txconsul's own paths: on Consul's,
     C{?stale=false} means C{?stale}.
@@ -153,7 +153,7 @@ def without_false(target: Target) -> Target:
                 del query[name]
         except ValueError:
             raise BadRequest(f"{name}: expected true or false, got {string[:20]!r}") from None
-    return Target(target.path, query)
+    return RequestTarget(target.path, query)
 
 
 def _absolute_form(raw: bytes) -> bytes:
@@ -231,7 +231,7 @@ def _parse_duration(string: str, problem: str) -> int:
         raise BadRequest(f"{problem}: {error}" if string.isdigit() else problem) from None
 
 
-def read_wait(target: Target) -> tuple[int, int]:
+def read_wait(target: RequestTarget) -> tuple[int, int]:
     """
     The maximum wait of a blocking query in nanoseconds, and its index; 0 for missing parameters.
 
@@ -248,7 +248,7 @@ def read_wait(target: Target) -> tuple[int, int]:
     return wait, index
 
 
-def read_options(target: Target, defaults: ReadDefaults) -> QueryOptions:
+def read_options(target: RequestTarget, defaults: ReadDefaults) -> QueryOptions:
     """
     The query options of a read.
 

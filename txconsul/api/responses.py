@@ -14,7 +14,7 @@ from txconsul.api.request_target import Misdirected, Redirected
 from txconsul.codec import json
 from txconsul.codec.json_pieces import PIECE_BYTES, pieces, weigh
 from txconsul.errors import MethodNotAllowed, TxconsulError
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.streaming import slices
 from txconsul.language.duration import SECOND
 from txconsul.records.query import DEFAULT
@@ -22,7 +22,7 @@ from txconsul.sized_cache import Budget, SizedCache
 
 if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
-    from txconsul.api.route_definition import Call
+    from txconsul.api.route_definition import PreparedCall
     from txconsul.api.settings import HTTPSettings
     from txconsul.door.method_registry import AgentResponse, CacheStatus, ReadResponse
     from txconsul.records.query import QueryOptions
@@ -87,7 +87,7 @@ def meta_fields(result: ReadResponse[object], consistency_level: str = "") -> di
     }
 
 
-def gzip_meta_head(call: Call, result: ReadResponse[object]) -> bytes:
+def gzip_meta_head(call: PreparedCall, result: ReadResponse[object]) -> bytes:
     """L{meta_head} for the few responses in which Consul sends it only to clients that accept gzip."""
     return meta_head(result) if call.accepts_gzip else b""
 
@@ -118,9 +118,9 @@ def consistency_mode(options: QueryOptions, result: ReadResponse[object]) -> str
     )
 
 
-def json_value(settings: HTTPSettings, value: object, pretty: bool, head: bytes = b"") -> Response:
+def json_value(settings: HTTPSettings, value: object, pretty: bool, head: bytes = b"") -> HTTPResponse:
     """A value as JSON. Long JSON is made while the client reads it."""
-    return Response(200, settings.common_head + head + JSON, json_body(settings, value, pretty))
+    return HTTPResponse(200, settings.common_head + head + JSON, json_body(settings, value, pretty))
 
 
 def json_body(settings: HTTPSettings, value: object, pretty: bool) -> bytes | Iterator[bytes]:
@@ -148,8 +148,8 @@ def unchanged(value: V) -> V:
 
 
 def view_response(
-    api: API, call: Call, result: ReadResponse[V], to_json: Callable[[V], object], head: bytes = b""
-) -> Response:
+    api: API, call: PreparedCall, result: ReadResponse[V], to_json: Callable[[V], object], head: bytes = b""
+) -> HTTPResponse:
     """
     The value of a read as JSON, which is cached with the value.
 
@@ -165,7 +165,7 @@ def view_response(
     if call.accepts_gzip and (type(data) is not bytes or len(data) >= GZIP_BYTES_MIN):
         data = view.rendering((to_json, pretty, GZIP), partial(_compressed_json, data))
         head += GZIP
-    return Response(200, head, data if type(data) is bytes else iter(data))
+    return HTTPResponse(200, head, data if type(data) is bytes else iter(data))
 
 
 def _converted_json(
@@ -181,7 +181,9 @@ def _compressed_json(data: bytes | Iterable[bytes], value: object) -> bytes | It
     return b"".join(_compress((data,))) if len(data) <= CACHED_GZIP_BYTES_MAX else _compress(slices(data))
 
 
-def cached_json_response(api: API, call: Call, source: object, make: Callable[[], object], head: bytes) -> Response:
+def cached_json_response(
+    api: API, call: PreparedCall, source: object, make: Callable[[], object], head: bytes
+) -> HTTPResponse:
     """
     A value as JSON. Short JSON is reused until the data that it is made from changes.
 
@@ -193,24 +195,24 @@ def cached_json_response(api: API, call: Call, source: object, make: Callable[[]
     if not data or cached_source != source:
         encoded = json_body(api.settings, make(), call.pretty)
         if not isinstance(encoded, bytes):
-            return Response(200, api.settings.common_head + head + JSON, encoded)
+            return HTTPResponse(200, api.settings.common_head + head + JSON, encoded)
         data = encoded
         cache_body(api, call, source, data)
     else:
         api.bodies.hits += 1
-    return Response(200, api.settings.common_head + head + JSON, data)
+    return HTTPResponse(200, api.settings.common_head + head + JSON, data)
 
 
-def body_cache(budget: Budget) -> SizedCache[int, Call]:
+def body_cache(budget: Budget) -> SizedCache[int, PreparedCall]:
     """Make the cache of the calls that have a cached body, by their identities."""
     return SizedCache("http_bodies", budget, share=CACHED_BODIES_SHARE, on_evicted=_drop_body)
 
 
-def _drop_body(call: Call) -> None:
+def _drop_body(call: PreparedCall) -> None:
     call.cached_body = (None, b"")
 
 
-def cache_body(api: API, call: Call, source: object, data: bytes) -> None:
+def cache_body(api: API, call: PreparedCall, source: object, data: bytes) -> None:
     """Keep a short body with a call, from the second request on. Most calls are used only once."""
     if not call.is_repeated:
         call.is_repeated = True
@@ -223,27 +225,27 @@ def cache_body(api: API, call: Call, source: object, data: bytes) -> None:
         call.cached_body = (source, data) if is_cached else (None, b"")
 
 
-def bytes_response(settings: HTTPSettings, data: bytes, head: bytes) -> Response:
+def bytes_response(settings: HTTPSettings, data: bytes, head: bytes) -> HTTPResponse:
     """A response with an encoded value; C{head} has its content type."""
-    return Response(200, settings.common_head + head, data)
+    return HTTPResponse(200, settings.common_head + head, data)
 
 
-def text_response(settings: HTTPSettings, status: int, text: str, head: bytes = b"") -> Response:
+def text_response(settings: HTTPSettings, status: int, text: str, head: bytes = b"") -> HTTPResponse:
     """A response in plain text."""
-    return Response(status, settings.common_head + head + PLAIN, text.encode("utf-8", "replace"))
+    return HTTPResponse(status, settings.common_head + head + PLAIN, text.encode("utf-8", "replace"))
 
 
-def empty_response(settings: HTTPSettings, status: int, head: bytes = b"") -> Response:
+def empty_response(settings: HTTPSettings, status: int, head: bytes = b"") -> HTTPResponse:
     """A response without a body or content type."""
-    return Response(status, settings.common_head + head, b"")
+    return HTTPResponse(status, settings.common_head + head, b"")
 
 
-def options_response(settings: HTTPSettings, allowed: tuple[str, ...]) -> Response:
+def options_response(settings: HTTPSettings, allowed: tuple[str, ...]) -> HTTPResponse:
     """The response to C{OPTIONS}, with the allowed methods of a path."""
-    return Response(200, settings.common_head + b"Allow: %b\r\n" % ",".join(allowed).encode() + JSON, b"")
+    return HTTPResponse(200, settings.common_head + b"Allow: %b\r\n" % ",".join(allowed).encode() + JSON, b"")
 
 
-def error_response(settings: HTTPSettings, error: TxconsulError, head: bytes = b"") -> Response:
+def error_response(settings: HTTPSettings, error: TxconsulError, head: bytes = b"") -> HTTPResponse:
     """The response for an error."""
     if isinstance(error, MethodNotAllowed):
         head += b"Allow: %b\r\n" % ",".join(error.allowed).encode()
@@ -253,17 +255,17 @@ def error_response(settings: HTTPSettings, error: TxconsulError, head: bytes = b
     return text_response(settings, error.status, text, head)
 
 
-def no_route_response(error: Misdirected, head: bytes, method: bytes) -> Response:
+def no_route_response(error: Misdirected, head: bytes, method: bytes) -> HTTPResponse:
     """The response for a path without a route. As with Go's redirects, only reads get a page with a link."""
     if isinstance(error, Redirected):
         head += b"Location: %b\r\n" % error.location
         if method not in (b"GET", b"HEAD"):
-            return Response(error.status, head, b"")
+            return HTTPResponse(error.status, head, b"")
         link = escape(error.location.decode("latin-1"))
         body = f'<a href="{link}">{error}</a>.\n\n'
-        return Response(error.status, head + b"Content-Type: text/html; charset=utf-8\r\n", body.encode())
+        return HTTPResponse(error.status, head + b"Content-Type: text/html; charset=utf-8\r\n", body.encode())
     text = str(error)
-    return Response(error.status, head + PLAIN if text else head, text.encode("utf-8", "replace"))
+    return HTTPResponse(error.status, head + PLAIN if text else head, text.encode("utf-8", "replace"))
 
 
 _GZIP_Q = re.compile(rb"(?:^|,)\s*+(?:gzip|\*)\s*+(?:;\s*+q=([0-9.]++))?\s*+(?:,|$)")
@@ -286,7 +288,7 @@ class Compressor:
     def __init__(self, budget: Budget) -> None:
         self._cache: SizedCache[bytes, bytes] = SizedCache("http_gzip", budget, share=CACHED_GZIP_SHARE)
 
-    def compress(self, response: Response) -> Response:
+    def compress(self, response: HTTPResponse) -> HTTPResponse:
         """Compress a response, if it is large enough."""
         body = response.body
         if b"Content-Encoding:" in response.head:
@@ -305,7 +307,7 @@ class Compressor:
             self._cache.offer(body, data, len(body) + len(data))
         else:
             self._cache.hits += 1
-        return Response(response.status, response.head + GZIP, data)
+        return HTTPResponse(response.status, response.head + GZIP, data)
 
 
 def _compress(pieces: Any) -> Iterator[bytes]:

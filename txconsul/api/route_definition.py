@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.api.request_target import Target, cache_control, read_options, with_cache_control
+from txconsul.api.request_target import RequestTarget, cache_control, read_options, with_cache_control
 from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value, meta_head, unchanged, view_response
 from txconsul.codec import json
 from txconsul.door.method_registry import AgentResponse, Method, ReadResponse
@@ -28,7 +28,7 @@ from txconsul.records.query import NOWHERE, Context, QueryOptions, QuerySource
 if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
     from txconsul.http.request import Request
-    from txconsul.http.response import Response
+    from txconsul.http.response import HTTPResponse
 
 R = TypeVar("R", bound=Record)
 V = TypeVar("V")
@@ -40,7 +40,7 @@ class Tenancy(NamedTuple):
     namespace: bool = False
     partition: bool = False
 
-    def check_query(self, target: Target) -> None:
+    def check_query(self, target: RequestTarget) -> None:
         """@raise BadRequest: the query names a namespace or partition."""
         if self.namespace and target.get("ns"):
             raise BadRequest('Invalid query parameter: "ns" - Namespaces are a Consul Enterprise feature')
@@ -64,18 +64,18 @@ IGNORED = Tenancy()
 _NO_BODY: tuple[object, bytes] = (object(), b"")
 
 #: Returns the response, or a result for L{Action.render}, or a Deferred of either.
-Serve = Callable[["API", "Call", "Request"], object]
+Serve = Callable[["API", "PreparedCall", "Request"], object]
 #: Makes a request record from the target alone.
-Prepare = Callable[["API", Target, bytes], V]
+Prepare = Callable[["API", RequestTarget, bytes], V]
 #: Copies a request record, with another name from the end of the path.
 Rename = Callable[[V, bytes], V]
 #: Makes a request record from the target and the body.
-Build = Callable[["API", "Call", "Request"], V]
+Build = Callable[["API", "PreparedCall", "Request"], V]
 #: Makes the response from the result of a method.
-Render = Callable[["API", "Call", V], "Response"]
+Render = Callable[["API", "PreparedCall", V], "HTTPResponse"]
 
 
-def _refuse_result(api: API, call: Call, result: object) -> NoReturn:
+def _refuse_result(api: API, call: PreparedCall, result: object) -> NoReturn:
     raise TypeError(f"not a response: {type(result).__name__}")
 
 
@@ -110,7 +110,7 @@ class Route(NamedTuple):
     methods: dict[str, Action]
 
 
-class Call(msgspec.Struct):
+class PreparedCall(msgspec.Struct):
     """
     What follows from a request's head: its action, the prepared record, the token, and its metrics. It is cached as
     long as the same requests come.
@@ -123,7 +123,7 @@ class Call(msgspec.Struct):
     """
 
     action: Action
-    target: Target
+    target: RequestTarget
     path_suffix: bytes
     prepared: Any
     pretty: bool
@@ -136,7 +136,7 @@ class Call(msgspec.Struct):
     is_repeated: bool = False
 
 
-def datacenter(api: API, target: Target) -> str:
+def datacenter(api: API, target: RequestTarget) -> str:
     """The datacenter of a request; C{?datacenter} has priority over C{?dc}."""
     query = target.query
     if "dc" in query or "datacenter" in query:
@@ -144,17 +144,17 @@ def datacenter(api: API, target: Target) -> str:
     return api.settings.datacenter
 
 
-def options_of(api: API, target: Target) -> QueryOptions:
+def options_of(api: API, target: RequestTarget) -> QueryOptions:
     """The query options of a read."""
     return target.options or read_options(target, api.settings.read_defaults)
 
 
-def of_datacenter(api: API, target: Target, path_suffix: bytes) -> DCSpecificRequest:
+def of_datacenter(api: API, target: RequestTarget, path_suffix: bytes) -> DCSpecificRequest:
     """The request of a read that names only a datacenter."""
     return DCSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def of_node(api: API, target: Target, path_suffix: bytes) -> NodeSpecificRequest:
+def of_node(api: API, target: RequestTarget, path_suffix: bytes) -> NodeSpecificRequest:
     """The request of a read that names a node."""
     options = options_of(api, target)
     return NodeSpecificRequest(
@@ -172,12 +172,12 @@ def rename_service(request: ServiceSpecificRequest, name: bytes) -> ServiceSpeci
     return replace(request, service_name=decode_path(name))
 
 
-def of_nothing(api: API, target: Target, path_suffix: bytes) -> DCSpecificRequest:
+def of_nothing(api: API, target: RequestTarget, path_suffix: bytes) -> DCSpecificRequest:
     """The request of a read without parameters."""
     return DCSpecificRequest()
 
 
-def query_source(api: API, target: Target) -> QuerySource:
+def query_source(api: API, target: RequestTarget) -> QuerySource:
     """The node of C{?near}, by whose distance results are sorted; C{_agent} is this agent's own node."""
     near = target.get("near")
     if not near:
@@ -226,7 +226,9 @@ def read_body(
         raise BadRequest(f"{error_prefix}: {error}{hint}") from None
 
 
-def render_result(api: API, outcome: V | Deferred[V], call: Call, render: Render[V]) -> Response | Deferred[Response]:
+def render_result(
+    api: API, outcome: V | Deferred[V], call: PreparedCall, render: Render[V]
+) -> HTTPResponse | Deferred[HTTPResponse]:
     """Render the result of a method, at once or when its Deferred fires."""
     if isinstance(outcome, Deferred):
         return outcome.addCallback(lambda result: render(api, call, result))
@@ -234,8 +236,8 @@ def render_result(api: API, outcome: V | Deferred[V], call: Call, render: Render
 
 
 def respond(
-    api: API, call: Call, method: Method[R, V], record: R, render: Render[V], door: ICaller | None = None
-) -> Response | Deferred[Response]:
+    api: API, call: PreparedCall, method: Method[R, V], record: R, render: Render[V], door: ICaller | None = None
+) -> HTTPResponse | Deferred[HTTPResponse]:
     """
     Call a method with the request's token, and render its result.
 
@@ -253,7 +255,7 @@ def call_door(door: ICaller, method: Method[R, V], record: R, context: Context) 
     return outcome
 
 
-def check_cache_control(call: Call) -> None:
+def check_cache_control(call: PreparedCall) -> None:
     """
     Refuse a malformed Cache-Control header where a valid one has no effect.
 
@@ -263,14 +265,14 @@ def check_cache_control(call: Call) -> None:
         cache_control(call.control)
 
 
-def prepared_record(api: API, call: Call, request: Request) -> Any:
+def prepared_record(api: API, call: PreparedCall, request: Request) -> Any:
     """Return the request record that L{Action.prepare} made from the target, for routes that ignore the body."""
     if call.control:
         cache_control(call.control)
     return call.prepared
 
 
-def render_value(api: API, call: Call, result: object) -> Response:
+def render_value(api: API, call: PreparedCall, result: object) -> HTTPResponse:
     """A value as JSON, with the query metadata as headers if it is from a read."""
     if type(result) is ReadResponse:
         if result.view is not None:
@@ -281,17 +283,17 @@ def render_value(api: API, call: Call, result: object) -> Response:
     return json_value(api.settings, result, call.pretty)
 
 
-def render_nothing(api: API, call: Call, _: object) -> Response:
+def render_nothing(api: API, call: PreparedCall, _: object) -> HTTPResponse:
     """A response with an empty body, whatever the method returned."""
     return bytes_response(api.settings, b"", JSON)
 
 
-def render_true(api: API, call: Call, _: object) -> Response:
+def render_true(api: API, call: PreparedCall, _: object) -> HTTPResponse:
     """A response with C{true}, whatever the method returned."""
     return json_value(api.settings, True, call.pretty)
 
 
-def render_id(api: API, call: Call, id: object) -> Response:
+def render_id(api: API, call: PreparedCall, id: object) -> HTTPResponse:
     """A response with the ID of a new object."""
     return json_value(api.settings, {"ID": id}, call.pretty)
 
@@ -313,7 +315,7 @@ def reads(
     @param cached: whether C{?cached} uses the agent's cache.
     """
 
-    def serve(api: API, call: Call, request: Request) -> object:
+    def serve(api: API, call: PreparedCall, request: Request) -> object:
         record = call.prepared
         if call.control and uses_cache_control:
             record = replace(record, options=with_cache_control(record.options, call.control))
@@ -333,7 +335,7 @@ def calls(
 ) -> Action:
     """The action that calls one method with a record made from the target and the body."""
 
-    def serve(api: API, call: Call, request: Request) -> object:
+    def serve(api: API, call: PreparedCall, request: Request) -> object:
         return api.door.call(method.name, build(api, call, request), call.context)
 
     return Action(serve, prepare, tenancy, meta_on_error, render)

@@ -16,7 +16,7 @@ from txconsul.api.responses import json_value, meta_fields
 from txconsul.api.route_definition import (
     IGNORED,
     Action,
-    Call,
+    PreparedCall,
     Route,
     check_cache_control,
     datacenter,
@@ -31,7 +31,7 @@ from txconsul.endpoints.kv.keys import STORING_VERBS
 from txconsul.endpoints.txn import writes
 from txconsul.errors import BadRequest, TooLarge
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.records.txn import TxnOp, TxnReadRequest, TxnRequest, TxnResponse
 
@@ -82,7 +82,7 @@ def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
     return None
 
 
-def _serve_txn(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_txn(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     ops = _read_ops(api, request.body)
     dc = datacenter(api, call.target)
     if any(writes(op) for op in ops):
@@ -94,15 +94,15 @@ def _serve_txn(api: API, call: Call, request: Request) -> Response | Deferred[Re
     return respond(api, call, txn.read_all, record, _render_read)
 
 
-def _with_409_on_errors(response: Response, errors: Sequence[object] | None) -> Response:
-    return Response(409, response.head, response.body) if errors else response
+def _with_409_on_errors(response: HTTPResponse, errors: Sequence[object] | None) -> HTTPResponse:
+    return HTTPResponse(409, response.head, response.body) if errors else response
 
 
-def _render_write(api: API, call: Call, response: TxnResponse) -> Response:
+def _render_write(api: API, call: PreparedCall, response: TxnResponse) -> HTTPResponse:
     return _with_409_on_errors(json_value(api.settings, response, call.pretty), response.errors)
 
 
-def _render_read(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_read(api: API, call: PreparedCall, result: ReadResponse) -> HTTPResponse:
     response, carried_out = result.value
     if not carried_out:
         result = ReadResponse(0, None, known_leader=False, hidden=result.hidden)

@@ -15,14 +15,14 @@ from txconsul.api import responses
 from txconsul.api.catalog.nodes_and_services import of_gateway
 from txconsul.api.mesh.intentions import render_intentions
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
     PARTITION,
     Action,
-    Call,
     Prepare,
+    PreparedCall,
     R,
     Render,
     Route,
@@ -40,7 +40,7 @@ from txconsul.endpoints import ui
 from txconsul.endpoints.ui import behind_gateway
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.mesh.virtual_ip import ServiceName
@@ -48,7 +48,7 @@ from txconsul.records.query import Context
 from txconsul.records.ui import NodeInfo, ServiceInfo, ServiceListing, ServiceTopology
 
 if TYPE_CHECKING:
-    from txconsul.state.catalog.list_rows import Row
+    from txconsul.state.catalog.list_rows import LazyRow
 
 _VERSION = "consul-version"
 _KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
@@ -57,15 +57,15 @@ _KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
 # ---- requests ----
 
 
-def _of_all_from_peer(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+def _of_all_from_peer(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:
     return msgspec.structs.replace(of_datacenter(api, target, rest), peer_name=target.get("peer"))
 
 
-def _of_node(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
+def _of_node(api: API, target: RequestTarget, rest: bytes) -> NodeSpecificRequest:
     return msgspec.structs.replace(of_node(api, target, rest), peer_name=target.get("peer"))
 
 
-def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
+def _of_topology(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
     options, name = options_of(api, target), required_name(rest, "service name")
     if not target.has("kind"):
         raise BadRequest("Missing service kind")
@@ -79,11 +79,11 @@ def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificReques
 # ---- responses ----
 
 
-def _render_rows(api: API, call: Call, result: ReadResponse[Sequence[Row]]) -> Response:
+def _render_rows(api: API, call: PreparedCall, result: ReadResponse[Sequence[LazyRow]]) -> HTTPResponse:
     return responses.view_response(api, call, result, _rows_json, responses.meta_head(result))
 
 
-def _rows_json(rows: Sequence[Row]) -> Iterable[object]:
+def _rows_json(rows: Sequence[LazyRow]) -> Iterable[object]:
     return _without_none(map_rows(lambda row: row.json_value(), rows))
 
 
@@ -96,10 +96,10 @@ def _is_not_none(row: object) -> bool:
     return row is not None
 
 
-def _render_nodes(api: API, call: Call, result: ReadResponse[Sequence[Row]]) -> Response:
+def _render_nodes(api: API, call: PreparedCall, result: ReadResponse[Sequence[LazyRow]]) -> HTTPResponse:
     versions = _versions(api)
 
-    def node_json(row: Row) -> object:
+    def node_json(row: LazyRow) -> object:
         node = row.record
         with_version = None if node is None else _with_version(node, versions)
         return row.json_value() if with_version is node else with_version
@@ -124,14 +124,14 @@ def _with_version(node: NodeInfo, versions: dict[str, str]) -> NodeInfo:
     return msgspec.structs.replace(node, meta={**(node.meta or {}), _VERSION: version})
 
 
-def _render_node(api: API, call: Call, result: ReadResponse[NodeInfo | None]) -> Response:
+def _render_node(api: API, call: PreparedCall, result: ReadResponse[NodeInfo | None]) -> HTTPResponse:
     if result.value is None:
         return responses.empty_response(api.settings, 404, responses.gzip_meta_head(call, result))
     node = _with_version(result.value, _versions(api))
     return responses.cached_json_response(api, call, node, lambda: node, responses.meta_head(result))
 
 
-def _render_topology(api: API, call: Call, result: ReadResponse[Sequence[ServiceTopology]]) -> Response:
+def _render_topology(api: API, call: PreparedCall, result: ReadResponse[Sequence[ServiceTopology]]) -> HTTPResponse:
     return responses.view_response(
         api, call, result, _filtered_topology_json if result.hidden else _topology_json, responses.meta_head(result)
     )
@@ -141,19 +141,21 @@ def _topology_json(values: Sequence[ServiceTopology]) -> ServiceTopology:
     return values[0]
 
 
-def _render_gateway_services(api: API, call: Call, result: ReadResponse[Iterable[ServiceInfo]]) -> Response:
+def _render_gateway_services(api: API, call: PreparedCall, result: ReadResponse[Iterable[ServiceInfo]]) -> HTTPResponse:
     services = behind_gateway(result.value, datacenter(api, call.target), api.settings.domains)
     return responses.json_value(api.settings, services, call.pretty, responses.meta_head(result))
 
 
-def _render_exported_services(api: API, call: Call, result: ReadResponse[Iterable[ServiceName]]) -> Response:
+def _render_exported_services(
+    api: API, call: PreparedCall, result: ReadResponse[Iterable[ServiceName]]
+) -> HTTPResponse:
     """Render the services that are exported to a peer. Only their names are known."""
     dc = datacenter(api, call.target)
     listings = [ServiceListing(name=service.name, datacenter=dc) for service in result.value]
     return responses.json_value(api.settings, listings, call.pretty, responses.meta_head(result))
 
 
-def _refuse_metrics_proxy(api: API, call: Call, request: Request) -> Response:
+def _refuse_metrics_proxy(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
     raise NotFound("UI is not enabled")
 
 

@@ -23,10 +23,10 @@ from msgspec import Struct
 from txconsul.caching.entry import (
     CachedResponse,
     CachedType,
+    CacheEntry,
     CacheOptions,
-    Entry,
     FetchLimits,
-    Waiter,
+    WaitingRequest,
     backoff,
 )
 from txconsul.sized_cache import Budget, SizedCache
@@ -47,7 +47,7 @@ class Fetch(Struct, frozen=True):
     @ivar min_index: wait for a higher index; 0 for no wait.
     """
 
-    entry: Entry
+    entry: CacheEntry
     number: int
     min_index: int
 
@@ -55,14 +55,14 @@ class Fetch(Struct, frozen=True):
 class Deliver(Struct, frozen=True):
     """Respond to these waiting requests."""
 
-    waiters: tuple[Waiter, ...]
+    waiters: tuple[WaitingRequest, ...]
     response: CachedResponse
 
 
 class DeliverError(Struct, frozen=True):
     """Fail these waiting requests."""
 
-    waiters: tuple[Waiter, ...]
+    waiters: tuple[WaitingRequest, ...]
     error: Exception
 
 
@@ -94,7 +94,7 @@ class Cache:
         limits: FetchLimits,
         rng: Random,
         budget: Budget,
-        is_pinned: Callable[[Entry], bool] = lambda entry: False,
+        is_pinned: Callable[[CacheEntry], bool] = lambda entry: False,
         on_evicted: Callable[[], object] = lambda: None,
         entries_max: int = ENTRIES_MAX,
     ) -> None:
@@ -104,14 +104,14 @@ class Cache:
         self._entries_max = entries_max
         self._is_pinned = is_pinned
         self._on_evicted = on_evicted
-        self._entries: SizedCache[Hashable, Entry] = SizedCache(
+        self._entries: SizedCache[Hashable, CacheEntry] = SizedCache(
             "agent_cache", budget, is_reserved=False, is_in_use=self._is_in_use, on_evicted=self._evict
         )
         #: By retention time: the entries in the order of their last use, which is that of their expiration.
-        self._by_retention: dict[float, OrderedDict[Entry, None]] = {}
+        self._by_retention: dict[float, OrderedDict[CacheEntry, None]] = {}
         #: A heap of the fetches to start: time, a number for a unique order, and the entry.
         #: Outdated timers stay until they are due.
-        self._timers: list[tuple[float, int, Entry]] = []
+        self._timers: list[tuple[float, int, CacheEntry]] = []
         self._numbers = 0
         self._output: list[object] = []
 
@@ -129,7 +129,7 @@ class Cache:
         now: float,
         size: int = 0,
         is_for_proxy: bool = False,
-    ) -> CachedResponse | Waiter:
+    ) -> CachedResponse | WaitingRequest:
         """
         Return the cached response for a key, if it is good enough; otherwise a waiter, which a later L{Deliver} or
         L{DeliverError} contains.
@@ -140,7 +140,7 @@ class Cache:
         entry = self._entries.get(key)
         is_new = entry is None
         if entry is None:
-            entry = Entry(key, kind, request, self.limits, now)
+            entry = CacheEntry(key, kind, request, self.limits, now)
             self._by_retention.setdefault(kind.retention_seconds, OrderedDict())[entry] = None
         else:
             self._mark_used(entry, now)
@@ -150,7 +150,7 @@ class Cache:
             self._entries.hits += 1
             return entry.response(True, now)
         self.counts["miss_block" if kind.blocks and options.min_index else "miss_new", kind.name] += 1
-        waiter = Waiter(entry, options)
+        waiter = WaitingRequest(entry, options)
         entry.waiters[waiter] = None
         if is_new:
             if len(self._entries) >= self._entries_max:
@@ -159,18 +159,18 @@ class Cache:
         self._schedule_fetch(entry, now, now)
         return waiter
 
-    def on_timeout(self, waiter: Waiter, now: float) -> CachedResponse | None:
+    def on_timeout(self, waiter: WaitingRequest, now: float) -> CachedResponse | None:
         """A waiting request timed out: return the present response, if there is one."""
         response = waiter.entry.response(False, now) if waiter.entry.index else None
         self.remove_waiter(waiter)
         return response
 
-    def remove_waiter(self, waiter: Waiter) -> None:
+    def remove_waiter(self, waiter: WaitingRequest) -> None:
         """Remove a waiting request that was cancelled."""
         waiter.entry.waiters.pop(waiter, None)
         self._entries.release(waiter.entry.key)
 
-    def waiting(self) -> list[Waiter]:
+    def waiting(self) -> list[WaitingRequest]:
         """All waiting requests."""
         return [waiter for entry in self._entries.values() for waiter in entry.waiters]
 
@@ -193,7 +193,7 @@ class Cache:
         if entry is not None:
             entry.watchers.pop(watcher, None)
 
-    def refetch(self, entry: Entry, now: float) -> None:
+    def refetch(self, entry: CacheEntry, now: float) -> None:
         """Replace the running fetch by one that does not wait, because the response may have changed at its index."""
         if self._entries.get(entry.key) is entry:
             self._cancel_fetch(entry)
@@ -210,7 +210,7 @@ class Cache:
     # ---- responses ----
 
     def on_fetched(
-        self, entry: Entry, number: int, index: int, value: object, size: int, now: float, is_changed: bool = False
+        self, entry: CacheEntry, number: int, index: int, value: object, size: int, now: float, is_changed: bool = False
     ) -> None:
         """
         Store the response to a fetch, and deliver it to the requests that wait for it.
@@ -244,12 +244,12 @@ class Cache:
         if self._keeps(entry) and (kind.refreshes or entry.waiters):
             self._schedule_fetch(entry, now + backoff(entry.failures, self._rng), now)
 
-    def on_growth(self, entry: Entry, value: object, size: int) -> None:
+    def on_growth(self, entry: CacheEntry, value: object, size: int) -> None:
         """Add to the size of an entry, because an encoded form of its value was cached with it."""
         if entry.value is value and self._entries.get(entry.key) is entry:
             self._set_size(entry, entry.size + size)
 
-    def on_fetch_failed(self, entry: Entry, number: int, error: Exception, refused: bool, now: float) -> None:
+    def on_fetch_failed(self, entry: CacheEntry, number: int, error: Exception, refused: bool, now: float) -> None:
         """
         Handle a failed fetch: fail the waiting requests or give them a stale value, and retry if the type refreshes.
 
@@ -309,12 +309,12 @@ class Cache:
 
     # ---- entries ----
 
-    def _mark_used(self, entry: Entry, now: float) -> None:
+    def _mark_used(self, entry: CacheEntry, now: float) -> None:
         entry.used_at = now
         self._entries.touch(entry.key)
         self._by_retention[entry.kind.retention_seconds].move_to_end(entry)
 
-    def _renew_if_used(self, entry: Entry, now: float) -> bool:
+    def _renew_if_used(self, entry: CacheEntry, now: float) -> bool:
         """
         Whether to keep an entry at the end of its retention. Its watchers may use the response without requesting it:
         they are notified to request it again, and the entry is kept once more for that.
@@ -325,24 +325,24 @@ class Cache:
         self._mark_used(entry, now)
         return True
 
-    def _set_size(self, entry: Entry, size: int) -> None:
+    def _set_size(self, entry: CacheEntry, size: int) -> None:
         added, entry.size = size - entry.size, size
         self._entries.grow(entry.key, added)
 
-    def _keeps(self, entry: Entry) -> bool:
+    def _keeps(self, entry: CacheEntry) -> bool:
         """Whether an entry stays, after its requests have got their responses."""
         self._entries.release(entry.key)
         return self._entries.get(entry.key) is entry
 
-    def _is_in_use(self, entry: Entry) -> bool:
+    def _is_in_use(self, entry: CacheEntry) -> bool:
         """Waiting requests are limited by the number of connections."""
         return bool(entry.waiters) or self._is_pinned(entry)
 
-    def _evict(self, entry: Entry) -> None:
+    def _evict(self, entry: CacheEntry) -> None:
         self._remove_entry(entry, None)
         self._on_evicted()
 
-    def _remove_entry(self, entry: Entry, error: Exception | None) -> None:
+    def _remove_entry(self, entry: CacheEntry, error: Exception | None) -> None:
         self._entries.pop(entry.key)
         del self._by_retention[entry.kind.retention_seconds][entry]
         entry.value = None  # a timer or a cancelled fetch may still refer to the entry
@@ -357,7 +357,7 @@ class Cache:
 
     # ---- outputs ----
 
-    def _schedule_fetch(self, entry: Entry, when: float, now: float) -> None:
+    def _schedule_fetch(self, entry: CacheEntry, when: float, now: float) -> None:
         """Fetch at C{when}, or later if the rate limit requires it."""
         if entry.fetch:
             return
@@ -369,7 +369,7 @@ class Cache:
             self._numbers += 1
             heappush(self._timers, (when, self._numbers, entry))
 
-    def _start_fetch(self, entry: Entry, now: float) -> None:
+    def _start_fetch(self, entry: CacheEntry, now: float) -> None:
         entry.take_token(self.limits, now)
         entry.started_at = now
         entry.fetch_at = None
@@ -377,23 +377,23 @@ class Cache:
         entry.fetch = self._numbers
         self._output.append(Fetch(entry, entry.fetch, entry.index if entry.kind.blocks and entry.is_current else 0))
 
-    def _cancel_fetch(self, entry: Entry) -> None:
+    def _cancel_fetch(self, entry: CacheEntry) -> None:
         if entry.fetch:
             self._output.append(CancelFetch(entry.fetch))
             entry.fetch = 0
 
-    def _deliver(self, entry: Entry, waiters: list[Waiter], now: float, hit: bool = False) -> None:
+    def _deliver(self, entry: CacheEntry, waiters: list[WaitingRequest], now: float, hit: bool = False) -> None:
         if waiters:
             for waiter in waiters:
                 del entry.waiters[waiter]
             self._output.append(Deliver(tuple(waiters), entry.response(hit, now)))
 
-    def _deliver_error(self, entry: Entry, error: Exception) -> None:
+    def _deliver_error(self, entry: CacheEntry, error: Exception) -> None:
         if entry.waiters:
             self._output.append(DeliverError(tuple(entry.waiters), error))
             entry.waiters.clear()
 
-    def _notify_watchers(self, entry: Entry) -> None:
+    def _notify_watchers(self, entry: CacheEntry) -> None:
         if entry.watchers:
             self._output.append(Changed(tuple(entry.watchers)))
             entry.watchers.clear()

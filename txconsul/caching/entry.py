@@ -74,14 +74,14 @@ class CachedResponse(Struct, frozen=True):
     age: float
 
 
-class Waiter(Struct, eq=False):
+class WaitingRequest(Struct, eq=False):
     """
     A request that waits for an entry.
 
     @ivar client: the driver's data for responding to it.
     """
 
-    entry: Entry
+    entry: CacheEntry
     options: CacheOptions
     client: Any = None
 
@@ -93,7 +93,7 @@ class FetchLimits(Struct, frozen=True):
     burst: int = 2
 
 
-class Entry:
+class CacheEntry:
     """
     One cached response, with the state of its fetches and the requests that wait for it.
 
@@ -151,7 +151,7 @@ class Entry:
         self.lost_at: float | None = None
         self.failures = 0
         self.used_at = now
-        self.waiters: dict[Waiter, None] = {}
+        self.waiters: dict[WaitingRequest, None] = {}
         self.watchers: dict[Callable[[], object], None] = {}
         self.on_removed: Callable[[], object] | None = None
         self._tokens = float(limits.burst)

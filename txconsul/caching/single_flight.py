@@ -34,14 +34,14 @@ class SharedQuery(Struct, eq=False):
     request: Any
     index: int = 0
     #: Queries that arrived since the last call started.
-    new: dict[Waiter, None] = {}
+    new: dict[WaitingQuery, None] = {}
     #: Queries for which there was no news after their arrival.
-    unchanged: dict[Waiter, None] = {}
+    unchanged: dict[WaitingQuery, None] = {}
     #: The blocking call that waits for news, and the call that checks for news at once.
     blocking_call: SendQuery | None = None
     immediate_call: SendQuery | None = None
 
-    def groups(self) -> list[dict[Waiter, None]]:
+    def groups(self) -> list[dict[WaitingQuery, None]]:
         """All waiting queries."""
         return [
             self.new,
@@ -50,7 +50,7 @@ class SharedQuery(Struct, eq=False):
         ]
 
 
-class Waiter(Struct, eq=False):
+class WaitingQuery(Struct, eq=False):
     """
     A waiting query.
 
@@ -77,7 +77,7 @@ class SendQuery(Struct, eq=False):
     query: SharedQuery
     min_index: int
     until: float
-    waiters: dict[Waiter, None]
+    waiters: dict[WaitingQuery, None]
 
 
 class CancelQuery(Struct, frozen=True):
@@ -86,17 +86,17 @@ class CancelQuery(Struct, frozen=True):
     call: SendQuery
 
 
-class Deliver(Struct, frozen=True):
+class DeliverShared(Struct, frozen=True):
     """Output: respond to these queries."""
 
-    waiters: tuple[Waiter, ...]
+    waiters: tuple[WaitingQuery, ...]
     response: Any
 
 
-class DeliverError(Struct, frozen=True):
+class DeliverSharedError(Struct, frozen=True):
     """Output: fail these queries."""
 
-    waiters: tuple[Waiter, ...]
+    waiters: tuple[WaitingQuery, ...]
     failure: Any
 
 
@@ -113,29 +113,29 @@ class SingleFlight:
 
     # ---- queries ----
 
-    def ask(self, key: Hashable, request: object, min_index: int, until: float) -> Waiter:
+    def ask(self, key: Hashable, request: object, min_index: int, until: float) -> WaitingQuery:
         """
         Add a query for a newer response than an index.
 
         @param key: queries with equal keys have equal responses.
         @param request: see L{SharedQuery}.
-        @return: the waiter, which a later L{Deliver} or L{DeliverError} contains.
+        @return: the waiter, which a later L{DeliverShared} or L{DeliverSharedError} contains.
         """
         query = self._queries.get(key)
         if query is None:
             query = self._queries[key] = SharedQuery(key, request)
-        waiter = Waiter(query, min_index, until)
+        waiter = WaitingQuery(query, min_index, until)
         query.new[waiter] = None
         self._changed[query] = None
         return waiter
 
-    def on_timeout(self, waiter: Waiter) -> None:
+    def on_timeout(self, waiter: WaitingQuery) -> None:
         """A query has reached its deadline: it gets the present response."""
         if self.remove_waiter(waiter):
             waiter.min_index = 0
             waiter.query.new[waiter] = None
 
-    def remove_waiter(self, waiter: Waiter) -> bool:
+    def remove_waiter(self, waiter: WaitingQuery) -> bool:
         """
         Remove a query that was cancelled.
 
@@ -174,7 +174,7 @@ class SingleFlight:
                 del query.unchanged[waiter]
                 served.append(waiter)
         if served:
-            self._output.append(Deliver(tuple(served), response))
+            self._output.append(DeliverShared(tuple(served), response))
         if index < call.min_index:
             # After a restore, indexes are lower and may never exceed those of the queries. They get this response.
             query.index = index
@@ -197,7 +197,7 @@ class SingleFlight:
     def on_failure(self, call: SendQuery, failure: object) -> None:
         """Fail the queries that waited for a call that failed."""
         if self._end_call(call) and call.waiters:
-            self._output.append(DeliverError(tuple(call.waiters), failure))
+            self._output.append(DeliverSharedError(tuple(call.waiters), failure))
 
     def _end_call(self, call: SendQuery) -> bool:
         """Forget a call that has ended, and return whether its result was still needed."""
@@ -244,7 +244,7 @@ class SingleFlight:
             waiters, query.new = query.new, {}
             query.immediate_call = self._start_call(query, waiters, 0)
 
-    def _start_call(self, query: SharedQuery, waiters: dict[Waiter, None], min_index: int) -> SendQuery:
+    def _start_call(self, query: SharedQuery, waiters: dict[WaitingQuery, None], min_index: int) -> SendQuery:
         call = SendQuery(query, min_index, max(waiter.until for waiter in waiters), waiters)
         self._output.append(call)
         return call

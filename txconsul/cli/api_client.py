@@ -16,7 +16,7 @@ from urllib.parse import quote, quote_plus
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 
 #: Characters that Go does not escape in a path.
@@ -188,7 +188,7 @@ Transport = Callable[[Request], Response]
 class Client:
     """Makes requests to one agent."""
 
-    def __init__(self, settings: Settings, transport: Transport) -> None:
+    def __init__(self, settings: ClientSettings, transport: Transport) -> None:
         self._settings = settings
         self._transport = transport
 

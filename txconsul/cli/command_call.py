@@ -20,12 +20,12 @@ from txconsul.language.go.flags import Flag, FlagError, HelpRequested, Parsed, d
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import Client
-    from txconsul.net.http.agent_settings import Settings
+    from txconsul.net.http.agent_settings import ClientSettings
 
 #: Bytes of lines that are written at once.
 _BUFFER_BYTES_MAX = 1 << 16
 
-Connect = Callable[["Settings"], "Client"]
+Connect = Callable[["ClientSettings"], "Client"]
 
 
 class Failed(TxconsulError):
@@ -77,7 +77,7 @@ class Call:
         self._stdout = stdout
         self._stderr = stderr
         self.connect = connect
-        self._settings: Settings | None = None
+        self._settings: ClientSettings | None = None
 
     def print(self, text: str | bytes) -> None:
         """Write a string and a newline to standard output."""
@@ -160,7 +160,7 @@ class Call:
         except BadSettings as error:
             raise Failed(f"{error_prefix}{error}") from None
 
-    def settings(self) -> Settings:
+    def settings(self) -> ClientSettings:
         """
         The address and credentials of the agent, from flags and environment.
 

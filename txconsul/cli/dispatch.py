@@ -14,7 +14,7 @@ from importlib import import_module
 from typing import BinaryIO
 
 from txconsul.cli.command_call import CommandFunction, Connect, write_line
-from txconsul.cli.command_table import COMMANDS, SHOW_HELP, Command
+from txconsul.cli.command_table import COMMANDS, SHOW_HELP, CommandRow
 from txconsul.cli.go_error_messages import go_quoted, to_bytes
 from txconsul.errors import not_on_windows
 
@@ -25,7 +25,7 @@ _HELP = ("-h", "-help", "--help")
 _VERSION = ("-v", "-version", "--version")
 _COMPLETION = {"autocomplete-install", "autocomplete-uninstall"}
 
-Table = Mapping[tuple[str, ...], Command]
+Table = Mapping[tuple[str, ...], CommandRow]
 
 
 def dispatch(
@@ -118,7 +118,7 @@ def _subcommands(group: tuple[str, ...], table: Table) -> list[tuple[str, str]]:
     return [(key[-1], row.synopsis) for key, row in table.items() if len(key) == depth + 1 and key[:depth] == group]
 
 
-def command_function(row: Command) -> CommandFunction:
+def command_function(row: CommandRow) -> CommandFunction:
     """Import the function of a command."""
     module, _, name = row.target.partition(":")
     function: CommandFunction = getattr(import_module(module, __package__), name)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import Client
-    from txconsul.net.http.agent_settings import Settings
+    from txconsul.net.http.agent_settings import ClientSettings
 
 #: A shell's exit statuses for programs that a signal has ended.
 _INTERRUPTED = 128 + 2
@@ -54,7 +54,7 @@ def _is_closed_pipe(error: OSError) -> bool:
     return isinstance(error, BrokenPipeError)
 
 
-def _connect(settings: Settings) -> Client:
+def _connect(settings: ClientSettings) -> Client:
     from txconsul.cli.transport import connect
 
     return connect(settings)

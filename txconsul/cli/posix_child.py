@@ -15,7 +15,7 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from txconsul.children import CannotStart, is_group_running, signal_group, start_program
+from txconsul.children import CannotStartProgram, is_group_running, signal_group, start_program
 from txconsul.cli.interrupts import END_SECONDS, KILL_SECONDS, POLL_SECONDS, Interrupted
 
 assert sys.platform != "win32"
@@ -39,7 +39,7 @@ class Child:
     def __init__(self, words: Sequence[str], environment: Mapping[str, str], stdin: int | None) -> None:
         """
         @param stdin: as for C{subprocess}; None for the command's own standard input.
-        @raise CannotStart: there is no such program, or it is not executable.
+        @raise CannotStartProgram: there is no such program, or it is not executable.
         """
         self._process = start_program(words, environment, stdin=stdin)
         self._terminal = _Terminal(self._process.pid)
@@ -56,7 +56,7 @@ class Child:
         """Start a helper process that ends the child if this command is killed."""
         words = ["/bin/sh", "-c", _GUARD, str(self._process.pid)]
         nowhere = subprocess.DEVNULL
-        with suppress(CannotStart):  # the child runs already
+        with suppress(CannotStartProgram):  # the child runs already
             self._guard = start_program(words, stdin=subprocess.PIPE, stdout=nowhere, stderr=nowhere)
 
     def wait(self) -> int:

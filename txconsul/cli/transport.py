@@ -17,7 +17,7 @@ from io import BufferedReader
 from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.http_messages import ResponseReader, encode_request
 from txconsul.cli.watchdog import Watchdog
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.sockets import dial, endpoints
 from txconsul.net.os_errors import system_error
@@ -27,7 +27,7 @@ _READ_BYTES = 1 << 16
 _PAUSED = "the agent does not respond: it accepts connections, but its process is paused or overloaded"
 
 
-def connect(settings: Settings) -> Client:
+def connect(settings: ClientSettings) -> Client:
     """
     A client that connects at its first request.
 
@@ -54,7 +54,7 @@ def _reader_of(sock: socket.socket) -> BufferedReader:
 class _Sockets:
     """The transport. It keeps at most one idle connection."""
 
-    def __init__(self, settings: Settings, open_connection: Callable[[], socket.socket]) -> None:
+    def __init__(self, settings: ClientSettings, open_connection: Callable[[], socket.socket]) -> None:
         self._settings = settings
         self._open_connection = open_connection
         self._idle: socket.socket | None = None

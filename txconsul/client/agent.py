@@ -15,8 +15,8 @@ from urllib.parse import SplitResult, urljoin, urlsplit
 import httptools
 
 from txconsul.client.errors import Unreachable
-from txconsul.client.runtime.tasks import Runtime, Scope, Stream, StreamFailed, Task
-from txconsul.net.http.agent_settings import Settings
+from txconsul.client.runtime.tasks import AgentStream, Runtime, Scope, StreamFailed, Task
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.proxy_settings import authorization
 from txconsul.net.http.response import HEADER_BYTES_MAX, Response
 
@@ -27,7 +27,7 @@ _REDIRECTS, _REDIRECTS_TO_GET = (301, 302, 303, 307, 308), (301, 302, 303)
 _METHOD = re.compile(r"[A-Za-z-]+")
 
 
-class Address(NamedTuple):
+class AgentAddress(NamedTuple):
     """
     How to reach an agent.
 
@@ -35,15 +35,15 @@ class Address(NamedTuple):
     @ivar connect: makes a connection, or raises L{StreamFailed}.
     """
 
-    settings: Settings
+    settings: ClientSettings
     proxy: SplitResult | None
-    connect: Callable[[], Awaitable[Stream]]
+    connect: Callable[[], Awaitable[AgentStream]]
 
 
-class Agent:
+class AgentConnections:
     """The connections to one agent."""
 
-    def __init__(self, runtime: Runtime, address: Address, idle_max: int, connect_seconds: float | None) -> None:
+    def __init__(self, runtime: Runtime, address: AgentAddress, idle_max: int, connect_seconds: float | None) -> None:
         """@param connect_seconds: for making a connection; None for as long as the request may take."""
         settings = address.settings
         self._runtime = runtime
@@ -51,7 +51,7 @@ class Agent:
         self._name = f"unix {settings.address}" if settings.unix else settings.address
         self._idle_max = idle_max
         self._connect_seconds = connect_seconds
-        self._idle: list[Stream] = []
+        self._idle: list[AgentStream] = []
         self._probed: list[Scope] = []
         self._probing: Task[None] | None = None
         headers = {"Host": settings.host, "User-Agent": "txconsul", **settings.credentials}
@@ -119,7 +119,7 @@ class Agent:
             raise StreamFailed(f"no connection to {self._name} within {self._connect_seconds:g} s") from None
         return await self._exchange(stream, exchange, data, method)
 
-    async def _exchange(self, stream: Stream, exchange: _Exchange, data: bytes, method: str) -> Response:
+    async def _exchange(self, stream: AgentStream, exchange: _Exchange, data: bytes, method: str) -> Response:
         try:
             response, is_reusable = await exchange.run(stream, data, has_body=method != "HEAD")
         except BaseException:
@@ -171,7 +171,7 @@ class _Exchange:
 
     was_sent = has_received = False
 
-    async def run(self, stream: Stream, data: bytes, has_body: bool) -> tuple[Response, bool]:
+    async def run(self, stream: AgentStream, data: bytes, has_body: bool) -> tuple[Response, bool]:
         """@return: the response, and whether the connection can be used again."""
         self._parser = parser = httptools.HttpResponseParser(self)
         self._status = self._header_bytes = 0

@@ -10,12 +10,12 @@ from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
 from txconsul.client.operations import Mode, Part
 from txconsul.client.runtime.call import run_blocking
-from txconsul.client.runtime.tasks import Cancelled, Future, Runtime, Task
+from txconsul.client.runtime.tasks import Future, Runtime, Task, TaskCancelled
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
-    from txconsul.client.runtime.async_results import Body
+    from txconsul.client.runtime.async_results import BlockBody
 
 #: Seconds for which an attempt that failed or was cancelled waits for its cleanup, which then goes on without it.
 CLEANUP_SECONDS = 1.0
@@ -32,7 +32,7 @@ class Use:
 
     def __init__(self, runtime: Runtime) -> None:
         self.runtime = runtime
-        self.body: Body | None = None
+        self.body: BlockBody | None = None
         self.loop: AbstractEventLoop | None = None
         self.is_awaited = self.is_cancelled = False
         self.closing: Task[None] | None = None
@@ -102,7 +102,7 @@ class Block(Part[Mode], ABC):
         self._use = begun = use or Use(self._connection.runtime)
         try:
             await self._connection.until_closed(self._open())
-        except (Exception, Cancelled):
+        except (Exception, TaskCancelled):
             self._start_closing(begun)
             raise
         self._if_abandoned(lambda: self._start_closing(begun))

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Self
 
 from txconsul.client.arguments import checked
-from txconsul.client.connection import Connection, Options, Params
+from txconsul.client.connection import ClientOptions, Connection, Params
 from txconsul.client.election import Election
 from txconsul.client.keys.semaphore_layout import command_key
 from txconsul.client.kv import KV
@@ -90,7 +90,7 @@ class BaseClient(Part[Mode]):
             read_settings(Parsed({**flags, "http-addr": one}), variables, lambda text: _log.warning("%s", text))
             for one in addresses
         ]
-        options = Options(timeout, idle_max, watches_max, self._is_blocking)
+        options = ClientOptions(timeout, idle_max, watches_max, self._is_blocking)
         super().__init__(Connection(agents, variables, options, network))
         self.kv: KV[Mode] = KV(self._connection)
         self.services: Services[Mode] = Services(self._connection)

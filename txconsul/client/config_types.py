@@ -33,7 +33,7 @@ _BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("fa
 
 
 @dataclasses.dataclass(frozen=True)
-class Field:
+class RecordField:
     """
     A field of a record, which is a dataclass, a Struct, a pydantic model or the like.
 
@@ -111,19 +111,19 @@ def takes_any_field(kind: object) -> bool:
     return bool(getattr(kind, "model_config", {}).get("extra") == "allow")
 
 
-def fields_of(record: Any) -> list[Field]:
+def fields_of(record: Any) -> list[RecordField]:
     """The fields of a type for which L{is_record} is true."""
     if is_pydantic(record):
         return _pydantic_fields(record)
     if is_subclass(record, msgspec.Struct):
-        fields = [Field((field.encode_name,), field.type) for field in msgspec.structs.fields(record)]
+        fields = [RecordField((field.encode_name,), field.type) for field in msgspec.structs.fields(record)]
         tag = record.__struct_config__.tag_field
-        return [*fields, Field((tag,), Any)] if tag else fields
+        return [*fields, RecordField((tag,), Any)] if tag else fields
     arguments, record = get_args(record), get_origin(record) or record
     variables = dict(zip(getattr(record, "__parameters__", ()), arguments, strict=False))
     hints = {name: _field_type(hint, variables) for name, hint in get_type_hints(record, include_extras=True).items()}
     names = [field.name for field in dataclasses.fields(record)] if dataclasses.is_dataclass(record) else hints
-    return [Field((name,), hints[name]) for name in names]
+    return [RecordField((name,), hints[name]) for name in names]
 
 
 def _field_type(hint: Any, variables: Mapping[object, object]) -> object:
@@ -136,7 +136,7 @@ def _field_type(hint: Any, variables: Mapping[object, object]) -> object:
     return hint[tuple(variables.get(parameter, Any) for parameter in parameters)] if parameters else hint
 
 
-def _pydantic_fields(model: Any) -> list[Field]:
+def _pydantic_fields(model: Any) -> list[RecordField]:
     if hasattr(model, "model_rebuild"):
         model.model_rebuild(raise_errors=False)  # resolves the names of classes that were defined after it
     config = getattr(model, "model_config", None) or getattr(model, "__pydantic_config__", {})
@@ -148,8 +148,10 @@ def _pydantic_fields(model: Any) -> list[Field]:
         names = [path[0] for path in paths if len(path) == 1] + ([name] if by_name else [])
         parses_json = any(type(item).__name__ == "Json" for item in info.metadata)
         if names:
-            fields.append(Field(tuple(names), str if parses_json else info.annotation))
-        fields += [Field((path[0],), list if isinstance(path[1], int) else dict) for path in paths if len(path) > 1]
+            fields.append(RecordField(tuple(names), str if parses_json else info.annotation))
+        fields += [
+            RecordField((path[0],), list if isinstance(path[1], int) else dict) for path in paths if len(path) > 1
+        ]
     return fields
 
 

@@ -8,12 +8,12 @@ from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import unquote, urlencode, urlsplit
 
-from txconsul.client.agent import Address, Agent
+from txconsul.client.agent import AgentAddress, AgentConnections
 from txconsul.client.errors import Closed, Refused, Unreachable
 from txconsul.client.runtime.sockets import SocketConnector
 from txconsul.client.runtime.tasks import Limit, Runtime, Scope, Task
 from txconsul.client.runtime.thread import thread_runtime
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.proxy_settings import authorization, proxy_for
 from txconsul.net.http.response import Response
 
@@ -41,7 +41,7 @@ Params = Mapping[str, object]
 _NONE: Params = {}
 
 
-class Options(NamedTuple):
+class ClientOptions(NamedTuple):
     """See L{Client<txconsul.client.client.BaseClient>}."""
 
     timeout: float
@@ -57,10 +57,10 @@ class _TurnIsOver(Exception):
 class _Pool:
     """What a client has in one process."""
 
-    def __init__(self, runtime: Runtime, addresses: Sequence[Address], options: Options) -> None:
+    def __init__(self, runtime: Runtime, addresses: Sequence[AgentAddress], options: ClientOptions) -> None:
         self.runtime = runtime
         connect_seconds = CONNECT_SECONDS if len(addresses) > 1 else None
-        self.agents = [Agent(runtime, address, options.idle_max, connect_seconds) for address in addresses]
+        self.agents = [AgentConnections(runtime, address, options.idle_max, connect_seconds) for address in addresses]
         self.current = 0  # the agent that is asked first
         self.ordinary = Limit(runtime, REQUESTS_MAX)
         self.urgent = Limit(runtime, REQUESTS_MAX)
@@ -89,7 +89,11 @@ class Connection:
     """
 
     def __init__(
-        self, agents: Sequence[Settings], environment: Mapping[str, str], options: Options, network: INetwork | None
+        self,
+        agents: Sequence[ClientSettings],
+        environment: Mapping[str, str],
+        options: ClientOptions,
+        network: INetwork | None,
     ) -> None:
         """
         @param agents: they differ only in their addresses.
@@ -114,17 +118,17 @@ class Connection:
         self._addresses = [self._address(settings, environment) for settings in agents]
         self._last_pool: _Pool | None = None
 
-    def _address(self, settings: Settings, environment: Mapping[str, str]) -> Address:
+    def _address(self, settings: ClientSettings, environment: Mapping[str, str]) -> AgentAddress:
         url = urlsplit(f"{settings.scheme}://{settings.host}")
         if authorization(url):
             auth = (unquote(url.username or ""), unquote(url.password or ""))
             settings = settings._replace(address=url.netloc.rpartition("@")[2], auth=auth)
         proxy = None if settings.unix else proxy_for(url, environment)
         if self._network_runtime is None:
-            return Address(settings, proxy, SocketConnector(settings, proxy).connect)
+            return AgentAddress(settings, proxy, SocketConnector(settings, proxy).connect)
         from txconsul.client.runtime.network import NetworkConnector
 
-        return Address(settings, proxy, NetworkConnector(self._network_runtime, settings, proxy).connect)
+        return AgentAddress(settings, proxy, NetworkConnector(self._network_runtime, settings, proxy).connect)
 
     # ---- the runtime ----
 

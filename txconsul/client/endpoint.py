@@ -12,7 +12,7 @@ from zope.interface import implementer
 from txconsul.client.client import Client
 from txconsul.client.errors import ClientError
 from txconsul.errors import several
-from txconsul.net.dialing import CannotDial, Target, dial
+from txconsul.net.dialing import CannotDial, DialTarget, dial
 from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import ReactorNetwork
 
@@ -84,7 +84,7 @@ class ServiceEndpoint:
                 failures.append(f"{instance.id} on {instance.node}: it has no port")
                 continue
             try:
-                target = Target(instance.address, instance.port)
+                target = DialTarget(instance.address, instance.port)
                 protocol: IProtocol = await dial(self._client.network, target, factory, self._timeout)
                 return protocol
             except CannotDial as error:

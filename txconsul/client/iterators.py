@@ -11,7 +11,7 @@ from txconsul.client.operations import Part
 from txconsul.client.runtime.call import BlockingCall
 
 if TYPE_CHECKING:
-    from txconsul.client.runtime.async_results import Result
+    from txconsul.client.runtime.async_results import AwaitableResult
 
 T = TypeVar("T")
 
@@ -51,10 +51,10 @@ class Values(Part[Any], ABC, Generic[T]):
         self._require_mode(blocking=False, statement="for")
         return self
 
-    def __anext__(self) -> Result[T]:
+    def __anext__(self) -> AwaitableResult[T]:
         """Wait for the next value."""
         self._require_mode(blocking=False, statement="for")
-        return cast("Result[T]", self._call(self._take()))
+        return cast("AwaitableResult[T]", self._call(self._take()))
 
     def __iter__(self) -> Self:
         self._require_mode(blocking=True, statement="for")

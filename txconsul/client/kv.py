@@ -85,12 +85,12 @@ class KV(Part[Mode]):
         @raise Refused: the token may not read the key of a C{get}.
         @raise Unreachable: there is no response, so it may have been applied.
         """
-        request = transactions.Request(transaction)
+        request = transactions.TransactionRequest(transaction)
         if (check := request.permission_check()) is not None:
             await self._transact(check)
         return await self._transact(request)
 
-    async def _transact(self, request: transactions.Request) -> list[OperationResult]:
+    async def _transact(self, request: transactions.TransactionRequest) -> list[OperationResult]:
         response = await self._connection.request(
             "PUT", transactions.PATH, body=request.body, allowed=(transactions.CONFLICT,), repeatable=request.only_reads
         )

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection
-from txconsul.client.runtime.call import BlockingCall, Call
+from txconsul.client.runtime.call import BlockingCall, ExternalTask
 from txconsul.client.runtime.tasks import Function
 
 P = ParamSpec("P")
@@ -30,7 +30,7 @@ class Blocking:
 if TYPE_CHECKING:
     from typing_extensions import TypeVar as TypeVarWithDefault
 
-    from txconsul.client.runtime.async_results import Result
+    from txconsul.client.runtime.async_results import AwaitableResult
 
     Mode = TypeVarWithDefault("Mode", default=Asynchronous)
 else:
@@ -47,9 +47,9 @@ class Part(Generic[Mode]):
         """From a user's thread or loop, start a coroutine in the runtime. In the blocking client, awaiting blocks."""
         if self._connection.is_blocking:
             return BlockingCall(self._connection.runtime, coroutine)
-        from txconsul.client.runtime.async_results import Result
+        from txconsul.client.runtime.async_results import AwaitableResult
 
-        return Result(Call(self._connection.runtime, coroutine))
+        return AwaitableResult(ExternalTask(self._connection.runtime, coroutine))
 
     def _if_abandoned(self, undo: Function) -> None:
         """Call a function if this operation succeeds, but its caller has been cancelled and never gets the result."""
@@ -64,18 +64,18 @@ class Part(Generic[Mode]):
             raise TypeError(f"use `{right}` with a {client} and its {type(self).__name__} objects")
 
 
-class Operation(Protocol[P, T]):
+class ClientOperation(Protocol[P, T]):
     """A method as type checkers see it: in the blocking client, in the asynchronous one, and in another operation."""
 
     @overload
     def __get__(self, part: Part[Blocking], owner: object = None) -> Callable[P, T]: ...
     @overload
-    def __get__(self, part: Part[Asynchronous], owner: object = None) -> Callable[P, Result[T]]: ...
+    def __get__(self, part: Part[Asynchronous], owner: object = None) -> Callable[P, AwaitableResult[T]]: ...
     @overload
     def __get__(self, part: Part[Any], owner: object = None) -> Callable[P, Coroutine[Any, Any, T]]: ...
 
 
-def operation(function: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Operation[P, T]:
+def operation(function: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> ClientOperation[P, T]:
     """
     A decorator for a coroutine method of a L{Part}. A call checks the arguments and starts it in the runtime. It
     returns the value in the blocking client, a C{Result} in the asynchronous one, and the coroutine in an operation.
@@ -90,4 +90,4 @@ def operation(function: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -
         started = part._call(connection.until_closed(coroutine))
         return started.wait() if isinstance(started, BlockingCall) else started
 
-    return cast("Operation[P, T]", start)
+    return cast("ClientOperation[P, T]", start)

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
 from txconsul.client.operations import Mode, Part, operation
-from txconsul.client.runtime.tasks import Cancelled, Function, Task
+from txconsul.client.runtime.tasks import Function, Task, TaskCancelled
 from txconsul.codec.apipath import api_path
 
 #: What a session does with its keys at its end.
@@ -48,7 +48,7 @@ class Sessions(Part[Mode]):
         self._if_abandoned(lambda: connection.clean_up(undo()))
         try:
             return await creating
-        except Cancelled:
+        except TaskCancelled:
             connection.clean_up(undo())
             raise
 

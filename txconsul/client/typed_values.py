@@ -156,7 +156,7 @@ class _Conversion:
         self.texts = texts
         self.unknown: dict[str, tuple[str, list[str]]] = {}
         self.current_key = ""
-        self._fields: dict[object, list[types.Field]] = {}
+        self._fields: dict[object, list[types.RecordField]] = {}
 
     def convert(self, data: object, kinds: list[object], place: _Place) -> object:
         """

@@ -15,7 +15,7 @@ from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, InvalidValue, Refused
 from txconsul.client.iterators import Values
 from txconsul.net.http.response import Response
-from txconsul.watches.change_detection import BadResponse, Change, Progress
+from txconsul.watches.change_detection import BadResponse, ChangeDetector, WatchUpdate
 from txconsul.watches.plan import Plan
 
 #: The pauses after failed requests.
@@ -51,7 +51,7 @@ class Watch(Values[T]):
         self._verify = verify
         self._plan = plan
         self._convert = convert
-        self._progress = Progress(plan)
+        self._progress = ChangeDetector(plan)
         self._failures = 0
         self._failure = ""
         self._has_value = False
@@ -91,7 +91,7 @@ class Watch(Values[T]):
         elif not error.is_temporary and (not self._has_value or (isinstance(error, Refused) and error.status < 500)):
             raise error
 
-    async def _poll(self) -> Change | None:
+    async def _poll(self) -> WatchUpdate | None:
         params = dict(self._progress.next_params())
         index = int(str(params.pop("index", 0)))
         response = await self._connection.blocking(self._plan.path, params, index, allowed=(404,))

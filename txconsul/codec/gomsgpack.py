@@ -123,7 +123,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
     @raise BadMessage: the stream is malformed or truncated.
     """
 
-    class Source:
+    class _Source:
         """A file object for C{Unpacker} that counts the bytes."""
 
         bytes_read = 0
@@ -133,7 +133,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
             self.bytes_read += len(data)
             return data
 
-    source = Source()
+    source = _Source()
     unpacker = msgpack.Unpacker(
         source,
         raw=True,

@@ -29,7 +29,7 @@ Response: 1 Nonce, 2 ResourceURL, 3 ResourceID, 4 Resource Resource, 5 operation
 Resource: 1 type_url, 2 value bytes
 Terminated
 Heartbeat
-ExportedService: 1 Nodes CheckServiceNode*
+ExportedInstances: 1 Nodes CheckServiceNode*
 ExportedServiceList: 1 Services *
 PeeringServerAddresses: 1 Addresses *
 ExchangeSecretRequest: 1 PeerID, 2 EstablishmentSecret
@@ -47,7 +47,7 @@ ADDRESSES = f"{_URL}.peering.PeeringServerAddresses"
 
 #: The record class of each.
 KINDS: dict[str, type[Record]] = {
-    SERVICE: peer_stream.ExportedService,
+    SERVICE: peer_stream.ExportedInstances,
     SERVICES: peer_stream.ExportedServiceList,
     BUNDLE: PeeringTrustBundle,
     ADDRESSES: peer_stream.PeeringServerAddresses,

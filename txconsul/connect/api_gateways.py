@@ -36,7 +36,7 @@ Conditions = dict[tuple[str, ResourceReference | None], Condition]
 _ITSELF = ResourceReference()
 
 
-class Entries(Protocol):
+class EntryReader(Protocol):
     """Reads config entries."""
 
     def get(self, kind: str, name: str) -> Any:
@@ -46,7 +46,7 @@ class Entries(Protocol):
         """All entries of a kind, sorted by name."""
 
 
-def binding_changes(entries: Entries, protocol: Callable[[str], str], now: bytes) -> Iterator[ConfigEntryRequest]:
+def binding_changes(entries: EntryReader, protocol: Callable[[str], str], now: bytes) -> Iterator[ConfigEntryRequest]:
     """
     Return the writes that update the statuses of API gateways and routes, and the C{bound-api-gateway} entries.
 
@@ -74,7 +74,7 @@ def binding_changes(entries: Entries, protocol: Callable[[str], str], now: bytes
             yield ConfigEntryRequest(op="delete-cas", entry=entry)
 
 
-class Conflict(NamedTuple):
+class ListenerConflict(NamedTuple):
     """Why a port stays closed, for the condition C{Conflicted}."""
 
     reason: str
@@ -89,13 +89,13 @@ def listeners_by_port(entry: APIGatewayConfigEntry) -> dict[int, list[APIGateway
     return ports
 
 
-def port_conflict(listeners: Sequence[APIGatewayListener], routes: int) -> Conflict | None:
+def port_conflict(listeners: Sequence[APIGatewayListener], routes: int) -> ListenerConflict | None:
     """The conflict, if any, among the listeners of one port, which have this many routes together."""
     if listeners[0].protocol == "tcp" and routes > 1:
-        return Conflict("RouteConflict", "TCP-based listeners currently only support binding a single route")
+        return ListenerConflict("RouteConflict", "TCP-based listeners currently only support binding a single route")
     settings = [listener.tls for listener in listeners]
     if len({(tls.is_enabled, tls.min_version, tls.max_version, tls.cipher_suites or ()) for tls in settings}) > 1:
-        return Conflict("ProtocolConflict", "listeners on the same port have different TLS settings")
+        return ListenerConflict("ProtocolConflict", "listeners on the same port have different TLS settings")
     return None
 
 
@@ -123,7 +123,7 @@ class _Gateway:
     @ivar present: the stored C{bound-api-gateway}.
     """
 
-    def __init__(self, entry: APIGatewayConfigEntry, entries: Entries) -> None:
+    def __init__(self, entry: APIGatewayConfigEntry, entries: EntryReader) -> None:
         self.entry = entry
         self.present: BoundAPIGatewayConfigEntry | None = entries.get("bound-api-gateway", entry.name)
         self._routes: dict[str, list[ResourceReference]] = {listener.name: [] for listener in entry.listeners or ()}

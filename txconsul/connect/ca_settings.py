@@ -39,7 +39,7 @@ _AWS_LEAF_TTL_MIN = _DAY
 _KEY_BITS = {"ec": (224, 256, 384, 521), "rsa": (2048, 4096)}
 
 
-class BadSettings(InvalidRequest):
+class BadCASettings(InvalidRequest):
     """The settings are invalid."""
 
 
@@ -67,7 +67,7 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
         """
         Read the settings that all providers have in common.
 
-        @raise BadSettings: values have the wrong type; the message lists all of them.
+        @raise BadCASettings: values have the wrong type; the message lists all of them.
         """
         values: dict[str, Any] = {}
         problems: list[str] = []
@@ -81,34 +81,34 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
             except ValueError as error:
                 problems.append(f"* error decoding '{label}': {error}")
         if problems:
-            raise BadSettings(f"error decoding config: {len(problems)} error(s) decoding:\n\n" + "\n".join(problems))
+            raise BadCASettings(f"error decoding config: {len(problems)} error(s) decoding:\n\n" + "\n".join(problems))
         return cls(**values)
 
     def check(self) -> None:
-        """@raise BadSettings: the settings are inconsistent."""
+        """@raise BadCASettings: the settings are inconsistent."""
         root, intermediate, leaf = self.root_cert_ttl, self.intermediate_cert_ttl, self.leaf_cert_ttl
         if root < intermediate:
-            raise BadSettings(
+            raise BadCASettings(
                 "root cert TTL is set and is not greater than intermediate cert ttl."
                 f" root cert ttl: {format_duration(root)}, intermediate cert ttl: {format_duration(intermediate)}"
             )
         if leaf < _LEAF_TTL_MIN:
-            raise BadSettings(f"leaf cert TTL must be greater or equal than {format_duration(_LEAF_TTL_MIN)}")
+            raise BadCASettings(f"leaf cert TTL must be greater or equal than {format_duration(_LEAF_TTL_MIN)}")
         if leaf > _LEAF_TTL_MAX:
-            raise BadSettings(f"leaf cert TTL must be less than {format_duration(_LEAF_TTL_MAX)}")
+            raise BadCASettings(f"leaf cert TTL must be less than {format_duration(_LEAF_TTL_MAX)}")
         if intermediate < _INTERMEDIATE_TTL_MIN:
             hours = _INTERMEDIATE_TTL_MIN // HOUR
-            raise BadSettings(f"Intermediate Cert TTL must be greater or equal than {hours}h")
+            raise BadCASettings(f"Intermediate Cert TTL must be greater or equal than {hours}h")
         if intermediate < 3 * leaf:  # it is part of the chain of its leaf certificates, and must outlive them
             least = format_duration(3 * leaf)
-            raise BadSettings(f"Intermediate Cert TTL must be greater or equal than 3 * LeafCertTTL (>={least}).")
+            raise BadCASettings(f"Intermediate Cert TTL must be greater or equal than 3 * LeafCertTTL (>={least}).")
         known = _KEY_BITS.get(self.private_key_type)
         if known is None:
-            raise BadSettings("private key type must be either 'ec' or 'rsa'")
+            raise BadCASettings("private key type must be either 'ec' or 'rsa'")
         if self.private_key_bits not in known:
             if self.private_key_type == "ec":
-                raise BadSettings("EC key length must be one of (224, 256, 384, 521) bits")
-            raise BadSettings("RSA key length must be 2048 or 4096 bits")
+                raise BadCASettings("EC key length must be one of (224, 256, 384, 521) bits")
+            raise BadCASettings("RSA key length must be 2048 or 4096 bits")
 
 
 def settings_for(provider: str, config: Mapping[str, object] | None, primary: bool = True) -> AuthoritySettings:
@@ -117,11 +117,11 @@ def settings_for(provider: str, config: Mapping[str, object] | None, primary: bo
 
     @param provider: one of L{PROVIDERS}.
     @param primary: whether this is the primary datacenter.
-    @raise BadSettings: they are invalid.
+    @raise BadCASettings: they are invalid.
     """
     settings = AuthoritySettings.read(config)
     if provider == "consul" and settings.root_cert and not settings.private_key:
-        raise BadSettings("must provide a private key when providing a root cert")
+        raise BadCASettings("must provide a private key when providing a root cert")
     if provider == "vault":
         _check_vault(config or {}, primary)
     settings.check()
@@ -164,21 +164,21 @@ def _check_vault(config: Mapping[str, object], primary: bool) -> None:
     names = {plain_name(name) for name, value in config.items() if value}
     has_method = any(plain_name(name) == "authmethod" and value is not None for name, value in config.items())
     if "token" not in names and not has_method:
-        raise BadSettings("must provide a Vault token or configure a Vault auth method")
+        raise BadCASettings("must provide a Vault token or configure a Vault auth method")
     if "token" in names and has_method:
-        raise BadSettings("only one of Vault token or Vault auth method can be provided, but not both")
+        raise BadCASettings("only one of Vault token or Vault auth method can be provided, but not both")
     if primary and "rootpkipath" not in names:
-        raise BadSettings("must provide a valid path to a root PKI backend")
+        raise BadCASettings("must provide a valid path to a root PKI backend")
     if "intermediatepkipath" not in names:
-        raise BadSettings("must provide a valid path for the intermediate PKI backend")
+        raise BadCASettings("must provide a valid path for the intermediate PKI backend")
 
 
 def _check_aws(settings: AuthoritySettings) -> None:
     if settings.private_key_type == "ec" and settings.private_key_bits != 256:
         bits = settings.private_key_bits
-        raise BadSettings(f"AWS PCA only supports P256 EC curve, keyBits of {bits} configured")
+        raise BadCASettings(f"AWS PCA only supports P256 EC curve, keyBits of {bits} configured")
     if settings.leaf_cert_ttl < _AWS_LEAF_TTL_MIN:
-        raise BadSettings(
+        raise BadCASettings(
             "AWS PCA doesn't support certificates that are valid for less than 24 hours, LeafTTL of"
             f" {format_duration(settings.leaf_cert_ttl)} configured"
         )

@@ -54,7 +54,7 @@ class ChainTarget(NamedTuple):
         return f"{subset}{self.service}.default.{self.datacenter}"
 
 
-class Setting(NamedTuple):
+class ChainParameters(NamedTuple):
     """
     The parameters of a chain in addition to config entries.
 
@@ -71,7 +71,7 @@ class Setting(NamedTuple):
 
 
 #: Chains are validated for a datacenter with this name, because the rules are the same in all.
-ANYWHERE = Setting()
+ANYWHERE = ChainParameters()
 
 
 class ChainTargets:
@@ -82,10 +82,10 @@ class ChainTargets:
     @ivar protocol_sources: the kinds of the entries that it is taken from.
     @ivar nodes: the resolver nodes by key.
     @ivar targets: the targets by id.
-    @ivar customized: the names of the fields of the L{Setting} that had an effect.
+    @ivar customized: the names of the fields of the L{ChainParameters} that had an effect.
     """
 
-    def __init__(self, chain: str, entries: Entries, setting: Setting) -> None:
+    def __init__(self, chain: str, entries: Entries, setting: ChainParameters) -> None:
         """@param chain: its name, for errors."""
         self.protocol = ""
         self.protocol_sources: set[str] = set()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from txconsul.codec.gohash import GoStruct, value_hash
 from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, Read
-from txconsul.connect.chain_targets import Setting
+from txconsul.connect.chain_targets import ChainParameters
 from txconsul.connect.discovery_chain import Chain
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
@@ -22,7 +22,7 @@ from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, Discov
 _HASH_DIGITS = 8
 
 
-def compile_chain(service: str, read: Read, setting: Setting) -> CompiledDiscoveryChain:
+def compile_chain(service: str, read: Read, setting: ChainParameters) -> CompiledDiscoveryChain:
     """
     Compile the discovery chain of a service.
 
@@ -113,7 +113,7 @@ def _merge_header_modifiers(
     )
 
 
-def _customization_hash(setting: Setting, customized: set[str]) -> str:
+def _customization_hash(setting: ChainParameters, customized: set[str]) -> str:
     """The hash of a proxy's overrides. It equals Consul's, because Consul and txconsul may serve the same proxy."""
     mode = setting.mesh_gateway if "mesh_gateway" in customized else ""
     protocol = setting.protocol if "protocol" in customized else ""

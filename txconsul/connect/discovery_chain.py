@@ -10,7 +10,7 @@ Source: Consul's documentation of the discovery chain. The error messages are Co
 from __future__ import annotations
 
 from txconsul.connect.chain_config_entries import Read, entries_of_chain
-from txconsul.connect.chain_targets import ANYWHERE, ChainTargets, Setting
+from txconsul.connect.chain_targets import ANYWHERE, ChainParameters, ChainTargets
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.base import E, as_kind
@@ -41,10 +41,10 @@ class Chain:
     @ivar start: the key of the first node.
     @ivar nodes: all nodes by key, with each splitter as it was written.
     @ivar targets: all targets by id.
-    @ivar customized: the names of the fields of the L{Setting} that had an effect.
+    @ivar customized: the names of the fields of the L{ChainParameters} that had an effect.
     """
 
-    def __init__(self, service: str, read: Read, setting: Setting = ANYWHERE) -> None:
+    def __init__(self, service: str, read: Read, setting: ChainParameters = ANYWHERE) -> None:
         """
         @param read: C{(kind, name) -> entry}.
         @raise InvalidRequest: it has a cycle or a missing target, or its services have different protocols.

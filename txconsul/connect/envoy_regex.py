@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from txconsul.language.regexp.syntax import Anchor, BadRegexp, Chars, Group, Members, Node, Repeat, parse
+from txconsul.language.regexp.syntax import Anchor, BadRegexp, CaptureGroup, Chars, ClassMembers, Node, Repeat, parse
 
 #: The longest expression, in characters.
 LENGTH_MAX = 4096
@@ -65,14 +65,14 @@ def _program_size(node: Node) -> int:
         return 1
     if isinstance(node, Chars):
         return sum([_class_size(members, node.fold) for members in node.members]) + node.negated * _NEGATION_SIZE
-    if isinstance(node, Group):
+    if isinstance(node, CaptureGroup):
         return _program_size(node.part) + 2
     if isinstance(node, Repeat):
         return (_program_size(node.part) + 2) * max(node.least, node.most, 1)
     return sum(map(_program_size, node.parts)) + len(node.parts) + 1
 
 
-def _class_size(members: Members, ignores_case: bool) -> int:
+def _class_size(members: ClassMembers, ignores_case: bool) -> int:
     if members.category:
         return _LETTERS_SIZE if members.category.startswith("L") else _UNICODE_CLASS_SIZE
     size = members.negated * _NEGATION_SIZE

@@ -32,7 +32,7 @@ from txconsul.consensus.raft_metrics import RaftMetrics
 from txconsul.consensus.snapshot_transfer import SnapshotTransfer
 from txconsul.consensus.snapshots import DiscardedSnapshot, SnapshotPolicy, Snapshots
 from txconsul.consensus.startup import Recovery, Startup, Stored
-from txconsul.consensus.status import Status
+from txconsul.consensus.status import ConsensusStatus
 from txconsul.consensus.user_snapshot_restore import UserRestore
 from txconsul.driver import HOLD, Driver, TimeSlicer, Waiter
 from txconsul.errors import (
@@ -65,9 +65,9 @@ from txconsul.records.raft.log import NO_TIME, Configuration, EntryType, Suffrag
 from txconsul.storage.disk_thread import Inline, Worker
 
 
-class Consensus(Status):
+class Consensus(ConsensusStatus):
     """
-    One server of the group. L{Status} has the read-only part.
+    One server of the group. L{ConsensusStatus} has the read-only part.
 
     @ivar id: its id.
     """

@@ -21,7 +21,7 @@ _OLDEST_ENTRIES = 4
 _OLDEST_BYTES = 1 << 16
 
 
-class Status:
+class ConsensusStatus:
     """
     The read-only part of L{Consensus<txconsul.consensus.Consensus>}. Until the server has read its stores, there is no
     core, and the group is empty.
@@ -177,7 +177,7 @@ def _stats(core: RaftCore, applied: int, contact: float | None, snapshot: Snapsh
     The statistics, with hashicorp/raft's names.
 
     @param applied: index of the newest applied entry.
-    @param contact: see L{Status.last_contact}.
+    @param contact: see L{ConsensusStatus.last_contact}.
     @param snapshot: the newest.
     """
     servers = core.members.latest.servers

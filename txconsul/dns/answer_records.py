@@ -26,7 +26,7 @@ from txconsul.dns.message import (
     A,
     Name,
     Question,
-    Record,
+    ResourceRecord,
     format_name,
     lower_name,
 )
@@ -52,7 +52,7 @@ _BOTH_FAMILIES = frozenset({ANY, SRV})
 
 
 #: Resolves a host name with other DNS servers; see L{Recursor.resolve<txconsul.dns.recursor.Recursor.resolve>}.
-Resolve = Callable[[Name, Sequence[int]], Awaitable[list[Record]]]
+Resolve = Callable[[Name, Sequence[int]], Awaitable[list[ResourceRecord]]]
 
 
 class _NoSuchName(Exception):
@@ -89,8 +89,8 @@ class AnswerRecords(msgspec.Struct):
     domain: Name
     lookups: Lookups
     room: Room
-    answer: list[Record] = []
-    additional: list[Record] = []
+    answer: list[ResourceRecord] = []
+    additional: list[ResourceRecord] = []
     aliases: tuple[Name, ...] = ()
 
     @property
@@ -186,7 +186,7 @@ class AnswerRecords(msgspec.Struct):
         elif self.settings.node_meta_txt:
             self.additional.extend(rr.metadata_records(name, node, self.settings.node_ttl))
 
-    async def node_records(self, node: Node, kind: int, name: Name) -> list[Record]:
+    async def node_records(self, node: Node, kind: int, name: Name) -> list[ResourceRecord]:
         """
         The records of a node's address.
 
@@ -201,7 +201,7 @@ class AnswerRecords(msgspec.Struct):
         target = rr.host_name(host)
         if not target:
             return []
-        return [Record(name, CNAME, ttl, (target,)), *await self._resolve_alias(target, kind)]
+        return [ResourceRecord(name, CNAME, ttl, (target,)), *await self._resolve_alias(target, kind)]
 
     async def _add_virtual_address(self, lookup: ParsedName) -> None:
         # Each datacenter assigns its own virtual addresses, so the last label names a peer, not a datacenter.
@@ -277,7 +277,10 @@ class AnswerRecords(msgspec.Struct):
                     break
         self.answer += [rr.address_record(question.name, address, ttl) for address in addresses]
         if alias and not addresses:
-            self.answer += [Record(question.name, CNAME, ttl, (alias,)), *await self._resolve_alias(alias, self.kind)]
+            self.answer += [
+                ResourceRecord(question.name, CNAME, ttl, (alias,)),
+                *await self._resolve_alias(alias, self.kind),
+            ]
 
     async def _add_srv_records(self, instances: Iterable[CheckServiceNode], datacenter: str, ttl: int) -> None:
         """Add an SRV record for each instance, with its additional records; none if its names are not valid in DNS."""
@@ -310,7 +313,7 @@ class AnswerRecords(msgspec.Struct):
             if len(self.answer) >= answers_max or bytes_left < 0:
                 return
 
-    async def _resolve_alias(self, target: Name, kind: int) -> list[Record]:
+    async def _resolve_alias(self, target: Name, kind: int) -> list[ResourceRecord]:
         """
         The CNAME chain of a host name and the records at its end, with their own TTLs; empty if it cannot be resolved.
 

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from txconsul.dns import resource_records as rr
 from txconsul.dns.address_answers import ADDRESS_BYTES, AddressAnswers, Layout
 from txconsul.dns.answer_records import SERVICE_KINDS, AnswerContext, AnswerRecords, Resolve, datacenter_of
-from txconsul.dns.catalog_lookups import Instances, Lookups, Reader
+from txconsul.dns.catalog_lookups import CatalogReader, Instances, Lookups
 from txconsul.dns.message import (
     ANY,
     AXFR,
@@ -36,7 +36,7 @@ from txconsul.dns.message import (
     Message,
     Name,
     Question,
-    Record,
+    ResourceRecord,
     format_name,
     lower_name,
     make_name,
@@ -60,7 +60,7 @@ _NOT_A_LABEL = re.compile(r"[^A-Za-z0-9\-]")
 _log = Logger()
 
 
-class Reply(msgspec.Struct):
+class DNSReply(msgspec.Struct):
     """
     A complete response.
 
@@ -74,7 +74,7 @@ class Reply(msgspec.Struct):
     name_exists: bool = False
 
 
-class Subject(msgspec.Struct, frozen=True, gc=False):
+class QuestionSubject(msgspec.Struct, frozen=True, gc=False):
     """
     What a question is about, whatever its letter case.
 
@@ -128,7 +128,12 @@ class Responder:
     """
 
     def __init__(
-        self, reader: Reader, rng: Random, now_utc: Callable[[], float], resolve: Resolve | None, log: ThrottledLog
+        self,
+        reader: CatalogReader,
+        rng: Random,
+        now_utc: Callable[[], float],
+        resolve: Resolve | None,
+        log: ThrottledLog,
     ) -> None:
         self._reader = reader
         self._settings = settings = reader.settings
@@ -139,15 +144,15 @@ class Responder:
         self._random = rng.random
         self._cached_layout = lru_cache(LAYOUTS_MAX)(self._layout)
 
-    def subject(self, question: Question) -> Subject:
+    def subject(self, question: Question) -> QuestionSubject:
         """What a question is about."""
         split = None if is_arpa(question.name) else self._zone.split(question.name)
         if split is None:
-            return Subject()
+            return QuestionSubject()
         lookup = None if question.type in (SOA, NS, AXFR) else parse(split[0], question.type == SRV)
         is_service = lookup is not None and lookup.kind in SERVICE_KINDS and lookup.name
         request = self._reader.instances_request(lookup) if lookup is not None and is_service else None
-        return Subject(len(split[1]), lookup, request)
+        return QuestionSubject(len(split[1]), lookup, request)
 
     def addresses(self, question: Question, lookup: ParsedName, instances: Instances) -> AddressAnswers | None:
         """The answers to a question about a service, if they are addresses of one family; else use L{answer}."""
@@ -181,14 +186,14 @@ class Responder:
             return encode_for_udp(message, compress, form.size, settings.udp_answer_limit, settings.enable_truncate)
         return encode_for_tcp(message, compress, settings.enable_truncate)
 
-    async def answer(self, question: Question, form: Form, subject: Subject, lookups: Lookups) -> Reply:
+    async def answer(self, question: Question, form: Form, subject: QuestionSubject, lookups: Lookups) -> DNSReply:
         """Make the response to a query."""
         if is_arpa(question.name):
             return await self._reverse_reply(question, form, lookups)
         if not subject.domain_labels:
             if self._resolve is not None:
-                return Reply(refusal(question, form, SERVFAIL, True), forward=True)
-            return Reply(refusal(question, form, REFUSED))
+                return DNSReply(refusal(question, form, SERVFAIL, True), forward=True)
+            return DNSReply(refusal(question, form, REFUSED))
         name, domain = question.name[: -subject.domain_labels], question.name[-subject.domain_labels :]
         records = AnswerRecords(self._context, question, domain, lookups, self._room(form, question.type))
         message = self._authoritative_response(question, form)
@@ -207,7 +212,7 @@ class Responder:
                 # Resolvers cache negative responses only with an SOA record (RFC 2308 5).
                 message.authority.append(self._soa_record(question.name))
         _add_edns(form, message, subject.lookup is None or subject.lookup.kind != "query")
-        return Reply(message)
+        return DNSReply(message)
 
     def _authoritative_response(self, question: Question, form: Form) -> Message:
         """An authoritative response without records."""
@@ -217,7 +222,7 @@ class Responder:
 
     # ---- the zone ----
 
-    def _soa_record(self, name: Name) -> Record:
+    def _soa_record(self, name: Name) -> ResourceRecord:
         settings = self._settings
         split = self._zone.split(name)
         domain = self._zone.domain if split is None else lower_name(split[1])
@@ -225,9 +230,9 @@ class Responder:
         numbers = pack(
             "!5I", serial, settings.soa_refresh, settings.soa_retry, settings.soa_expire, settings.soa_minimum
         )
-        return Record(domain, SOA, settings.soa_minimum, ((b"ns", *domain), (b"hostmaster", *domain), numbers))
+        return ResourceRecord(domain, SOA, settings.soa_minimum, ((b"ns", *domain), (b"hostmaster", *domain), numbers))
 
-    async def _add_name_servers(self, records: AnswerRecords, section: list[Record]) -> None:
+    async def _add_name_servers(self, records: AnswerRecords, section: list[ResourceRecord]) -> None:
         """Add NS records for up to three servers to a section, and their addresses as additional records."""
         settings = self._settings
         try:
@@ -242,14 +247,14 @@ class Responder:
             host = lower_name(rr.node_name(node, records.domain))
             if not host:
                 continue
-            section.append(Record(records.domain, NS, settings.node_ttl, (host,)))
+            section.append(ResourceRecord(records.domain, NS, settings.node_ttl, (host,)))
             records.additional.extend(await records.node_records(node, ANY, host))
             if len(section) >= NAME_SERVERS_MAX:
                 return
 
     # ---- reverse lookups ----
 
-    async def _reverse_reply(self, question: Question, form: Form, lookups: Lookups) -> Reply:
+    async def _reverse_reply(self, question: Question, form: Form, lookups: Lookups) -> DNSReply:
         message = self._authoritative_response(question, form)
         is_network = is_reversed_network(question.name)
         try:
@@ -258,7 +263,7 @@ class Responder:
             self._context.log.warn(
                 type(error), "DNS lookup of {name} failed: {error}", name=format_name(question.name), error=error
             )
-            return Reply(
+            return DNSReply(
                 refusal(question, form, SERVFAIL, self._resolve is not None), forward=self._resolve is not None
             )
         if question.type == SOA:
@@ -266,14 +271,14 @@ class Responder:
         if record is not None:
             message.answer.append(record)
         elif self._resolve is not None and not is_network:
-            return Reply(refusal(question, form, SERVFAIL, True), forward=True)
+            return DNSReply(refusal(question, form, SERVFAIL, True), forward=True)
         else:
             message.rcode = NOERROR if is_network else NXDOMAIN
             message.authority.append(self._soa_record(question.name))
         _add_edns(form, message)
-        return Reply(message, forward=is_network and self._resolve is not None, name_exists=is_network)
+        return DNSReply(message, forward=is_network and self._resolve is not None, name_exists=is_network)
 
-    async def _ptr_record(self, name: Name, lookups: Lookups) -> Record | None:
+    async def _ptr_record(self, name: Name, lookups: Lookups) -> ResourceRecord | None:
         """The PTR record of a name; None if no node or service has this address, or its name is not valid in DNS."""
         address = reversed_address(name)
         owner = None if address is None else await lookups.name_of(address)
@@ -286,4 +291,4 @@ class Responder:
             _log.debug("not a valid DNS name: {name}", name=error)
             return None
         ttl = settings.node_ttl if owner.kind == "node" else self._context.ttl_of(owner.name)
-        return Record(name, PTR, ttl, (target,))
+        return ResourceRecord(name, PTR, ttl, (target,))

@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 from weakref import ref
 
 from txconsul.dns.address_answers import AddressAnswers
-from txconsul.dns.authoritative_responses import Subject
+from txconsul.dns.authoritative_responses import QuestionSubject
 from txconsul.dns.catalog_lookups import IDoor, Instances, Read
 from txconsul.dns.message import HEADER_BYTES, QUESTION_POINTER, RECORD_FIELDS, SRV
-from txconsul.dns.queries import Form, Query, lower_question
+from txconsul.dns.queries import DNSQuery, Form, lower_question
 from txconsul.door.cached_reads import View
 from txconsul.sized_cache import Budget, SizedCache
 
@@ -91,7 +91,7 @@ def _split_at_domain(records: bytes, domain: bytes) -> list[bytes] | None:
     return pieces
 
 
-class Entry:
+class CachedQuestion:
     """
     What is known about one question. If it is about the instances of a service, the entry is for one result of their
     read.
@@ -119,7 +119,11 @@ class Entry:
     )
 
     def __init__(
-        self, question: bytes, subject: Subject, view: View | None = None, addresses: AddressAnswers | None = None
+        self,
+        question: bytes,
+        subject: QuestionSubject,
+        view: View | None = None,
+        addresses: AddressAnswers | None = None,
     ) -> None:
         """@param view: identifies the result."""
         self.key = lower_question(question)
@@ -145,7 +149,7 @@ class Entry:
         return responses.get(question) if responses else None
 
 
-def _stop_watches(entry: Entry) -> None:
+def _stop_watches(entry: CachedQuestion) -> None:
     for _, unwatch in entry.watches or ():
         unwatch()
 
@@ -155,7 +159,7 @@ class AnswerCache:
 
     def __init__(self, door: IDoor, budget: Budget) -> None:
         self._door = door
-        self.entries: SizedCache[bytes, Entry] = SizedCache("dns", budget, on_evicted=_stop_watches)
+        self.entries: SizedCache[bytes, CachedQuestion] = SizedCache("dns", budget, on_evicted=_stop_watches)
         self._generation = 0
         self._permission_watches: list[Callable[[], None] | None] = []
 
@@ -163,7 +167,7 @@ class AnswerCache:
         """The number of entries that answer without a read."""
         return sum(entry.watches is not None and self.get(entry.key) is entry for entry in self.entries.values())
 
-    def get(self, question: bytes) -> Entry | None:
+    def get(self, question: bytes) -> CachedQuestion | None:
         """The entry of a question in any letter case."""
         entry = self.entries.get(question) or self.entries.get(lower_question(question))
         if entry is None or entry.generation != self._generation:
@@ -172,19 +176,19 @@ class AnswerCache:
             return None
         return entry
 
-    def put(self, entry: Entry) -> None:
+    def put(self, entry: CachedQuestion) -> None:
         """Add an entry, in place of any other for its question."""
         self._remove(entry.key)
         entry.generation = self._generation
         self.entries.put(entry.key, entry, entry.size)
 
-    def follow_view(self, entry: Entry, view: View) -> None:
+    def follow_view(self, entry: CachedQuestion, view: View) -> None:
         """Use an entry without a read, until a view is dropped or any permission changes."""
         self._watch_permissions()
         entry.followed_view = ref(view)
         entry.watches = entry.watches or ()
 
-    def watch(self, entry: Entry, reads: Sequence[Read], instances: Instances | None = None) -> bool:
+    def watch(self, entry: CachedQuestion, reads: Sequence[Read], instances: Instances | None = None) -> bool:
         """
         Drop an entry when the result of one of some reads changes. They must have been made in this turn.
 
@@ -217,7 +221,7 @@ class AnswerCache:
         if not self._permission_watches:
             self._permission_watches = [self._door.watch((), self.clear), self._door.watch_token("", self.clear)]
 
-    def add_response(self, entry: Entry, query: Query, response: bytes, is_random: bool) -> None:
+    def add_response(self, entry: CachedQuestion, query: DNSQuery, response: bytes, is_random: bool) -> None:
         """
         Keep a response with an entry.
 
@@ -242,7 +246,7 @@ class AnswerCache:
         responses.add(response[:_HEADER_BYTES], pieces)
         self._grow(entry, responses.size - freed)
 
-    def _grow(self, entry: Entry, size: int) -> None:
+    def _grow(self, entry: CachedQuestion, size: int) -> None:
         entry.size += size
         self.entries.grow(entry.key, size)
 

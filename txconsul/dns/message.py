@@ -76,7 +76,7 @@ class Question(msgspec.Struct, frozen=True, gc=False):
     class_: int = IN
 
 
-class Record(msgspec.Struct, frozen=True, gc=False):
+class ResourceRecord(msgspec.Struct, frozen=True, gc=False):
     """
     A resource record.
 
@@ -116,14 +116,14 @@ class EDNS(NamedTuple):
                 return str(ip_address(data[4:].ljust(size, b"\0"))) if 0 < size >= len(data) - 4 else ""
         return ""
 
-    def record(self, rcode: int = NOERROR) -> Record:
+    def record(self, rcode: int = NOERROR) -> ResourceRecord:
         """
         Encode these values as an OPT record.
 
         @param rcode: of the message; the record has the upper bits, which the header lacks.
         """
         data = b"".join([_TWO.pack(code, len(value)) + value for code, value in self.options])
-        return Record(ROOT, OPT, rcode >> 4 << 24, (data,), self.size)
+        return ResourceRecord(ROOT, OPT, rcode >> 4 << 24, (data,), self.size)
 
 
 class Message(msgspec.Struct):
@@ -144,9 +144,9 @@ class Message(msgspec.Struct):
     checking_disabled: bool = False
     rcode: int = NOERROR
     questions: list[Question] = []
-    answer: list[Record] = []
-    authority: list[Record] = []
-    additional: list[Record] = []
+    answer: list[ResourceRecord] = []
+    authority: list[ResourceRecord] = []
+    additional: list[ResourceRecord] = []
 
     def edns(self) -> EDNS | None:
         """
@@ -275,9 +275,9 @@ def _decode(packet: bytes) -> Message:
         kind, class_ = _TWO.unpack_from(packet, offset)
         offset += 4
         questions.append(Question(name, kind, class_))
-    sections: list[list[Record]] = []
+    sections: list[list[ResourceRecord]] = []
     for count in counts[1:]:
-        records: list[Record] = []
+        records: list[ResourceRecord] = []
         for _ in range(count):
             record, offset = _read_record(packet, offset)
             records.append(record)
@@ -339,7 +339,7 @@ def _read_name(packet: bytes, offset: int) -> tuple[Name, int]:
 _WITH_NAMES = {NS: (0, 1, 0), CNAME: (0, 1, 0), PTR: (0, 1, 0), MX: (2, 1, 0), SRV: (6, 1, 0), SOA: (0, 2, 20)}
 
 
-def _read_record(packet: bytes, offset: int) -> tuple[Record, int]:
+def _read_record(packet: bytes, offset: int) -> tuple[ResourceRecord, int]:
     name, offset = _read_name(packet, offset)
     kind, class_, ttl, size = RECORD_FIELDS.unpack_from(packet, offset)
     offset += RECORD_FIELDS.size
@@ -348,7 +348,7 @@ def _read_record(packet: bytes, offset: int) -> tuple[Record, int]:
         raise Malformed("a record is cut off")
     shape = _WITH_NAMES.get(kind)
     if shape is None:
-        return Record(name, kind, ttl, (packet[offset:end],), class_), end
+        return ResourceRecord(name, kind, ttl, (packet[offset:end],), class_), end
     before, names, after = shape
     parts: list[Part] = [packet[offset : offset + before]] if before else []
     offset += before
@@ -360,7 +360,7 @@ def _read_record(packet: bytes, offset: int) -> tuple[Record, int]:
         offset += after
     if offset != end:
         raise Malformed("a record is longer or shorter than it says")
-    return Record(name, kind, ttl, tuple(parts), class_), end
+    return ResourceRecord(name, kind, ttl, tuple(parts), class_), end
 
 
 # ---- writing ----

@@ -53,7 +53,7 @@ class Form(msgspec.Struct, frozen=True, eq=False):
         return None if self.edns is None else self.edns.size
 
 
-class Query(msgspec.Struct):
+class DNSQuery(msgspec.Struct):
     """
     A valid query.
 

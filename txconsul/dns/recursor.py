@@ -24,7 +24,7 @@ from txconsul.dns.message import (
     Message,
     Name,
     Question,
-    Record,
+    ResourceRecord,
     decode,
     encode,
     lower_name,
@@ -50,7 +50,7 @@ def _decode_response(packet: bytes, question: Question, id: int) -> Message | No
     return message if same and lower_name(echoed.name) == lower_name(question.name) else None
 
 
-def _follow_chain(name: Name, answers: Sequence[Record], kinds: Sequence[int]) -> list[Record]:
+def _follow_chain(name: Name, answers: Sequence[ResourceRecord], kinds: Sequence[int]) -> list[ResourceRecord]:
     """The CNAME records that lead from a name, in their order, and then the records of these types at their end."""
     aliases = {lower_name(record.name): record for record in reversed(answers) if record.type == CNAME}
     chain = []
@@ -150,7 +150,7 @@ class Recursor:
         response = await self._forward(packet, question, udp)
         return None if response is None else packet[:2] + response[0][2:]
 
-    async def resolve(self, name: Name, kinds: Sequence[int]) -> list[Record]:
+    async def resolve(self, name: Name, kinds: Sequence[int]) -> list[ResourceRecord]:
         """
         The CNAME chain of a host name, and the records at its end; empty if it cannot be resolved.
 
@@ -159,7 +159,7 @@ class Recursor:
         queries = [Deferred.fromCoroutine(self._query_answers(Question(name, kind))) for kind in kinds]
         return _follow_chain(name, [record for query in queries for record in await query], kinds)
 
-    async def _query_answers(self, question: Question) -> list[Record]:
+    async def _query_answers(self, question: Question) -> list[ResourceRecord]:
         """The answer section of the response, over TCP if it does not fit into a datagram."""
         packet = encode(Message(recursion_desired=True, questions=[question]))
         response = await self._forward(packet, question, True)

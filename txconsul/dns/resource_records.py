@@ -26,7 +26,7 @@ from txconsul.dns.message import (
     BadName,
     Name,
     Question,
-    Record,
+    ResourceRecord,
     lower_name,
     make_name,
     txt_data,
@@ -210,14 +210,16 @@ def has_type(address: bytes, kind: int) -> bool:
     return len(address) in _ADDRESS_SIZES.get(kind, ())
 
 
-def address_record(name: Name, address: bytes, ttl: int) -> Record:
+def address_record(name: Name, address: bytes, ttl: int) -> ResourceRecord:
     """The A or AAAA record of an address."""
-    return Record(name, A if len(address) == 4 else AAAA, ttl, (address,))
+    return ResourceRecord(name, A if len(address) == 4 else AAAA, ttl, (address,))
 
 
-def srv_record(name: Name, ttl: int, instance: CheckServiceNode, port: int, target: Name) -> Record:
+def srv_record(name: Name, ttl: int, instance: CheckServiceNode, port: int, target: Name) -> ResourceRecord:
     """The SRV record of an instance."""
-    return Record(name, SRV, ttl, (_SRV.pack(_PRIORITY, weight_of(instance) & PORT_MAX, port & PORT_MAX), target))
+    return ResourceRecord(
+        name, SRV, ttl, (_SRV.pack(_PRIORITY, weight_of(instance) & PORT_MAX, port & PORT_MAX), target)
+    )
 
 
 def node_name(node: Node, domain: Name) -> Name:
@@ -237,9 +239,9 @@ def _name_in(domain: Name, dotted: str) -> Name:
     return name if labels and len(b".".join(name)) + 2 <= NAME_MAX else ROOT
 
 
-def metadata_records(name: Name, node: Node, ttl: int) -> list[Record]:
+def metadata_records(name: Name, node: Node, ttl: int) -> list[ResourceRecord]:
     """TXT records with a node's metadata."""
-    return [Record(name, TXT, ttl, _metadata(key, value)) for key, value in (node.meta or {}).items()]
+    return [ResourceRecord(name, TXT, ttl, _metadata(key, value)) for key, value in (node.meta or {}).items()]
 
 
 @lru_cache(_RECENT_MAX)

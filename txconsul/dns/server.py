@@ -22,9 +22,9 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.dns.authoritative_responses import Responder, Subject, refusal
-from txconsul.dns.cache import AnswerCache, Entry
-from txconsul.dns.catalog_lookups import IDoor, Instances, Lookups, Reader
+from txconsul.dns.authoritative_responses import QuestionSubject, Responder, refusal
+from txconsul.dns.cache import AnswerCache, CachedQuestion
+from txconsul.dns.catalog_lookups import CatalogReader, IDoor, Instances, Lookups
 from txconsul.dns.message import (
     BADVERS,
     FORMERR,
@@ -40,7 +40,7 @@ from txconsul.dns.message import (
     read_id,
     read_rcode,
 )
-from txconsul.dns.queries import Query, form_of, is_supported, split_query
+from txconsul.dns.queries import DNSQuery, form_of, is_supported, split_query
 from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.recursor import Recursor
 from txconsul.dns.settings import DNSSettings
@@ -123,7 +123,7 @@ class DNSServer:
         self._settings = settings
         self._recursor = Recursor(self._network, settings, self._secret_rng) if settings.recursors else None
         resolve = None if self._recursor is None else self._recursor.resolve
-        self._reader = Reader(self._door, settings, self.times.stale, self._now_utc)
+        self._reader = CatalogReader(self._door, settings, self.times.stale, self._now_utc)
         self._responder = Responder(self._reader, self._rng, self._now_utc, resolve, self._log)
         self._watches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
 
@@ -158,14 +158,14 @@ class DNSServer:
             entry = self.cache.get(question)
             if entry is None:
                 if (decoded := decode_question(question)) is not None:
-                    return self._respond_to(Query(packet, question, form, client_address, started, decoded), None)
+                    return self._respond_to(DNSQuery(packet, question, form, client_address, started, decoded), None)
             elif entry.watches is not None and (cached := entry.response(question, form)):
                 self.cache.entries.hits += 1
                 self.times.measure(question, started)
                 return packet[:2] + cached
             else:
                 self.cache.entries.hits += 1
-                return self._respond_to(Query(packet, question, form, client_address, started), entry)
+                return self._respond_to(DNSQuery(packet, question, form, client_address, started), entry)
         try:
             return self._respond_to_unusual(packet, udp, client_address, started)
         except Malformed as error:
@@ -184,10 +184,10 @@ class DNSServer:
         if form.edns is not None and form.edns.version:
             return packet[:2] + encode(refusal(decoded, form, BADVERS))[2:]
         question = encode_question(decoded)
-        query = Query(packet, question, form, client_address, started, decoded)
+        query = DNSQuery(packet, question, form, client_address, started, decoded)
         return self._respond_to(query, self.cache.get(question))
 
-    def _respond_to(self, query: Query, entry: Entry | None) -> bytes | Deferred[bytes]:
+    def _respond_to(self, query: DNSQuery, entry: CachedQuestion | None) -> bytes | Deferred[bytes]:
         try:
             response = self._look_up(query, entry)
         except Exception:
@@ -196,16 +196,16 @@ class DNSServer:
             return self._finish(response, query)
         return response.addCallbacks(self._finish, self._on_failure, (query,), {}, (query,))
 
-    def _finish(self, response: bytes, query: Query) -> bytes:
+    def _finish(self, response: bytes, query: DNSQuery) -> bytes:
         self.times.measure(query.question, query.started)
         return query.packet[:2] + response
 
-    def _on_failure(self, failure: Failure, query: Query) -> bytes:
+    def _on_failure(self, failure: Failure, query: DNSQuery) -> bytes:
         if not failure.check(CancelledError):
             self._log.failure("unhandled error while answering a DNS query", failure)
         return query.packet[:2] + encode(refusal(query.decoded, query.form, SERVFAIL))[2:]
 
-    def _look_up(self, query: Query, entry: Entry | None) -> _Response:
+    def _look_up(self, query: DNSQuery, entry: CachedQuestion | None) -> _Response:
         """Read the instances that a query is about, unless they are known, and make its response."""
         subject = self._responder.subject(query.decoded) if entry is None else entry.subject
         if subject.request is None:
@@ -224,9 +224,9 @@ class DNSServer:
     def _on_instances(
         self,
         result: ReadResponse[list[CheckServiceNode]] | Failure,
-        query: Query,
-        subject: Subject,
-        reader: Reader,
+        query: DNSQuery,
+        subject: QuestionSubject,
+        reader: CatalogReader,
         may_watch: bool = False,
     ) -> _Response:
         """
@@ -242,7 +242,7 @@ class DNSServer:
         entry = self.cache.get(query.question)
         if entry is None or not entry.is_for(result.view):
             addresses = self._responder.addresses(query.decoded, subject.lookup, result.value)
-            entry = Entry(query.question, subject, result.view, addresses)
+            entry = CachedQuestion(query.question, subject, result.view, addresses)
             self.cache.put(entry)
         # The agent's cache may return a current view that was made with earlier permissions.
         view = result.view if may_watch and result.cached is None else None
@@ -254,7 +254,11 @@ class DNSServer:
         return entry.response(query.question, query.form) or self._make_response(query, subject, result.value, entry)
 
     def _make_response(
-        self, query: Query, subject: Subject, instances: Instances | Failure | None, entry: Entry | None
+        self,
+        query: DNSQuery,
+        subject: QuestionSubject,
+        instances: Instances | Failure | None,
+        entry: CachedQuestion | None,
     ) -> _Response:
         """
         Make a response from records, and keep it if that is possible.
@@ -270,7 +274,7 @@ class DNSServer:
             return response
         if subject.request is None and self._watches:
             if entry is None:
-                entry = Entry(query.question, subject)
+                entry = CachedQuestion(query.question, subject)
                 self.cache.put(entry)
             is_valid = self.cache.watch(entry, lookups.reads)
         elif entry is not None and entry.watches is not None:
@@ -281,7 +285,7 @@ class DNSServer:
             self.cache.add_response(entry, query, response, lookups.is_random)
         return response
 
-    async def _answer(self, query: Query, subject: Subject, lookups: Lookups) -> bytes:
+    async def _answer(self, query: DNSQuery, subject: QuestionSubject, lookups: Lookups) -> bytes:
         responder, recursor = self._responder, self._recursor
         reply = await responder.answer(query.decoded, query.form, subject, lookups)
         if reply.forward and recursor is not None:

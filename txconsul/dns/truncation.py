@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from txconsul.dns.message import CNAME, OPT, OPT_BYTES, SRV, Message, Name, Record, encode, lower_name
+from txconsul.dns.message import CNAME, OPT, OPT_BYTES, SRV, Message, Name, ResourceRecord, encode, lower_name
 
 #: The size limit of UDP without EDNS.
 SMALL_UDP_BYTES = 512
@@ -81,7 +81,7 @@ class _Trimmer:
         self._compress = compress
         self._all = message.answer
         self._opt = [record for record in message.additional if record.type == OPT]
-        self._glue: dict[Name, Record] = {}
+        self._glue: dict[Name, ResourceRecord] = {}
         for record in message.additional:
             if record.type != OPT:
                 self._glue.setdefault(lower_name(record.name), record)
@@ -92,8 +92,8 @@ class _Trimmer:
         message.answer = self._all[:count]
         message.additional = self._needed_glue() + self._opt
 
-    def _needed_glue(self) -> list[Record]:
-        records: list[Record] = []
+    def _needed_glue(self) -> list[ResourceRecord]:
+        records: list[ResourceRecord] = []
         seen: set[Name] = set()
         for record in self._message.answer:
             if record.type != SRV:

@@ -31,7 +31,7 @@ class ACLDisabled(TxconsulError):
     text = "ACL support disabled"
 
 
-class Identity(Record, frozen=True):
+class LoginIdentity(Record, frozen=True):
     """
     A user or workload, as an auth method identified it.
 
@@ -43,7 +43,7 @@ class Identity(Record, frozen=True):
     variables: Mapping[str, str]
 
 
-class AuthMethods(Protocol):
+class AuthMethodTypes(Protocol):
     """The types of auth methods; L{txconsul.providers.auth_methods.AuthMethods} implements it."""
 
     async def validate_type(self, name: str) -> None:
@@ -52,14 +52,14 @@ class AuthMethods(Protocol):
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
         """Validate a new auth method. It fails with L{InvalidRequest} if the method cannot work."""
 
-    async def empty_identity(self, method: ACLAuthMethod) -> Identity:
+    async def empty_identity(self, method: ACLAuthMethod) -> LoginIdentity:
         """
         An identity with all fields and variables of this method, all of them empty.
 
         @raise InvalidRequest: the method's configuration is not valid.
         """
 
-    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
+    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[LoginIdentity]:
         """Verify a bearer token. It fails with L{InvalidRequest} if that is not valid."""
 
 
@@ -98,7 +98,7 @@ class ACLContext:
     replication_token: Callable[[], str] = str
     reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0)
     forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None)
-    methods: AuthMethods = field(default_factory=_NoMethods)
+    methods: AuthMethodTypes = field(default_factory=_NoMethods)
     replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus
 
     @property

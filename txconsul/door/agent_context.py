@@ -26,7 +26,7 @@ from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCoun
 from txconsul.serf.keyring_queries import KeyResults
 
 
-class Pool(Protocol):
+class MemberPool(Protocol):
     """One gossip pool; L{txconsul.gossip.pool.GossipPool} implements it."""
 
     def fire(self, name: str, payload: bytes, *, coalesce: bool = True) -> None:
@@ -44,15 +44,15 @@ class Pool(Protocol):
         """
 
 
-class Pools(Protocol):
+class MemberPools(Protocol):
     """The pools of an agent; C{txconsul.agent.pools.pools.Pools} implements it."""
 
     @property
-    def lan(self) -> Pool:
+    def lan(self) -> MemberPool:
         """The pool of the datacenter."""
 
     @property
-    def wan(self) -> Pool | None:
+    def wan(self) -> MemberPool | None:
         """The pool of all datacenters' servers; None if the agent is not in it."""
 
     def when_open(self) -> Deferred[None]:
@@ -254,7 +254,7 @@ class Leaves(Protocol):
         """The same for a mesh gateway."""
 
 
-class Examiner(Protocol):
+class AgentExaminer(Protocol):
     """For C{operator doctor}; L{txconsul.agent.doctor.examiner.Examiner} implements it."""
 
     def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
@@ -330,7 +330,7 @@ class AgentContext:
     @ivar reload: reads the configuration again, and applies what changed; a Deferred that fires when it is done.
     """
 
-    pools: Pools | None = None
+    pools: MemberPools | None = None
     services: LocalServices | None = None
     events: EventBuffer | None = None
     tokens: OwnTokens | None = None
@@ -339,7 +339,7 @@ class AgentContext:
     introduction: Callable[[], Introduction] | None = None
     intention_policy: str = ""
     synced: Callable[[], Deferred[None] | None] = lambda: None
-    examiner: Examiner | None = None
+    examiner: AgentExaminer | None = None
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
     parse_in_thread: Parser = maybeDeferred
     leave: Callable[[], Deferred[None]] = lambda: succeed(None)

@@ -14,7 +14,7 @@ from typing import Protocol, TypeVar
 from msgspec import Struct
 from twisted.internet.defer import Deferred
 
-from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.resource_types import NAMED
 from txconsul.acl.rules import read_rules
 from txconsul.errors import PermissionDenied, Unavailable
@@ -42,7 +42,7 @@ class Authorizer(Struct, eq=False, gc=False):
     """
 
     accessor: str = ""
-    decision: Decision | None = None
+    decision: PolicyAuthorizer | None = None
     secret: str = ""
     description: str = ""
     key_lists: bool = False
@@ -61,7 +61,7 @@ class Authorizer(Struct, eq=False, gc=False):
         return self.filtered and self.reports_filtered
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
-        """Whether the token has a permission. See L{txconsul.acl.authorizer.Authorizer.may}."""
+        """Whether the token has a permission. See L{txconsul.acl.authorizer.PolicyAuthorizer.may}."""
         return True
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
@@ -98,7 +98,7 @@ ALLOW_ALL = Authorizer()
 class TokenAuthorizer(Authorizer):
     """The permissions of one token. It is a Struct because responses need copies; see L{for_response}."""
 
-    decision: Decision = Decision((), default=False)
+    decision: PolicyAuthorizer = PolicyAuthorizer((), default=False)
 
     def __post_init__(self) -> None:
         self.reports_filtered = self.secret not in ("", ANONYMOUS_SECRET)
@@ -151,9 +151,9 @@ class TokenAuthorizer(Authorizer):
 
 
 @cache
-def _read_only_decision(*resources: str) -> Decision:
+def _read_only_decision(*resources: str) -> PolicyAuthorizer:
     """The permission to read everything of these resource types, and nothing else."""
-    return Decision(
+    return PolicyAuthorizer(
         (read_rules("".join([f'{resource}_prefix "" {{ policy = "read" }} ' for resource in resources])),),
         default=False,
     )
@@ -166,7 +166,9 @@ def _to_string(name: str | bytes) -> str:
 def recovery_authorizer(node: str, token: str) -> TokenAuthorizer:
     """The permissions of the recovery token: write to the agent of a node, and read all nodes."""
     rules = f'agent {quote(node)} {{ policy = "write" }} node_prefix "" {{ policy = "read" }}'
-    return TokenAuthorizer(f"agent-recovery:{node}", Decision((read_rules(rules),), default=False), secret=token)
+    return TokenAuthorizer(
+        f"agent-recovery:{node}", PolicyAuthorizer((read_rules(rules),), default=False), secret=token
+    )
 
 
 class TokenUnresolved(Unavailable):

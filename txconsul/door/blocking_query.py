@@ -26,7 +26,7 @@ from txconsul.state.db.watches import Wait
 if TYPE_CHECKING:
     from txconsul.door.cached_reads import ReadResult
     from txconsul.door.door_context import DoorContext
-    from txconsul.door.server_context import ReadIndexes, ServerContext
+    from txconsul.door.server_context import ReadIndexWaiter, ServerContext
     from txconsul.records.query import Context
 
 R = TypeVar("R")
@@ -96,7 +96,7 @@ class BlockingQuery:
         context: Context,
         absent: bool,
         reading: Deferred[ReadResult] | None = None,
-        read_indexes: ReadIndexes | None = None,
+        read_indexes: ReadIndexWaiter | None = None,
     ) -> None:
         """
         @param absent: the present response says that there is nothing.

@@ -33,7 +33,7 @@ from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.watches import Key, Wait, Watches
 
 if TYPE_CHECKING:
-    from txconsul.acl.authorizer import Authorizer as Decision
+    from txconsul.acl.authorizer import PolicyAuthorizer
     from txconsul.door.method_registry import Read
     from txconsul.state.store import Store
 
@@ -189,7 +189,7 @@ class _RecordingAuthorizer(Authorizer):
         )
 
 
-def _grants(decision: Decision, needs: _Needs) -> bool:
+def _grants(decision: PolicyAuthorizer, needs: _Needs) -> bool:
     """Whether some rules have all of these permissions."""
     readable = decision.readable_types
     for verb, resource, names in needs:
@@ -392,7 +392,7 @@ class Views:
             view.wait = None
 
     def invalidate(self, touched: set[Key] | None) -> list[Iterator[None]]:
-        """See L{txconsul.state.store.Cache}."""
+        """See L{txconsul.state.store.DerivedCache}."""
         if touched is not None:
             rest = self._watches.wake_in_steps(touched)
             if rest is None or len([*islice(rest, _DROP_STEPS_MAX)]) < _DROP_STEPS_MAX:

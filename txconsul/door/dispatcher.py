@@ -22,9 +22,9 @@ from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import SLICE_SECONDS, DoorContext
 from txconsul.door.forwarding import Forwarding
-from txconsul.door.method_registry import Endpoint, Read, ReadResponse, Rule, ServerMethod, T, Write
+from txconsul.door.method_registry import Endpoint, Read, ReadResponse, RoutingRule, ServerMethod, T, Write
 from txconsul.door.request_metrics import RequestMetrics, with_timer
-from txconsul.door.request_routing import Destination, place
+from txconsul.door.request_routing import NextHop, place
 from txconsul.door.retries import Retry
 from txconsul.door.token_watches import ACL_KEYS
 from txconsul.driver import TimeSlicer
@@ -43,10 +43,10 @@ from txconsul.records.query import Context, ReadRequest, Relayed
 from txconsul.state.db.watches import Key, Watches
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import ReadIndexes
+    from txconsul.door.server_context import ReadIndexWaiter
 
 # Enum members that each request needs: looking them up in their class is slow.
-_READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, Destination.HERE
+_READ, _PRIMARY, _HERE = RoutingRule.READ, RoutingRule.PRIMARY, NextHop.HERE
 
 #: The state or token that a request needs is not there yet, so it waits. Users do not see these errors.
 _NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)
@@ -192,7 +192,7 @@ class Door:
                 return self._run_timed(endpoint, request, self.context.authorize(context, endpoint))
             except _NOT_YET:
                 return self._retry_when_ready(Failure(), endpoint, request, context, retry)
-        if self._follower_reads is not None and where is Destination.LEADER and endpoint.reads_state:
+        if self._follower_reads is not None and where is NextHop.LEADER and endpoint.reads_state:
             return self._follower_reads.read(endpoint, request, context, retry)
         return self._forwarding.forward(endpoint, request, context, retry, where)
 
@@ -324,7 +324,7 @@ class Door:
         return self._hold(endpoint, request, context, retry, failure)
 
     def _evaluate(
-        self, endpoint: Read | ServerMethod, request: Any, context: Context, indexes: ReadIndexes | None = None
+        self, endpoint: Read | ServerMethod, request: Any, context: Context, indexes: ReadIndexWaiter | None = None
     ) -> object:
         """
         Authorize and run a read. It becomes a blocking query if its index is not new.

@@ -16,14 +16,14 @@ from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.blocking_query import Unfinished
 from txconsul.door.forwarding import Forwarding
 from txconsul.door.method_registry import Endpoint, Read, ReadResponse, ServerMethod
-from txconsul.door.request_routing import Destination, place
+from txconsul.door.request_routing import NextHop, place
 from txconsul.door.retries import Retry
-from txconsul.door.server_context import ReadIndexes, ServerContext
+from txconsul.door.server_context import ReadIndexWaiter, ServerContext
 from txconsul.errors import NotYetWritten
 from txconsul.records.query import Context, ReadRequest
 
 #: The door's methods that authorize and run a read, and that route a request.
-Evaluate = Callable[[Read | ServerMethod, ReadRequest, Context, ReadIndexes], object]
+Evaluate = Callable[[Read | ServerMethod, ReadRequest, Context, ReadIndexWaiter], object]
 Route = Callable[[Endpoint, ReadRequest, Context, Retry | None], object]
 
 _Call = tuple[Read | ServerMethod, ReadRequest, Context, Retry | None]
@@ -33,7 +33,7 @@ class FollowerReads:
     """Serves the reads of one door that would otherwise go to the leader."""
 
     def __init__(
-        self, server: ServerContext, indexes: ReadIndexes, evaluate: Evaluate, route: Route, forwarding: Forwarding
+        self, server: ServerContext, indexes: ReadIndexWaiter, evaluate: Evaluate, route: Route, forwarding: Forwarding
     ) -> None:
         self._server = server
         self._indexes = indexes
@@ -72,6 +72,6 @@ class FollowerReads:
 
     def _forward(self, endpoint: Endpoint, request: ReadRequest, context: Context, retry: Retry | None) -> object:
         where = place(endpoint.rule, request.datacenter, False, self._server.status)
-        if where is Destination.HERE:  # this server was elected meanwhile
+        if where is NextHop.HERE:  # this server was elected meanwhile
             return self._route(endpoint, request, context, retry)
         return self._forwarding.forward(endpoint, request, context, retry, where)

@@ -8,14 +8,14 @@ from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Endpoint, Write
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.door.retries import Hold, Retry, blocking_seconds, may_repeat
 from txconsul.errors import NoKnownServers, NoPathToDatacenter, TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.query import Context
 
 # Enum members that each request needs: looking them up in their class is slow.
-_DATACENTER, _NOWHERE = Destination.DATACENTER, Destination.NOWHERE
+_DATACENTER, _NOWHERE = NextHop.DATACENTER, NextHop.NOWHERE
 
 #: The source in the context of the agent cache's fetches.
 CACHE_SOURCE = "cache"
@@ -30,7 +30,7 @@ class Forwarding:
         self._seconds = agent.clock.seconds
 
     def forward(
-        self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, where: Destination
+        self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, where: NextHop
     ) -> object:
         """Forward a request. The caller gets the response as if the method had run here."""
         forwarder = self._agent.forwarder
@@ -67,7 +67,7 @@ class Forwarding:
         request: Record,
         context: Context,
         retry: Retry | None,
-        where: Destination,
+        where: NextHop,
         started: float,
     ) -> object:
         """Try again after a pause, or as soon as there is another leader, if the request may be repeated."""

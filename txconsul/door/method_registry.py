@@ -66,7 +66,7 @@ Prepared = TypeVar("Prepared", covariant=True)
 Redirect = Callable[[T, "ServerContext"], T]
 
 
-class Rule(Enum):
+class RoutingRule(Enum):
     """Where a method may run, as it is declared."""
 
     READ = "read"  # on the leader; with allow_stale, on any server that has caught up
@@ -135,7 +135,7 @@ class NoCommit(msgspec.Struct, frozen=True):
     value: object
 
 
-class Group(NamedTuple):
+class MethodGroup(NamedTuple):
     """
     What the methods of one group (C{KVS}, C{Catalog}) have in common.
 
@@ -150,21 +150,21 @@ class Group(NamedTuple):
     feature: str = ""
 
 
-_DEFAULT_GROUP = Group()
+_DEFAULT_GROUP = MethodGroup()
 #: Groups that differ from the default.
 GROUPS = {
-    "Catalog": Group(max_stale=True),
-    "ConnectCA": Group(feature="connect"),
-    "DiscoveryChain": Group(feature="connect"),
-    "Health": Group(max_stale=True),
-    "Intention": Group(feature="connect"),
+    "Catalog": MethodGroup(max_stale=True),
+    "ConnectCA": MethodGroup(feature="connect"),
+    "DiscoveryChain": MethodGroup(feature="connect"),
+    "Health": MethodGroup(max_stale=True),
+    "Intention": MethodGroup(feature="connect"),
     # operators need these two to repair an overloaded datacenter
-    "Operator": Group(max_stale=True, rate_limited=False),
-    "Status": Group(rate_limited=False),
-    "Peering": Group(feature="peering"),
-    "PreparedQuery": Group(max_stale=True),
+    "Operator": MethodGroup(max_stale=True, rate_limited=False),
+    "Status": MethodGroup(rate_limited=False),
+    "Peering": MethodGroup(feature="peering"),
+    "PreparedQuery": MethodGroup(max_stale=True),
     # snapshots have connections of their own
-    "Snapshot": Group(rate_limited=False),
+    "Snapshot": MethodGroup(rate_limited=False),
 }
 
 
@@ -185,7 +185,7 @@ class Rows(NamedTuple):
     none_is_nil: bool = False
 
 
-class Row(NamedTuple):
+class RowReply(NamedTuple):
     """A reply with one record, or none. @ivar field: the record's key in the reply."""
 
     field: str
@@ -194,7 +194,7 @@ class Row(NamedTuple):
 
 #: What a method replies by RPC: a list of records or a single one, with the query metadata; or a value alone:
 #: a record, C{str}, C{bool}, or nothing (C{NoneType}).
-Reply = Rows | Row | type[Any]
+Reply = Rows | RowReply | type[Any]
 
 
 def _returning_deferred(function: Callable[..., Coroutine[Deferred[T], object, T]]) -> Callable[..., Deferred[T]]:
@@ -269,7 +269,7 @@ class Declaration(Generic[Declared]):
         return cast("WriteMethod[Declared, NoReturn, NoReturn]", function)
 
     @property
-    def group(self) -> Group:
+    def group(self) -> MethodGroup:
         """The properties of the method's group."""
         return GROUPS.get(self.name.partition(".")[0], _DEFAULT_GROUP)
 
@@ -290,7 +290,7 @@ class Read(Declaration[Query]):
     @ivar order_keys: C{request -> keys}: what changes only the order of a cached value. Blocking queries do not wait
         for it.
     @ivar counted_as: C{catalog} or C{health}: requests are also counted by the name of the service.
-    @ivar rule: L{Rule.AGENT} for what only other endpoints of the same server read.
+    @ivar rule: L{RoutingRule.AGENT} for what only other endpoints of the same server read.
     @ivar of_peer: the request's C{peer_name} names the cluster peer whose imported services are read.
     """
 
@@ -305,7 +305,7 @@ class Read(Declaration[Query]):
     view_index: Callable[[Store, Query], int] | None = None
     order_keys: Callable[[Query], Iterable[Key]] | None = None
     counted_as: str = ""
-    rule: Rule = Rule.READ
+    rule: RoutingRule = RoutingRule.READ
     watch_state: Callable[[Store, Query], Iterable[Key]] | None = None
     of_peer: bool = False
 
@@ -341,7 +341,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     @ivar after: C{(request, result, leader) -> value}: makes the reply when the request is committed.
     @ivar visible: C{(value, authorizer) -> steps}: these return what of the reply the token may read.
     @ivar refusal: the prefix of the error for a command that the state refused; empty for no prefix.
-    @ivar rule: L{Rule.PRIMARY} for what all datacenters share.
+    @ivar rule: L{RoutingRule.PRIMARY} for what all datacenters share.
     """
 
     writes: ClassVar[bool] = True
@@ -352,7 +352,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     before: Callable[[Store, Declared], list[tuple[Command, Record]]] | None = None
     after: Callable[[Any, Any, LeaderContext], Outcome] | None = None
     refusal: str = ""
-    rule: Rule = Rule.WRITE
+    rule: RoutingRule = RoutingRule.WRITE
     visible: Callable[[Outcome, Authorizer], Generator[None, None, Outcome]] | None = None
 
     def __call__(
@@ -368,15 +368,15 @@ class ServerMethod(Declaration[Declared]):
     Declares any other method: C{(server, request, authorizer) -> value | Deferred}, or a coroutine function, where
     C{server} is the door's L{ServerContext}.
 
-    @ivar rule: with L{Rule.WRITE}, it runs on the leader; with L{Rule.READ}, it is routed as a read is, and sees
-        as fresh a state, but responds at once.
+    @ivar rule: with L{RoutingRule.WRITE}, it runs on the leader; with L{RoutingRule.READ}, it is routed as a read
+        is, and sees as fresh a state, but responds at once.
     @ivar watch: C{(server, request) -> keys}: what changes the response. None, itself or what it returns, where that is
         not known.
     @ivar changes: whether it counts as a write for rate limits; None if that follows from the rule.
-    @ivar reads_state: with L{Rule.READ}: it needs only the replicated state, so that a follower may serve it.
+    @ivar reads_state: with L{RoutingRule.READ}: it needs only the replicated state, so that a follower may serve it.
     """
 
-    rule: Rule = Rule.SERVER
+    rule: RoutingRule = RoutingRule.SERVER
     watch: Callable[[DoorContext, Declared], Iterable[Key] | None] | None = None
     _: KW_ONLY
     changes: bool | None = None
@@ -399,7 +399,7 @@ class ServerMethod(Declaration[Declared]):
     @property
     def writes(self) -> bool:
         """Whether it counts as a write for rate limits."""
-        return self.rule is Rule.WRITE if self.changes is None else self.changes
+        return self.rule is RoutingRule.WRITE if self.changes is None else self.changes
 
 
 Endpoint = Read | Write | ServerMethod

@@ -9,10 +9,10 @@ from __future__ import annotations
 from enum import Enum
 from typing import NamedTuple
 
-from txconsul.door.method_registry import Rule
+from txconsul.door.method_registry import RoutingRule
 
 
-class Destination(Enum):
+class NextHop(Enum):
     """Where a request goes next."""
 
     HERE = "here"
@@ -40,10 +40,10 @@ class AgentStatus(NamedTuple):
 
 
 # Enum members that each request needs: looking them up in their class is slow.
-_AGENT, _SERVER, _READ, _HERE = Rule.AGENT, Rule.SERVER, Rule.READ, Destination.HERE
+_AGENT, _SERVER, _READ, _HERE = RoutingRule.AGENT, RoutingRule.SERVER, RoutingRule.READ, NextHop.HERE
 
 
-def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -> Destination:
+def place(rule: RoutingRule, datacenter: str, allow_stale: bool, status: AgentStatus) -> NextHop:
     """
     Decide whether a request runs here, on the leader, on any server or in another datacenter.
 
@@ -53,11 +53,11 @@ def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -
     if rule is _AGENT:
         return _HERE
     if not status.is_server:
-        return Destination.SERVER
+        return NextHop.SERVER
     if datacenter and datacenter != status.datacenter:
-        return Destination.DATACENTER
+        return NextHop.DATACENTER
     if status.is_leader or rule is _SERVER:
         return _HERE
     if allow_stale and rule is _READ and status.caught_up:
         return _HERE
-    return Destination.LEADER if status.leader_known else Destination.NOWHERE
+    return NextHop.LEADER if status.leader_known else NextHop.NOWHERE

@@ -16,8 +16,16 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from txconsul.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
-from txconsul.door.request_routing import Destination
-from txconsul.errors import CallLost, LeaderNotTracked, NoLeader, RetryElsewhere, RetryLater, SenderLeads, Unreachable
+from txconsul.door.request_routing import NextHop
+from txconsul.errors import (
+    CallLost,
+    LeaderNotTracked,
+    NoLeader,
+    RetryElsewhere,
+    RetryLater,
+    SenderLeads,
+    ServerUnreachable,
+)
 from txconsul.records.base import Record
 
 if TYPE_CHECKING:
@@ -31,7 +39,7 @@ if TYPE_CHECKING:
 FIRST_PAUSE_SHARE = 1 / 48
 
 #: Errors of requests that were certainly not carried out.
-_NOT_CARRIED_OUT = (NoLeader, Unreachable, LeaderNotTracked)
+_NOT_CARRIED_OUT = (NoLeader, ServerUnreachable, LeaderNotTracked)
 
 #: Routes a request again. Returns the response, or a Deferred of it.
 RouteAgain = Callable[["Endpoint", Record, "Context", "Retry | None"], object]
@@ -42,13 +50,13 @@ Hold = Callable[["Endpoint", Record, "Context", "Retry | None", "Failure | None"
 class RequestForwarder(Protocol):
     """Sends requests to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
 
-    def send(self, where: Destination, method: str, request: Record, context: Context) -> Deferred[Any]:
+    def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
         """
         Forward a request, once.
 
         @param where: the leader, any server, or another datacenter.
-        @return: a Deferred of what the door there returned. It fails as the door there did, or with L{Unreachable},
-            L{CallLost} or L{CallTimedOut<txconsul.errors.CallTimedOut>}. Cancelling it cancels the request there, too.
+        @return: a Deferred of what the door there returned. It fails as the door there did, or with
+            L{ServerUnreachable}, L{CallLost} or C{CallTimedOut}. Cancelling it cancels the request there, too.
         @raise Unavailable: no such server is known.
         """
 
@@ -73,7 +81,7 @@ class Retry:
         return self._backoff.pause(self._failures, rng)
 
 
-def may_repeat(error: Exception, where: Destination, reads: bool) -> bool:
+def may_repeat(error: Exception, where: NextHop, reads: bool) -> bool:
     """
     Whether a failed request may be sent again. To another datacenter it is sent once, as by Consul, so that the client
     learns at once that the datacenter cannot be reached.
@@ -81,14 +89,14 @@ def may_repeat(error: Exception, where: Destination, reads: bool) -> bool:
     @param where: where it was sent.
     @param reads: it changes nothing.
     """
-    if where is Destination.DATACENTER or isinstance(error, SenderLeads):
+    if where is NextHop.DATACENTER or isinstance(error, SenderLeads):
         return False
     if isinstance(error, _NOT_CARRIED_OUT):
         return True
     if isinstance(error, RetryLater):
-        return where is Destination.LEADER
+        return where is NextHop.LEADER
     if isinstance(error, RetryElsewhere):
-        return where is Destination.SERVER
+        return where is NextHop.SERVER
     return reads and isinstance(error, CallLost)
 
 

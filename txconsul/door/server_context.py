@@ -35,7 +35,7 @@ from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.store import Store
 
 
-class Consensus(Protocol):
+class RaftAccess(Protocol):
     """What endpoints use of Raft; L{txconsul.consensus.Consensus} implements it."""
 
     @property
@@ -95,7 +95,7 @@ class Consensus(Protocol):
         """Transfer leadership; see L{txconsul.consensus.Consensus.transfer_leadership}."""
 
 
-class ReadIndexes(Protocol):
+class ReadIndexWaiter(Protocol):
     """Makes a follower's state current; see L{txconsul.consensus.read_indexes.ReadIndexes}."""
 
     def wait(self, consistent: bool) -> Deferred[bool] | None:
@@ -108,7 +108,7 @@ class ReadIndexes(Protocol):
         """Undo L{watch}."""
 
 
-class Autopilot(Protocol):
+class AutopilotStatus(Protocol):
     """The health of the group of servers; L{txconsul.leader.autopilot.Autopilot} implements it."""
 
     def last_index(self, id: str) -> int:
@@ -124,7 +124,7 @@ class Autopilot(Protocol):
         """The state of all servers, for C{/v1/operator/autopilot/state}."""
 
 
-class Authority(Protocol):
+class MeshAuthority(Protocol):
     """The mesh's certificate authority; L{txconsul.leader.mesh.ca.CertificateAuthority} implements it."""
 
     #: Whether a new leader is still writing the first configuration, or the defaults that the stored one lacks.
@@ -163,7 +163,7 @@ class Authority(Protocol):
         """Change the configuration. That may make a new root certificate."""
 
 
-class PeeringTokens(Protocol):
+class PeeringTokenIssuer(Protocol):
     """Peering tokens on the leader; L{txconsul.leader.peering.tokens.PeeringTokens} implements it."""
 
     def generate_token(self, request: PeeringGenerateTokenRequest) -> Deferred[str]:
@@ -207,7 +207,7 @@ class SnapshotDownload(msgspec.Struct, frozen=True):
     known_leader: bool = True
 
 
-class SnapshotArchives(Protocol):
+class ArchiveAccess(Protocol):
     """Saves and restores the state as Consul's snapshot archives."""
 
     def save(self) -> Deferred[SnapshotDownload]:
@@ -242,20 +242,20 @@ class ServerContext(DoorContext):
     """
 
     store: Store
-    consensus: Consensus
+    consensus: RaftAccess
     leader: LeaderContext
     node_name: Callable[[str], str]
-    snapshots: SnapshotArchives
-    autopilot: Autopilot
+    snapshots: ArchiveAccess
+    autopilot: AutopilotStatus
     acl: ACLContext = field(default_factory=ACLContext)
     kv_events: Feed | None = None
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
-    read_indexes: ReadIndexes | None = None
+    read_indexes: ReadIndexWaiter | None = None
     risks_promotion: Callable[[], bool] = lambda: False
-    mesh_authority: InitVar[Authority | None] = None
-    peering_tokens: InitVar[PeeringTokens | None] = None
+    mesh_authority: InitVar[MeshAuthority | None] = None
+    peering_tokens: InitVar[PeeringTokenIssuer | None] = None
 
-    def __post_init__(self, mesh_authority: Authority | None, peering_tokens: PeeringTokens | None) -> None:
+    def __post_init__(self, mesh_authority: MeshAuthority | None, peering_tokens: PeeringTokenIssuer | None) -> None:
         super().__post_init__()
         if mesh_authority is not None:
             self.authority = mesh_authority

@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
@@ -198,7 +198,7 @@ class StateTokenResolver:
         return self._store.tables.acl.policies.rows.get(digits(id))
 
     def move(self, secret: str, before: ACLToken | None, after: ACLToken | None) -> None:
-        """Drop a token that was changed or deleted; see L{txconsul.state.db.table.Follower}."""
+        """Drop a token that was changed or deleted; see L{txconsul.state.db.table.TableFollower}."""
         self._cache.pop(secret)
         if secret == ANONYMOUS_SECRET:
             self._cache.pop("")
@@ -252,7 +252,7 @@ class NewTokens:
         server = self._server
         assert server.forwarder is not None  # there is another server
         request = ACLTokenGetRequest(datacenter=server.status.datacenter, token_id=secret, token_id_type=BY_SECRET)
-        await server.forwarder.send(Destination.LEADER, "ACL.TokenRead", request, Context(token=secret, source="acl"))
+        await server.forwarder.send(NextHop.LEADER, "ACL.TokenRead", request, Context(token=secret, source="acl"))
         while secret not in server.store.tables.acl.tokens.rows:
             await self._next_token_change()
 

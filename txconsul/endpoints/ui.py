@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Rows, Rule, read, server
+from txconsul.door.method_registry import RoutingRule, Rows, read, server
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.mesh.intentions import readable_intentions
 from txconsul.errors import InvalidRequest
@@ -37,7 +37,7 @@ from txconsul.records.ui import (
     ServiceSummary,
     ServiceTopology,
 )
-from txconsul.state.catalog.list_rows import Row
+from txconsul.state.catalog.list_rows import LazyRow
 from txconsul.state.catalog.service_summaries import STEP_CHECKS, ServiceTotals, Summaries, listing_summary, summarize
 from txconsul.state.db.watches import Key, table
 from txconsul.state.db.watches import node as node_key
@@ -79,17 +79,17 @@ def _view_index(index: int, request: DCSpecificRequest) -> int:
     return index if request.options.filter else -index
 
 
-def node_rows(nodes: Iterable[NodeInfo]) -> list[Row]:
+def node_rows(nodes: Iterable[NodeInfo]) -> list[LazyRow]:
     """Convert nodes, such as those that another server returned, to the rows of the UI's list."""
     by_name = {info.node: info for info in nodes}
     # A row is made once. So the nodes are freed with their rows, and not all with the last one.
-    return [Row(name, by_name.pop) for name in by_name]
+    return [LazyRow(name, by_name.pop) for name in by_name]
 
 
 class ServiceRows(Summaries):
     """Adds up instances to the rows of their services."""
 
-    def rows(self, behind: Sequence[GatewayService]) -> long_reads.Steps[list[Row]]:
+    def rows(self, behind: Sequence[GatewayService]) -> long_reads.Steps[list[LazyRow]]:
         """
         One row for each service.
 
@@ -103,7 +103,7 @@ class ServiceRows(Summaries):
             # A row is made once. So the sums are freed one by one, and not all with the last row.
             return listing_summary(by_name.pop(name), name in linked, service_counts[name])
 
-        rows = yield from long_reads.map_rows(lambda name: Row(name, summary), sorted(by_name))
+        rows = yield from long_reads.map_rows(lambda name: LazyRow(name, summary), sorted(by_name))
         for batch in long_reads.in_steps(rows):
             for row in batch:
                 if by_name[row.name].size > STEP_CHECKS:  # rendering makes many rows in one step
@@ -134,7 +134,7 @@ def _readable_gateway_services(store: Store, authorizer: Authorizer) -> list[Gat
     view_index=lambda store, request: _view_index(store.catalog.everything_index(), request),
     of_peer=True,
 )
-def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
+def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[LazyRow]]:
     """Rows of all nodes, each with its services and checks."""
     row_filter = long_reads.filter_of(request, NodeInfo)
     yield from store.listings.nodes.build_in_steps()
@@ -172,7 +172,7 @@ def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> 
     view_index=lambda store, request: _view_index(_catalog_and_entry_index(store), request),
     of_peer=True,
 )
-def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
+def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[LazyRow]]:
     """Rows of all services, each a summary; a filter selects their instances."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
     if row_filter is None and authorizer.reads_catalog:
@@ -329,14 +329,14 @@ def exported_services(
     )
 
 
-@server("Internal.CatalogOverview", DCSpecificRequest, Rule.READ, reply=CatalogSummary)
+@server("Internal.CatalogOverview", DCSpecificRequest, RoutingRule.READ, reply=CatalogSummary)
 def catalog_overview(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> CatalogSummary:
     """The health of the whole catalog in a few numbers, at most five minutes old."""
     authorizer.require("read", "operator")
     return server.overview.summary(server.store.tables, server.clock.seconds())
 
 
-@server("UI.MayReadMetrics", DCSpecificRequest, Rule.AGENT)
+@server("UI.MayReadMetrics", DCSpecificRequest, RoutingRule.AGENT)
 def may_read_metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> None:
     """Refuse a token that may not read every node and service, because metrics show all of them."""
     for resource in ("node", "service"):
@@ -344,7 +344,7 @@ def may_read_metrics(server: DoorContext, request: DCSpecificRequest, authorizer
             raise authorizer.refusal("read", resource, "")
 
 
-@server("UI.Versions", DCSpecificRequest, Rule.AGENT, checks_token=False)
+@server("UI.Versions", DCSpecificRequest, RoutingRule.AGENT, checks_token=False)
 def versions(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
     """The version of Consul at each address, from the gossip pool."""
     members = [*(server.introspection.members(True) or ()), *(server.introspection.members() or ())]

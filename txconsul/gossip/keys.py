@@ -11,15 +11,15 @@ from twisted.internet.defer import Deferred, fail, succeed
 
 from txconsul.gossip.files import KeyringFile
 from txconsul.serf.keyring_queries import INSTALL, LIST, REMOVE, USE, KeyResults, request
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.node import SerfNode
 from txconsul.serf.outputs import QueryAnswer, QueryEnded, RingChanged
 from txconsul.serf.query import QueryParameters
-from txconsul.serf.settings import TooLarge
+from txconsul.serf.settings import MessageTooLarge
 
 _QUERIES = {"install": INSTALL, "use": USE, "remove": REMOVE, "list": LIST}
 #: Members that can respond.
-_PRESENT = (Status.ALIVE, Status.LEAVING)
+_PRESENT = (MemberStatus.ALIVE, MemberStatus.LEAVING)
 
 T = TypeVar("T")
 
@@ -51,7 +51,7 @@ class KeyQueries:
 
         try:
             return self._do(send_query)
-        except TooLarge as error:
+        except MessageTooLarge as error:
             return fail(error)
 
     def add_response(self, response: QueryAnswer) -> bool:

@@ -194,11 +194,11 @@ class GossipPool(Service):
             serf.Joined: self._on_joined,
             serf.Left: self._on_left,
             serf.BroadcastSent: self._on_broadcast_sent,
-            swim.Send: self._protocol.send,
-            swim.Request: self._protocol.request,
+            swim.SendPacket: self._protocol.send,
+            swim.StreamRequest: self._protocol.request,
             swim.Probed: lambda probe: self.on_measured("memberlist.probeNode", probe.seconds * 1000),
-            swim.Problem: self._warn,
-            swim.Conflict: self._warn_conflict,
+            swim.LogMessage: self._warn,
+            swim.NameConflict: self._warn_conflict,
         }
         self._driver = Driver(node, self.clock, outputs, drained=self._on_drained)
         self._driver.schedule_drain()
@@ -320,7 +320,7 @@ class GossipPool(Service):
         Fire a user event, which all members receive, this one included.
 
         @param coalesce: members may deliver only the last one of several events with this name.
-        @raise TooLarge: name and payload have too many bytes; see L{txconsul.serf.settings.TooLarge}.
+        @raise TooLarge: name and payload have too many bytes; see L{txconsul.serf.settings.MessageTooLarge}.
         """
         self.do(lambda node, now: node.event(name, payload, now, coalesce=coalesce))
 
@@ -331,7 +331,7 @@ class GossipPool(Service):
         @param operation: C{install}, C{use}, C{remove} or C{list}.
         @param relay_factor: the number of members that relay a copy of each response.
         @return: a Deferred of the responses, which fires when all members have responded or after a timeout. It fails
-            with L{TooLarge<txconsul.serf.settings.TooLarge>} if the key is too long.
+            with L{MessageTooLarge<txconsul.serf.settings.MessageTooLarge>} if the key is too long.
         """
         return self._key_queries.start(operation, key, relay_factor)
 
@@ -410,12 +410,12 @@ class GossipPool(Service):
         if broadcast is not None:  # it may have timed out
             broadcast.callback(None)
 
-    def _warn(self, problem: swim.Problem) -> None:
+    def _warn(self, problem: swim.LogMessage) -> None:
         (self._problems.warn if problem.severe else self._problems.info)(
             None, "gossip: {text}", text=printable(problem.text)
         )
 
-    def _warn_conflict(self, conflict: swim.Conflict) -> None:
+    def _warn_conflict(self, conflict: swim.NameConflict) -> None:
         self._problems.warn(
             conflict.known.name,
             "gossip: two agents are called {name}, at {known} and at {other}: one of them needs another name",

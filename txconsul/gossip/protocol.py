@@ -22,7 +22,7 @@ from twisted.python.failure import Failure
 from txconsul.driver import TimeSlicer
 from txconsul.interfaces import IMemberTransport, INetwork, IQueuedDatagramTransport
 from txconsul.net.dial_errors import dial_error
-from txconsul.net.dialing import Target, factory_for
+from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
@@ -65,7 +65,7 @@ def addr_of(host: str) -> bytes:
 
 class GossipProtocol(DatagramProtocol):
     """
-    Sends and receives for one pool: packets itself, and each stream with a L{Stream}.
+    Sends and receives for one pool: packets itself, and each stream with a L{GossipStream}.
 
     @ivar wrapping: the pool's label and keys.
     @ivar log: for lines that other hosts cause.
@@ -95,7 +95,7 @@ class GossipProtocol(DatagramProtocol):
         self.wrapping = wrapping
         self.clock: IReactorTime = network.clock
         self.log = ThrottledLog(self.clock, "txconsul.gossip")
-        self.streams: dict[Stream, None] = {}
+        self.streams: dict[GossipStream, None] = {}
         self.counts: Counter[str] = Counter()
         self.state_bytes = {"local": 0, "remote": 0}
         self.queues: IQueuedDatagramTransport | None = None
@@ -192,7 +192,7 @@ class GossipProtocol(DatagramProtocol):
             node.receive(message, sender, now, queued)
         self._pool.schedule_drain()
 
-    def send(self, packet: swim.Send) -> None:
+    def send(self, packet: swim.SendPacket) -> None:
         """Send a packet of the node."""
         addr, port = packet.to
         if self._sending_since is None:
@@ -246,12 +246,12 @@ class GossipProtocol(DatagramProtocol):
         """
         return self._pool.do(lambda node, now: node.serve(request, now))
 
-    def request(self, request: swim.Request) -> None:
+    def request(self, request: swim.StreamRequest) -> None:
         """Send a request of the node."""
         addr, port = request.to
         if type(request.message) is PushPull:
             self._push_pulls[request.number] = self.clock.seconds()
-        description = Target(host_of(addr), port).description()
+        description = DialTarget(host_of(addr), port).description()
         outgoing = OutgoingStream(self, request, max(0.0, request.deadline - self.clock.seconds()))
         connect = (
             self._network.connect if self.by_name is None else partial(self.by_name.connect_to_member, request.name)
@@ -274,7 +274,7 @@ class GossipProtocol(DatagramProtocol):
             self._pool.on_measured("memberlist.pushPullNode", (self.clock.seconds() - started_at) * 1000)
 
 
-class Stream(TimeoutMixin, Protocol):
+class GossipStream(TimeoutMixin, Protocol):
     """One connection that carries one request, and at most one response."""
 
     transport: IStreamTransport
@@ -321,7 +321,7 @@ class Stream(TimeoutMixin, Protocol):
             self.transport.abortConnection()
 
 
-class IncomingStream(Stream):
+class IncomingStream(GossipStream):
     """A stream that another member opened."""
 
     _is_served = False
@@ -369,10 +369,10 @@ class StreamFactory(Factory):
         return IncomingStream(self._owner, self._owner.stream_timeout)
 
 
-class OutgoingStream(Stream):
+class OutgoingStream(GossipStream):
     """A stream that this node opened."""
 
-    def __init__(self, owner: GossipProtocol, request: swim.Request, seconds: float) -> None:
+    def __init__(self, owner: GossipProtocol, request: swim.StreamRequest, seconds: float) -> None:
         super().__init__(owner, seconds)
         self._request = request
         self._ended = False
@@ -417,7 +417,7 @@ class OutgoingStream(Stream):
 
     def _target(self) -> str:
         addr, port = self._request.to
-        return str(Target(host_of(addr), port))
+        return str(DialTarget(host_of(addr), port))
 
     def timeoutConnection(self) -> None:
         operation = "dial" if self.transport is None else "read"

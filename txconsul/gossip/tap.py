@@ -51,7 +51,7 @@ _TIMINGS = {"lan": LAN, "wan": WAN, "local": LOCAL}
 _log = Logger()
 
 
-class Options(UsageOptions):
+class GossipOptions(UsageOptions):
     """
     The command line's options.
 
@@ -217,7 +217,7 @@ def _describe_member(member: Member) -> str:
     return " ".join([printable(member.name), address, *[printable(f"{key}={member.tags[key]}") for key in member.tags]])
 
 
-def makeService(options: Options) -> IService:
+def makeService(options: GossipOptions) -> IService:
     reactor = global_reactor()
     monotonic(reactor)
     worker = DiskThread(reactor, "gossip")

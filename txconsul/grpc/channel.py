@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import CallLost, PeerMisbehaved
 from txconsul.grpc import http2
-from txconsul.grpc.framing import CallFailed, Incoming, Receiver, frame_message, status_and_message
+from txconsul.grpc.framing import CallFailed, Incoming, MessageReceiver, frame_message, status_and_message
 from txconsul.grpc.http2 import HTTP2Protocol, HTTP2Stream, encode_headers
 from txconsul.grpc.metrics import GRPCClientMetrics
 
@@ -29,7 +29,7 @@ PING_SECONDS = 10.0
 WINDOW = 1 << 18
 
 
-class Listener(Receiver, Protocol):
+class Listener(MessageReceiver, Protocol):
     """Handles the responses of one call."""
 
     def ended(self, error: BaseException) -> None:

@@ -26,7 +26,7 @@ from zope.interface import implementer
 
 from txconsul.errors import CallLost
 from txconsul.grpc.framing import CallFailed, Conversation, Incoming, frame_message, status_and_message
-from txconsul.grpc.server import REQUEST_BYTES_MAX, Status
+from txconsul.grpc.server import REQUEST_BYTES_MAX, StatusCode
 from txconsul.net.http.http2 import HTTP2Connection
 from txconsul.net.http.http2_state import GoingAway
 from txconsul.net.interfaces import IStreamTransport
@@ -141,7 +141,7 @@ class Call(HTTP2Connection):
 
     def _all_received(self) -> None:
         number, text = status_and_message(self.headers)
-        if number == Status.OK:
+        if number == StatusCode.OK:
             self._finish(None)
         else:
             status = self.headers.get(b":status", b"").decode("ascii", "replace")

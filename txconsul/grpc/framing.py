@@ -50,7 +50,7 @@ def status_and_message(headers: Mapping[bytes, bytes]) -> tuple[int, str]:
     return int(status) if status.isdigit() else UNKNOWN, text
 
 
-class Receiver(Protocol):
+class MessageReceiver(Protocol):
     """Handles the messages of one direction of a call."""
 
     @property
@@ -65,7 +65,7 @@ class Receiver(Protocol):
         """
 
 
-class Conversation(Receiver, Protocol):
+class Conversation(MessageReceiver, Protocol):
     """One side of a call with streams in both directions."""
 
     def next(self) -> bytes | None:
@@ -83,7 +83,7 @@ class Incoming:
 
     def __init__(
         self,
-        receiver: Receiver,
+        receiver: MessageReceiver,
         taken: Callable[[int], object],
         failed: Callable[[BaseException], object],
         finished: Callable[[], object],

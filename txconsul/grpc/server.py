@@ -81,7 +81,7 @@ _HEADERS = encode_headers([(":status", "200"), ("content-type", "application/grp
 _NO_METADATA: Mapping[str, str] = {}
 
 
-class Status(IntEnum):
+class StatusCode(IntEnum):
     """The gRPC status codes in use."""
 
     OK = 0
@@ -97,10 +97,10 @@ class Status(IntEnum):
     UNAUTHENTICATED = 16
 
 
-class StatusError(TxconsulError):
+class GRPCError(TxconsulError):
     """An error that names its gRPC status, C{code}."""
 
-    def __init__(self, code: Status, text: str) -> None:
+    def __init__(self, code: StatusCode, text: str) -> None:
         super().__init__(text)
         self.code = code
 
@@ -114,15 +114,15 @@ class Misplaced(Unavailable):
 
 
 #: The first matching class counts.
-_STATUSES: list[tuple[type[TxconsulError], Status]] = [
-    (PermissionDenied, Status.PERMISSION_DENIED),
-    (UnknownMethod, Status.UNIMPLEMENTED),
-    (TooManyRequests, Status.RESOURCE_EXHAUSTED),
-    (RequestRefused, Status.INVALID_ARGUMENT),
-    (Aborted, Status.ABORTED),
-    (Misplaced, Status.FAILED_PRECONDITION),
-    (Unavailable, Status.UNAVAILABLE),
-    (TxconsulError, Status.INTERNAL),
+_STATUSES: list[tuple[type[TxconsulError], StatusCode]] = [
+    (PermissionDenied, StatusCode.PERMISSION_DENIED),
+    (UnknownMethod, StatusCode.UNIMPLEMENTED),
+    (TooManyRequests, StatusCode.RESOURCE_EXHAUSTED),
+    (RequestRefused, StatusCode.INVALID_ARGUMENT),
+    (Aborted, StatusCode.ABORTED),
+    (Misplaced, StatusCode.FAILED_PRECONDITION),
+    (Unavailable, StatusCode.UNAVAILABLE),
+    (TxconsulError, StatusCode.INTERNAL),
 ]
 
 
@@ -130,16 +130,16 @@ class ResponseSource(Protocol):
     """Produces the responses of one call."""
 
     def next(self) -> bytes | None:
-        """Return the next message, or None if there is none yet. L{Stream.wake} must be called when there is one."""
+        """Return the next message, or None if there is none yet. Call L{ServerCall.wake} when there is one."""
 
     def stop(self) -> None:
         """The call has ended. No other method is called after this."""
 
 
 #: Handles a call: takes the request, and returns the source of responses. It raises classes of L{txconsul.errors}.
-Serve = Callable[[bytes, "Stream"], ResponseSource]
+Serve = Callable[[bytes, "ServerCall"], ResponseSource]
 #: Handles a call with streams in both directions. It raises the same errors.
-Converse = Callable[["Stream"], Conversation]
+Converse = Callable[["ServerCall"], Conversation]
 
 
 class GRPCServer:
@@ -185,7 +185,7 @@ class GRPCServer:
             connection.close()
 
 
-class Stream(HTTP2Stream):
+class ServerCall(HTTP2Stream):
     """
     One call.
 
@@ -221,7 +221,7 @@ class Stream(HTTP2Stream):
         #: The rest of a partly sent message.
         self.unsent = bytearray()
         self.has_sent_headers = False
-        self.ending: tuple[Status, str] | None = None
+        self.ending: tuple[StatusCode, str] | None = None
         self._connection = connection
 
     @property
@@ -233,7 +233,7 @@ class Stream(HTTP2Stream):
         """Send the messages that have become available, as far as flow control allows."""
         self._connection.send(self)
 
-    def end(self, status: Status = Status.OK, text: str = "") -> None:
+    def end(self, status: StatusCode = StatusCode.OK, text: str = "") -> None:
         """
         End the call. A partly sent message is completed first.
 
@@ -245,11 +245,11 @@ class Stream(HTTP2Stream):
 
     def end_after_messages(self) -> None:
         """For L{ResponseSource.next}: there are no more messages."""
-        self.ending = (Status.OK, "")
+        self.ending = (StatusCode.OK, "")
 
     def fail(self, error: BaseException) -> None:
         """End the call with the status of an error."""
-        if isinstance(error, StatusError):
+        if isinstance(error, GRPCError):
             self.end(error.code, str(error))
         elif isinstance(error, CancelledError):
             self.fail(Cancelled())
@@ -257,11 +257,11 @@ class Stream(HTTP2Stream):
             self.end(next(status for kind, status in _STATUSES if isinstance(error, kind)), str(error))
         else:
             self._connection.warnings.failure("gRPC call of {path} failed", Failure(error), path=self.path)
-            self.end(Status.INTERNAL, TxconsulError.text)
+            self.end(StatusCode.INTERNAL, TxconsulError.text)
 
 
 @implementer(IPushProducer)
-class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
+class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
     """One connection with its streams."""
 
     def __init__(self, server: GRPCServer, peer: IAddress) -> None:
@@ -272,7 +272,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         self.host = host_of(peer)
         self._last_number = 0
         #: The streams that may have more to send when the connection accepts it, in the order of their turns.
-        self._blocked: dict[Stream, None] = {}
+        self._blocked: dict[ServerCall, None] = {}
         self._is_congested = False
         self._ping_sent = False
         self._is_going_away = False
@@ -377,13 +377,13 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
             self.send_reset(number, http2.REFUSED_STREAM)
             return
         self._server.metrics.requested()
-        stream = self.streams[number] = Stream(self, number, headers)
+        stream = self.streams[number] = ServerCall(self, number, headers)
         if stream.path in self._server.conversations:
             self._start_conversation(stream, self._server.conversations[stream.path])
         elif stream.path not in self._server.methods:
-            stream.end(Status.UNIMPLEMENTED, f"unknown method {stream.path}")
+            stream.end(StatusCode.UNIMPLEMENTED, f"unknown method {stream.path}")
 
-    def on_data(self, stream: Stream, data: bytes, size: int) -> None:
+    def on_data(self, stream: ServerCall, data: bytes, size: int) -> None:
         if stream.is_whole:
             raise PeerMisbehaved(f"stream {stream.number} has data after its end")
         if stream.incoming is not None and stream.ending is None:
@@ -393,11 +393,11 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         if stream.ending is None and data:
             stream.request += data
             if not self._server.held.take(self.host, len(data)):
-                stream.end(Status.RESOURCE_EXHAUSTED, "too many incomplete requests")
+                stream.end(StatusCode.RESOURCE_EXHAUSTED, "too many incomplete requests")
             elif len(stream.request) > REQUEST_BYTES_MAX:
-                stream.end(Status.RESOURCE_EXHAUSTED, f"the request has more than {REQUEST_BYTES_MAX} bytes")
+                stream.end(StatusCode.RESOURCE_EXHAUSTED, f"the request has more than {REQUEST_BYTES_MAX} bytes")
 
-    def on_end(self, stream: Stream) -> None:
+    def on_end(self, stream: ServerCall) -> None:
         if stream.is_whole:
             raise PeerMisbehaved(f"stream {stream.number} has two ends")
         stream.is_whole = True
@@ -406,10 +406,10 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         elif stream.ending is None:
             self._server.jobs.run(self, self._start_call, stream)
 
-    def on_reset(self, stream: Stream) -> None:
+    def on_reset(self, stream: ServerCall) -> None:
         self._remove_stream(stream)
 
-    def _start_conversation(self, stream: Stream, converse: Converse) -> None:
+    def _start_conversation(self, stream: ServerCall, converse: Converse) -> None:
         def acknowledge(size: int) -> None:
             self.acknowledge(self.streams.get(stream.number), size)
             self.flush()
@@ -422,12 +422,12 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         stream.incoming = Incoming(conversation, acknowledge, stream.fail, conversation.finished)
         self.send(stream)
 
-    def _start_call(self, stream: Stream) -> None:
+    def _start_call(self, stream: ServerCall) -> None:
         if stream.number not in self.streams:
             return
         request = self._take_request(stream)
         if len(request) < PREFIX_BYTES or request[0] or int.from_bytes(request[1:5]) != len(request) - PREFIX_BYTES:
-            stream.end(Status.INTERNAL, "expected one message without compression")
+            stream.end(StatusCode.INTERNAL, "expected one message without compression")
             return
         try:
             responses = self._server.methods[stream.path](request[PREFIX_BYTES:], stream)
@@ -441,7 +441,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         stream.metadata = _NO_METADATA
         self.send(stream)
 
-    def _take_request(self, stream: Stream) -> bytes:
+    def _take_request(self, stream: ServerCall) -> bytes:
         """Return the received bytes of a request, and release them from the count."""
         request = bytes(stream.request)
         if request:
@@ -449,7 +449,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
             self._server.held.give(self.host, len(request))
         return request
 
-    def _remove_stream(self, stream: Stream) -> None:
+    def _remove_stream(self, stream: ServerCall) -> None:
         if self.streams.pop(stream.number, None) is None:
             return
         self._blocked.pop(stream, None)
@@ -467,13 +467,13 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
 
     # ---- sending ----
 
-    def on_window(self, stream: Stream | None) -> None:
+    def on_window(self, stream: ServerCall | None) -> None:
         for blocked in [*self._blocked] if stream is None else [stream]:
             if blocked in self._blocked:
                 del self._blocked[blocked]
                 self._server.jobs.run(self, self.send, blocked)
 
-    def send(self, stream: Stream) -> None:
+    def send(self, stream: ServerCall) -> None:
         """Send the available messages of a stream, as far as flow control allows."""
         for count in range(FRAMES_AT_ONCE):
             if not self._send_next_frame(stream):
@@ -486,7 +486,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
             self._send_trailers(stream, *stream.ending)
         self.flush()
 
-    def _send_next_frame(self, stream: Stream) -> bool:
+    def _send_next_frame(self, stream: ServerCall) -> bool:
         """Send one frame with as many messages as fit. Return whether more may follow."""
         if stream.number not in self.streams:
             return False
@@ -513,7 +513,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
         del unsent[:room]
         return bool(unsent) or not is_drained
 
-    def _next_message(self, stream: Stream) -> bytes | None:
+    def _next_message(self, stream: ServerCall) -> bytes | None:
         if stream.ending is not None or stream.responses is None:
             return None
         try:
@@ -522,7 +522,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[Stream]):
             stream.fail(error)
             return None
 
-    def _send_trailers(self, stream: Stream, status: Status, text: str) -> None:
+    def _send_trailers(self, stream: ServerCall, status: StatusCode, text: str) -> None:
         trailers = [("grpc-status", str(int(status)))]
         if text:
             trailers.append(("grpc-message", quote(text[:_STATUS_CHARACTERS_MAX], safe=_PRINTABLE)))

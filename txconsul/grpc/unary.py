@@ -6,13 +6,13 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.errors import Unavailable
-from txconsul.grpc.server import Stream
+from txconsul.grpc.server import ServerCall
 
 
 class UnaryResponse:
     """A call with one response; see L{txconsul.grpc.server.ResponseSource}."""
 
-    def __init__(self, stream: Stream, response: Deferred[bytes]) -> None:
+    def __init__(self, stream: ServerCall, response: Deferred[bytes]) -> None:
         """@param response: cancelled when the call ends."""
         self._stream = stream
         self._response = response

@@ -25,7 +25,7 @@ from zope.interface import implementer
 from txconsul.http.deadlines import Deadlines
 from txconsul.http.parser import RequestReader
 from txconsul.http.request import BodyRefused, Request, RequestUnreadable
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.streaming import WHOLE_BODY_BYTES_MAX, Streaming, close
 from txconsul.net.interfaces import IStreamTransport
 
@@ -64,8 +64,8 @@ class _Slot(Struct, eq=False):
     """A request whose response cannot be sent yet: it is not ready, or an earlier one is not."""
 
     request: Request
-    response: Response | None = None
-    deferred: Deferred[Response] | None = None
+    response: HTTPResponse | None = None
+    deferred: Deferred[HTTPResponse] | None = None
 
 
 @implementer(IProtocol, IHalfCloseableProtocol, IPushProducer)
@@ -203,7 +203,7 @@ class HTTPConnection:
                     response = factory.application(request)
                 except Exception:  # any error: a failed request must not affect others
                     response = factory.failed(request, Failure())
-                if response.__class__ is Response and not self._queue and self._stream is None:
+                if response.__class__ is HTTPResponse and not self._queue and self._stream is None:
                     self._add_response(request, response, out)
                 else:
                     self._queue_response(request, response)
@@ -362,7 +362,7 @@ class HTTPConnection:
 
     # ---- responses ----
 
-    def _queue_response(self, request: Request, response: Response | Deferred[Response]) -> None:
+    def _queue_response(self, request: Request, response: HTTPResponse | Deferred[HTTPResponse]) -> None:
         slot = _Slot(request)
         self._queue.append(slot)
         if isinstance(response, Deferred):
@@ -378,10 +378,10 @@ class HTTPConnection:
         slot.deferred = None
         queue = self._queue
         if slot not in queue:  # it was cancelled
-            if isinstance(response, Response):
+            if isinstance(response, HTTPResponse):
                 close(response.body)
             return
-        if not isinstance(response, Response):
+        if not isinstance(response, HTTPResponse):
             failure = response if isinstance(response, Failure) else Failure(TypeError(f"not a response: {response!r}"))
             response = self.factory.failed(slot.request, failure)
         slot.response = response
@@ -422,7 +422,7 @@ class HTTPConnection:
         else:
             self._serve()
 
-    def _add_response(self, request: Request, response: Response, out: list[bytes]) -> None:
+    def _add_response(self, request: Request, response: HTTPResponse, out: list[bytes]) -> None:
         """Add the response's bytes to C{out}, or start to stream it."""
         factory = self.factory
         prefix = factory.prefixes.get(response.status) or factory.prefix(response.status)
@@ -456,7 +456,7 @@ class HTTPConnection:
         else:
             self._stream = stream
 
-    def _connection_header(self, request: Request, response: Response) -> bytes:
+    def _connection_header(self, request: Request, response: HTTPResponse) -> bytes:
         if response.close:
             self._drop_queue()
         if not self._queue and (response.close or self._closing or not request.keep_alive):
@@ -466,7 +466,7 @@ class HTTPConnection:
 
     # ---- closing ----
 
-    def _refuse(self, request: Request | None, response: Response, out: list[bytes]) -> None:
+    def _refuse(self, request: Request | None, response: HTTPResponse, out: list[bytes]) -> None:
         """Send a last response after those that still wait, and close the connection."""
         self._closing = True
         self._reader.abandon()

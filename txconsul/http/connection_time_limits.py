@@ -18,7 +18,7 @@ from txconsul.http.deadlines import Deadlines
 
 if TYPE_CHECKING:
     from txconsul.http.request import Request
-    from txconsul.http.response import Response
+    from txconsul.http.response import HTTPResponse
     from txconsul.http.server import HTTPFactory
 
 
@@ -68,7 +68,7 @@ class _Limited(HTTPConnection):
         super()._advance()
         self._update_limit()
 
-    def _add_response(self, request: Request, response: Response, out: list[bytes]) -> None:
+    def _add_response(self, request: Request, response: HTTPResponse, out: list[bytes]) -> None:
         super()._add_response(request, response, out)
         self._responding = request  # the next request has its whole time
 

@@ -13,7 +13,7 @@ from txconsul.http.request import RequestUnreadable
 _PLAIN = b"Content-Type: text/plain; charset=utf-8\r\n"
 
 
-class Response(Struct):
+class HTTPResponse(Struct):
     """
     One response.
 
@@ -48,12 +48,12 @@ def status_line(status: int) -> bytes:
     return f"HTTP/1.1 {status} {reason_phrase(status)}\r\n".encode("ascii")
 
 
-def plain(status: int, text: str, close: bool = False) -> Response:
+def plain(status: int, text: str, close: bool = False) -> HTTPResponse:
     """A response in plain text."""
-    return Response(status, _PLAIN, text.encode("utf-8"), None, close)
+    return HTTPResponse(status, _PLAIN, text.encode("utf-8"), None, close)
 
 
-def unreadable(error: RequestUnreadable) -> Response:
+def unreadable(error: RequestUnreadable) -> HTTPResponse:
     """The last response of a connection, with Go's text: status, phrase and sometimes a reason."""
     text = f"{error.status} {reason_phrase(error.status)}"
     if error.status == 501:

@@ -20,14 +20,14 @@ from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.deadlines import Deadlines
 from txconsul.http.parser import Rules
 from txconsul.http.request import BodySink, Request, RequestUnreadable
-from txconsul.http.response import Response, plain, reason_phrase, status_line, unreadable
+from txconsul.http.response import HTTPResponse, plain, reason_phrase, status_line, unreadable
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.sized_cache import Budget
 
 #: Handles a request, and returns a response or a Deferred. It should not raise an error; if it does, the status is 500.
-Application = Callable[[Request], "Response | Deferred[Response]"]
+Application = Callable[[Request], "HTTPResponse | Deferred[HTTPResponse]"]
 
 #: The limit for bodies if the application sets none: Consul's default for values and transactions.
 BODY_BYTES_MAX_DEFAULT = 512 * 1024
@@ -51,7 +51,7 @@ TICK_SECONDS = 1.0
 _log = Logger()
 
 
-def refuse(request: Request, reason: Exception) -> Response:
+def refuse(request: Request, reason: Exception) -> HTTPResponse:
     """The default response to a body that was refused."""
     if isinstance(reason, TxconsulError):
         return plain(reason.status, str(reason))
@@ -59,7 +59,7 @@ def refuse(request: Request, reason: Exception) -> Response:
     return plain(500, "Internal Server Error")
 
 
-def refuse_unreadable(client: str, error: RequestUnreadable) -> Response:
+def refuse_unreadable(client: str, error: RequestUnreadable) -> HTTPResponse:
     """The default response to bytes that are no request."""
     return unreadable(error)
 
@@ -127,7 +127,7 @@ class HTTPFactory:
         clock: IReactorTime,
         *,
         take_body: Callable[[Request], tuple[int, BodySink | None]] = lambda request: (BODY_BYTES_MAX_DEFAULT, None),
-        refused: Callable[[Request, Exception], Response] = refuse,
+        refused: Callable[[Request, Exception], HTTPResponse] = refuse,
         header_bytes_max: int = 0,
         connections_per_client_max: int = 200,
         handshake_seconds_max: float = 5.0,
@@ -140,7 +140,7 @@ class HTTPFactory:
         self.clock = clock
         self.log = ThrottledLog(clock, "txconsul.http")
         self.refused = refused
-        self.unreadable: Callable[[str, RequestUnreadable], Response] = refuse_unreadable
+        self.unreadable: Callable[[str, RequestUnreadable], HTTPResponse] = refuse_unreadable
         self.rules = Rules(header_bytes_max, take_body, budget)
         self.connections_per_client_max = connections_per_client_max
         self.connections: dict[HTTPConnection, None] = {}
@@ -243,7 +243,7 @@ class HTTPFactory:
         prefix = self.prefixes[status] = status_line(status) + self._date
         return prefix
 
-    def failed(self, request: Request, failure: Failure) -> Response:
+    def failed(self, request: Request, failure: Failure) -> HTTPResponse:
         """The response to an error that the application should have handled, or to a cancellation within it."""
         if failure.check(CancelledError):
             return plain(Cancelled.status, Cancelled.text)

@@ -10,7 +10,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.errors import TakesTooLong
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 
 if TYPE_CHECKING:
     from txconsul.http.connection import HTTPConnection
@@ -45,7 +45,7 @@ class Streaming:
 
     __slots__ = ("_awaited", "_chunked", "_closed", "_connection", "_left", "_pieces", "framing")
 
-    def __init__(self, connection: HTTPConnection, response: Response, *, may_chunk: bool) -> None:
+    def __init__(self, connection: HTTPConnection, response: HTTPResponse, *, may_chunk: bool) -> None:
         """@param may_chunk: whether the client supports chunked bodies."""
         body = response.body
         self._connection = connection

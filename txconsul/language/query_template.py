@@ -22,14 +22,14 @@ from typing import Any, NamedTuple, TypeVar
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.strconv import NumError, format_float, parse_bool, parse_float, parse_int
 from txconsul.language.query_template_syntax import (
-    Call,
+    BinaryOperation,
     Choice,
+    FunctionCall,
+    JoinedParts,
     Literal,
     Node,
-    Operation,
-    Output,
-    Position,
     Subscript,
+    TextPosition,
     Variable,
     parse,
 )
@@ -39,7 +39,7 @@ class BadEvaluation(InvalidRequest):
     """The template uses an unknown name, or a value of the wrong type."""
 
 
-class Scope(NamedTuple):
+class TemplateValues(NamedTuple):
     """
     The values for a template.
 
@@ -56,7 +56,7 @@ class Scope(NamedTuple):
 
 
 T = TypeVar("T")
-_Evaluate = Callable[[Scope], Any]
+_Evaluate = Callable[[TemplateValues], Any]
 
 _VARIABLES: dict[str, _Evaluate] = {
     "name.full": attrgetter("full"),
@@ -67,7 +67,7 @@ _VARIABLES: dict[str, _Evaluate] = {
 _FUNCTION = "match"
 
 
-class Template:
+class CompiledTemplate:
     """
     A compiled template.
 
@@ -80,7 +80,7 @@ class Template:
         #: A template without expressions always gives its own text.
         self._fixed = str(self._tree.value) if isinstance(self._tree, Literal) else None
 
-    def render(self, scope: Scope) -> str:
+    def render(self, scope: TemplateValues) -> str:
         """
         Fill in the template.
 
@@ -106,7 +106,7 @@ def interpolate(text: str, variables: Mapping[str, str]) -> str:
     """
     if "${" not in text:
         return text
-    return str(_compile(_bind_variables(parse(text), variables)).evaluate(Scope()))
+    return str(_compile(_bind_variables(parse(text), variables)).evaluate(TemplateValues()))
 
 
 def _bind_variables(node: Node, variables: Mapping[str, str]) -> Node:
@@ -115,14 +115,14 @@ def _bind_variables(node: Node, variables: Mapping[str, str]) -> Node:
         if node.name not in variables:
             raise BadEvaluation(f"{node.position}: unknown variable accessed: {node.name}")
         return Literal(variables[node.name], node.position)
-    if isinstance(node, Call):
+    if isinstance(node, FunctionCall):
         raise BadEvaluation(f"{node.position}: unknown function called: {node.name}")
-    if isinstance(node, Operation):
+    if isinstance(node, BinaryOperation):
         return node._replace(left=_bind_variables(node.left, variables), right=_bind_variables(node.right, variables))
     if isinstance(node, Choice):
         condition, yes, no = [_bind_variables(part, variables) for part in (node.condition, node.yes, node.no)]
         return Choice(condition, yes, no, node.position)
-    if isinstance(node, Output):
+    if isinstance(node, JoinedParts):
         return node._replace(parts=tuple([_bind_variables(part, variables) for part in node.parts]))
     return node
 
@@ -135,7 +135,7 @@ def _validate_names(node: Node) -> None:
         _validate_names(inner)
     if isinstance(node, Variable) and node.name not in _VARIABLES:
         raise BadEvaluation(f"{node.position}: unknown variable accessed: {node.name}")
-    if isinstance(node, Call):
+    if isinstance(node, FunctionCall):
         if node.name != _FUNCTION:
             raise BadEvaluation(f"{node.position}: unknown function called: {node.name}")
         if len(node.arguments) != 1:
@@ -143,15 +143,15 @@ def _validate_names(node: Node) -> None:
 
 
 def _children(node: Node) -> tuple[Node, ...]:
-    if isinstance(node, Operation):
+    if isinstance(node, BinaryOperation):
         return node.left, node.right
     if isinstance(node, Choice):
         return node.condition, node.yes, node.no
     if isinstance(node, Subscript):
         return node.target, node.key
-    if isinstance(node, Output):
+    if isinstance(node, JoinedParts):
         return node.parts
-    return node.arguments if isinstance(node, Call) else ()
+    return node.arguments if isinstance(node, FunctionCall) else ()
 
 
 # ---- types ----
@@ -167,7 +167,7 @@ class _Typed(NamedTuple):
     evaluate: _Evaluate
 
 
-def _error_at(position: Position, what: str) -> BadEvaluation:
+def _error_at(position: TextPosition, what: str) -> BadEvaluation:
     return BadEvaluation(f"at column {position.column}, line {position.line}: {what}")
 
 
@@ -220,25 +220,25 @@ def _compile(node: Node) -> _Typed:
     if isinstance(node, Subscript):
         _compile(node.key)
         raise _error_at(node.position, "invalid index operation into non-indexable type: TypeString")
-    if isinstance(node, Call):
+    if isinstance(node, FunctionCall):
         return _compile_call(node)
     if isinstance(node, Choice):
         return _compile_choice(node)
-    if isinstance(node, Operation):
+    if isinstance(node, BinaryOperation):
         return _compile_operation(node)
     parts = [_convert(_compile(part), str) for part in node.parts]  # all types are converted to strings
     evaluates = [part.evaluate for part in parts if part is not None]
     return _Typed(str, lambda scope: "".join([evaluate(scope) for evaluate in evaluates]))
 
 
-def _compile_call(node: Call) -> _Typed:
+def _compile_call(node: FunctionCall) -> _Typed:
     expression = _compile(node.arguments[0])
     number = _convert(expression, int)
     if number is None:
         raise _error_at(node.position, f"{node.name}: argument 1 should be type int, got {_PRINTED[expression.type]}")
     evaluate = number.evaluate
 
-    def match(scope: Scope) -> str:
+    def match(scope: TemplateValues) -> str:
         place = evaluate(scope)
         return scope.matches[place] if 0 <= place < len(scope.matches) else ""
 
@@ -258,14 +258,14 @@ def _compile_choice(node: Choice) -> _Typed:
         raise _error_at(node.position, f"true and false expression types must match; have {both}")
     test, left, right = condition.evaluate, first.evaluate, second.evaluate
 
-    def choose(scope: Scope) -> object:
+    def choose(scope: TemplateValues) -> object:
         chosen, first, other = test(scope), left(scope), right(scope)  # both are evaluated, and may fail
         return first if chosen else other
 
     return _Typed(target, choose)
 
 
-def _compile_operation(node: Operation) -> _Typed:
+def _compile_operation(node: BinaryOperation) -> _Typed:
     sides = (_compile(node.left), _compile(node.right))
     if node.operator in ("&&", "||"):
         operands = []
@@ -287,7 +287,7 @@ def _compile_operation(node: Operation) -> _Typed:
     return _compile_binary(target, (_FLOAT_OPERATORS if has_float else _INTEGER_OPERATORS)[node.operator], operands)
 
 
-def _convert_operands(node: Operation, sides: tuple[_Typed, _Typed], target: type) -> list[_Typed]:
+def _convert_operands(node: BinaryOperation, sides: tuple[_Typed, _Typed], target: type) -> list[_Typed]:
     operands = []
     for number, side in enumerate(sides, 1):
         operand = _convert(side, target)

@@ -23,11 +23,11 @@ from txconsul.language.go.strconv import NumError, atoi
 DEPTH_MAX = 40
 
 
-class BadTemplate(InvalidRequest):
+class BadQueryTemplate(InvalidRequest):
     """The template has a syntax error. The message gives its position."""
 
 
-class Position(NamedTuple):
+class TextPosition(NamedTuple):
     """A position, from 1. Columns count characters."""
 
     line: int
@@ -41,14 +41,14 @@ class Literal(NamedTuple):
     """A value: C{str}, C{int}, C{float} or C{bool}."""
 
     value: str | int | float | bool
-    position: Position
+    position: TextPosition
 
 
 class Variable(NamedTuple):
     """A variable."""
 
     name: str
-    position: Position
+    position: TextPosition
 
 
 class Subscript(NamedTuple):
@@ -56,24 +56,24 @@ class Subscript(NamedTuple):
 
     target: Variable
     key: Node
-    position: Position
+    position: TextPosition
 
 
-class Call(NamedTuple):
+class FunctionCall(NamedTuple):
     """A function call."""
 
     name: str
     arguments: tuple[Node, ...]
-    position: Position
+    position: TextPosition
 
 
-class Operation(NamedTuple):
+class BinaryOperation(NamedTuple):
     """An operation with two operands. C{-x} is C{0 - x}, and C{!x} is C{false == x}."""
 
     operator: str
     left: Node
     right: Node
-    position: Position
+    position: TextPosition
 
 
 class Choice(NamedTuple):
@@ -82,24 +82,24 @@ class Choice(NamedTuple):
     condition: Node
     yes: Node
     no: Node
-    position: Position
+    position: TextPosition
 
 
-class Output(NamedTuple):
+class JoinedParts(NamedTuple):
     """Parts that are joined."""
 
     parts: tuple[Node, ...]
-    position: Position
+    position: TextPosition
 
 
-Node = Literal | Variable | Subscript | Call | Operation | Choice | Output
+Node = Literal | Variable | Subscript | FunctionCall | BinaryOperation | Choice | JoinedParts
 
 
 def parse(text: str) -> Node:
     """
     Parse a template.
 
-    @raise BadTemplate: it has a syntax error.
+    @raise BadQueryTemplate: it has a syntax error.
     """
     return _Parser(text).parse_template()
 
@@ -115,7 +115,7 @@ class _Token(NamedTuple):
 
     kind: str
     content: str
-    position: Position
+    position: TextPosition
 
     def __str__(self) -> str:
         if self.kind == "end":
@@ -167,7 +167,7 @@ class _Scanner:
         return self._scan_text() if self._in_text else self._scan_expression()
 
     def _take_token(self, kind: str, length: int) -> _Token:
-        position = Position(self._line, self._at - self._line_start + 1)
+        position = TextPosition(self._line, self._at - self._line_start + 1)
         content = self._text[self._at : self._at + length]
         self._at += length
         breaks = content.count("\n")
@@ -255,15 +255,15 @@ class _Parser:
         taken, self._ahead = self._ahead, self._scanner.next()
         return taken
 
-    def _error_at(self, position: Position, what: str) -> BadTemplate:
-        return BadTemplate(f"parse error at {position}: {what}")
+    def _error_at(self, position: TextPosition, what: str) -> BadQueryTemplate:
+        return BadQueryTemplate(f"parse error at {position}: {what}")
 
-    def _increase_depth(self, position: Position) -> None:
+    def _increase_depth(self, position: TextPosition) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise self._error_at(position, "expression nests too deeply")
 
-    def _unexpected_token(self, what: str, token: _Token) -> BadTemplate:
+    def _unexpected_token(self, what: str, token: _Token) -> BadQueryTemplate:
         return self._error_at(token.position, f"expected {what} but found {token}")
 
     def _require(self, kind: str) -> None:
@@ -271,7 +271,7 @@ class _Parser:
         if token.kind != kind:
             raise self._unexpected_token(quote(kind), token)
 
-    def _sequence(self, literal: str, end: str, position: Position) -> Node:
+    def _sequence(self, literal: str, end: str, position: TextPosition) -> Node:
         """Parse text with expressions in it."""
         parts: list[Node] = []
         while True:
@@ -290,7 +290,7 @@ class _Parser:
         first = parts[0]
         if len(parts) == 1 and isinstance(first, Literal) and isinstance(first.value, str):
             return first
-        return Output(tuple(parts), position)
+        return JoinedParts(tuple(parts), position)
 
     def _unescape(self, token: _Token) -> str:
         """Replace the escapes in a literal or a quoted string."""
@@ -304,7 +304,7 @@ class _Parser:
             if letter is None:
                 what = "invalid" if match[1] else "unfinished"
                 line, column = token.position
-                raise self._error_at(Position(line, column + match.start()), f"{what} backslash escape sequence")
+                raise self._error_at(TextPosition(line, column + match.start()), f"{what} backslash escape sequence")
             return letter
 
         return _DOLLARS_OR_BACKSLASH.sub(unescape, token.content)
@@ -332,7 +332,7 @@ class _Parser:
         while self._ahead.kind in _LEVELS[level]:
             self._increase_depth(self._ahead.position)  # a chain of operators nests to the left
             operator = self._next_token().kind
-            node = Operation(operator, node, self._parse_binary(level + 1), position)
+            node = BinaryOperation(operator, node, self._parse_binary(level + 1), position)
         self._depth = count
         return node
 
@@ -354,7 +354,7 @@ class _Parser:
             operand = self._parse_term()
             self._depth -= 1
             start = Literal(0, token.position) if token.kind == "-" else Literal(False, token.position)
-            return Operation("-" if token.kind == "-" else "==", start, operand, token.position)
+            return BinaryOperation("-" if token.kind == "-" else "==", start, operand, token.position)
         if token.kind == "name":
             return self._parse_name()
         raise self._unexpected_token("expression", token)
@@ -381,7 +381,7 @@ class _Parser:
                     break
                 self._next_token()
             self._require(")")
-            return Call(token.content, tuple(arguments), token.position)
+            return FunctionCall(token.content, tuple(arguments), token.position)
         variable = Variable(token.content, token.position)
         if self._ahead.kind != "[":
             return variable

@@ -20,7 +20,7 @@ from twisted.python.failure import Failure
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.metrics.jobs import NoJob
-from txconsul.raft.autopilot import Health, Known, NodeStatus, ServerHealth, Settings, assess
+from txconsul.raft.autopilot import AutopilotSettings, Health, Known, NodeStatus, ServerHealth, assess
 from txconsul.raft.stats import NEVER, Stats
 from txconsul.records.operator.autopilot import AutopilotConfig
 from txconsul.records.operator.raft import (
@@ -31,7 +31,7 @@ from txconsul.records.operator.raft import (
     AutopilotServerHealth,
     AutopilotState,
 )
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 
 if TYPE_CHECKING:
     from txconsul.consensus import Consensus
@@ -41,10 +41,14 @@ if TYPE_CHECKING:
 #: Seconds between two health checks. Responses count if they arrive within half of that.
 CHECK_SECONDS = 2.0
 
-_SERF_STATUS = {NodeStatus.ALIVE: Status.ALIVE, NodeStatus.LEFT: Status.LEFT, NodeStatus.FAILED: Status.FAILED}
+_SERF_STATUS = {
+    NodeStatus.ALIVE: MemberStatus.ALIVE,
+    NodeStatus.LEFT: MemberStatus.LEFT,
+    NodeStatus.FAILED: MemberStatus.FAILED,
+}
 
 
-class Group(Protocol):
+class ServerPool(Protocol):
     """This datacenter's gossip pool."""
 
     def members(self) -> Iterable[Member]:
@@ -81,7 +85,7 @@ class Autopilot(Service):
         self,
         store: Store,
         consensus: Consensus,
-        group: Group,
+        group: ServerPool,
         config: AutopilotConfig,
         clock: IReactorTime,
         wall: Callable[[], bytes],
@@ -125,10 +129,10 @@ class Autopilot(Service):
             request.cancel()
 
     @property
-    def settings(self) -> Settings:
+    def settings(self) -> AutopilotSettings:
         """The operator's settings."""
         config = self._store.tables.autopilot.rows.get("") or self._config
-        return Settings(
+        return AutopilotSettings(
             cleanup_dead_servers=config.cleanup_dead_servers,
             last_contact_threshold=config.last_contact_threshold / SECOND + self._silence,
             max_trailing_logs=config.max_trailing_logs,
@@ -239,7 +243,7 @@ class Autopilot(Service):
                 last_term=server.stats.last_term,
                 leader=server.id == health.leader,
                 name=server.known.name,
-                serf_status=_SERF_STATUS.get(server.known.status, Status.NONE).value,
+                serf_status=_SERF_STATUS.get(server.known.status, MemberStatus.NONE).value,
                 stable_since=self._stable_since(server),
                 version=server.known.version,
                 voter=server.is_voter,

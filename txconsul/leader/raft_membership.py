@@ -17,9 +17,9 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
-from txconsul.leader.autopilot import Autopilot, Group
+from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.metrics.jobs import Job
-from txconsul.raft.autopilot import Change, ChangeKind, demotions, promotions, removals
+from txconsul.raft.autopilot import ChangeKind, ServerChange, demotions, promotions, removals
 
 if TYPE_CHECKING:
     from txconsul.consensus import Consensus
@@ -34,7 +34,7 @@ class RaftMembership(Service):
     name = "raft-membership"
     _log = Logger("txconsul.leader")
 
-    def __init__(self, autopilot: Autopilot, consensus: Consensus, group: Group, clock: IReactorTime) -> None:
+    def __init__(self, autopilot: Autopilot, consensus: Consensus, group: ServerPool, clock: IReactorTime) -> None:
         self._autopilot = autopilot
         self._consensus = consensus
         self._group = group
@@ -65,11 +65,11 @@ class RaftMembership(Service):
         done = self._job.track(self.carry_out(lambda: changes or self.dead_server_removals()))
         done.addErrback(lambda reason: self._log.warn("autopilot: {error}", error=reason.getErrorMessage()))
 
-    def dead_server_removals(self) -> list[Change]:
+    def dead_server_removals(self) -> list[ServerChange]:
         """The changes that remove dead servers now."""
         return removals(self._consensus.configuration, self._group.servers(), self._autopilot.settings)
 
-    def carry_out(self, decide: Callable[[], Iterable[Change]]) -> Deferred[None]:
+    def carry_out(self, decide: Callable[[], Iterable[ServerChange]]) -> Deferred[None]:
         """
         Carry out changes of the group, one after the other.
 
@@ -79,7 +79,7 @@ class RaftMembership(Service):
         """
         return self._changing.run(lambda: Deferred.fromCoroutine(self._carry_out(decide)))
 
-    async def _carry_out(self, decide: Callable[[], Iterable[Change]]) -> None:
+    async def _carry_out(self, decide: Callable[[], Iterable[ServerChange]]) -> None:
         consensus = self._consensus
         for change in decide():
             if not self.running:

@@ -27,7 +27,7 @@ QUANTILES = (0.5, 0.9, 0.99)
 RECENT = 128
 
 
-class Identity(NamedTuple):
+class InstrumentName(NamedTuple):
     """
     Name and labels of an instrument.
 
@@ -59,7 +59,7 @@ class Counter:
 
     __slots__ = ("count", "identity", "total")
 
-    def __init__(self, identity: Identity) -> None:
+    def __init__(self, identity: InstrumentName) -> None:
         self.identity = identity
         self.count = 0
         self.total = 0
@@ -84,7 +84,7 @@ class ExternalCounter(Counter):
 
     __slots__ = ("_read",)
 
-    def __init__(self, identity: Identity, read: Callable[[], int]) -> None:
+    def __init__(self, identity: InstrumentName, read: Callable[[], int]) -> None:
         """@param read: returns the number of events since the process started."""
         super().__init__(identity)
         self._read = read
@@ -109,7 +109,7 @@ class Level:
 
     __slots__ = ("identity", "value")
 
-    def __init__(self, identity: Identity) -> None:
+    def __init__(self, identity: InstrumentName) -> None:
         self.identity = identity
         self.value = 0.0
 
@@ -124,7 +124,7 @@ class Sample:
 
     __slots__ = ("count", "identity", "least", "most", "squares", "sum", "total", "total_sum")
 
-    def __init__(self, identity: Identity) -> None:
+    def __init__(self, identity: InstrumentName) -> None:
         self.identity = identity
         self.total = 0
         self.total_sum = 0.0
@@ -175,7 +175,7 @@ class RecentSample(Sample):
 
     __slots__ = ("_at", "_recent")
 
-    def __init__(self, identity: Identity) -> None:
+    def __init__(self, identity: InstrumentName) -> None:
         super().__init__(identity)
         self._at = 0
         self._recent = array("d", bytes(8 * RECENT))
@@ -217,7 +217,7 @@ class CombinedSample(Sample):
 
     __slots__ = ("_parts",)
 
-    def __init__(self, identity: Identity, parts: Sequence[Sample]) -> None:
+    def __init__(self, identity: InstrumentName, parts: Sequence[Sample]) -> None:
         super().__init__(identity)
         self._parts = parts
 
@@ -244,7 +244,7 @@ class CounterFamily:
 
     __slots__ = ("_make", "_members", "_names", "name")
 
-    def __init__(self, name: str, names: tuple[str, ...], make: Callable[[Identity], Counter]) -> None:
+    def __init__(self, name: str, names: tuple[str, ...], make: Callable[[InstrumentName], Counter]) -> None:
         self.name = name
         self._names = names
         self._make = make
@@ -263,7 +263,7 @@ class CounterFamily:
         member = self._members.get(values)
         if member is None:
             member = self._members[values] = self._make(
-                Identity(self.name, tuple(zip(self._names, values, strict=True)))
+                InstrumentName(self.name, tuple(zip(self._names, values, strict=True)))
             )
         return member
 

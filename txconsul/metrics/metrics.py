@@ -28,7 +28,7 @@ from txconsul.metrics.instruments import (
     Counter,
     CounterFamily,
     ExternalCounter,
-    Identity,
+    InstrumentName,
     Labels,
     Level,
     RecentSample,
@@ -46,7 +46,7 @@ I = TypeVar("I", Counter, Sample)  # noqa: E741
 
 
 class Gauge(NamedTuple):
-    """A current value; C{name} as in L{Identity}."""
+    """A current value; C{name} as in L{InstrumentName}."""
 
     name: str
     value: float
@@ -135,10 +135,10 @@ class Metrics:
         self.rules = rules
         self._distributions = keep_values or retention_seconds > 0
         self._idle_max = max(IDLE_INTERVALS_MIN, int(retention_seconds // INTERVAL_SECONDS) + 1)
-        self._instruments: dict[Identity, _Registered] = {}
-        self._idle_intervals: dict[Identity, int] = {}
+        self._instruments: dict[InstrumentName, _Registered] = {}
+        self._idle_intervals: dict[InstrumentName, int] = {}
         self._gauges: list[Callable[[], Iterable[Gauge]]] = []
-        self._levels: dict[Identity, Level] = {}
+        self._levels: dict[InstrumentName, Level] = {}
         self._started_at = began
         self._finished: dict[str, object] | None = None
 
@@ -146,16 +146,18 @@ class Metrics:
 
     def counter(self, name: str, **labels: str) -> Counter:
         """See L{IMetricSink}."""
-        return self._instrument(Identity(name, tuple(labels.items())), Counter)
+        return self._instrument(InstrumentName(name, tuple(labels.items())), Counter)
 
     def sample(self, name: str, **labels: str) -> Sample:
         """See L{IMetricSink}."""
-        return self._instrument(Identity(name, tuple(labels.items())), RecentSample if self._distributions else Sample)
+        return self._instrument(
+            InstrumentName(name, tuple(labels.items())), RecentSample if self._distributions else Sample
+        )
 
     def counters(self, name: str, *labels: str) -> CounterFamily:
         """See L{IMetricSink}."""
 
-        def make(identity: Identity) -> Counter:
+        def make(identity: InstrumentName) -> Counter:
             counter = Counter(identity)
             self._instruments[identity] = _Registered(counter, lambda: family.forget(counter))
             return counter
@@ -166,17 +168,17 @@ class Metrics:
 
     def level(self, name: str, **labels: str) -> Level:
         """See L{IMetricSink}."""
-        identity = Identity(name, tuple(labels.items()))
+        identity = InstrumentName(name, tuple(labels.items()))
         return self._levels.setdefault(identity, Level(identity))
 
     def counted(self, name: str, read: Callable[[], int], **labels: str) -> None:
         """See L{IMetricSink}."""
-        identity = Identity(name, tuple(labels.items()))
+        identity = InstrumentName(name, tuple(labels.items()))
         self._instruments[identity] = _Registered(ExternalCounter(identity, read), None)
 
     def together(self, name: str, parts: Sequence[Sample], **labels: str) -> None:
         """See L{IMetricSink}."""
-        identity = Identity(name, tuple(labels.items()))
+        identity = InstrumentName(name, tuple(labels.items()))
         self._instruments[identity] = _Registered(CombinedSample(identity, parts), None)
 
     def gauges(self, read: Callable[[], Iterable[Gauge]]) -> None:
@@ -187,7 +189,7 @@ class Metrics:
         """Whether the present rules report a counter or sample with this name."""
         return self.rules(self._prefix + name)
 
-    def _instrument(self, identity: Identity, make: Callable[[Identity], I]) -> I:
+    def _instrument(self, identity: InstrumentName, make: Callable[[InstrumentName], I]) -> I:
         registered = self._instruments.get(identity)
         if registered is None:
             registered = self._instruments[identity] = _Registered(make(identity), None)
@@ -205,7 +207,7 @@ class Metrics:
         self._finished = finished = self._summary()
         self._started_at = now
         before = self._idle_intervals
-        idle: dict[Identity, int] = {}
+        idle: dict[InstrumentName, int] = {}
         for identity, (instrument, forget) in list(self._instruments.items()):
             if instrument.count:
                 instrument.end_interval()

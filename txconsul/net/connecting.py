@@ -26,7 +26,7 @@ CONNECT_SECONDS = 30
 DESTINATIONS_MAX = 4096
 
 
-class Destination(NamedTuple):
+class ConnectTarget(NamedTuple):
     """@ivar source: the local address; empty for the system's choice."""
 
     family: socket.AddressFamily
@@ -36,7 +36,7 @@ class Destination(NamedTuple):
 
 
 @lru_cache(DESTINATIONS_MAX)
-def parse_destination(description: str) -> Destination | None:
+def parse_destination(description: str) -> ConnectTarget | None:
     """
     Parse an endpoint string for TCP to an IP address; None for all others, and for invalid ones.
 
@@ -52,7 +52,7 @@ def parse_destination(description: str) -> Destination | None:
     is_address = isIPv6Address if ":" in host else isIPAddress
     if not all(is_address(address) and "%" not in address for address in (host, source or host)):
         return None
-    return Destination(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, int(port)), int(timeout), source)
+    return ConnectTarget(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, int(port)), int(timeout), source)
 
 
 @implementer(IWriteDescriptor)
@@ -63,7 +63,9 @@ class ConnectionAttempt:
     @ivar connected: fires with the protocol, never within L{start}. It can be cancelled.
     """
 
-    def __init__(self, destination: Destination, factory: IProtocolFactory, reactor: IReactor, poller: Poller) -> None:
+    def __init__(
+        self, destination: ConnectTarget, factory: IProtocolFactory, reactor: IReactor, poller: Poller
+    ) -> None:
         self.connected: Deferred[IProtocol] = Deferred(self._on_cancelled)
         self._destination = destination
         self._factory = factory

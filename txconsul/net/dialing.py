@@ -90,7 +90,7 @@ class TLSOptions(NamedTuple):
         return None if self.server_name is None else self.server_name or self.settings.server_name or host
 
 
-class Target(NamedTuple):
+class DialTarget(NamedTuple):
     """
     Where to connect.
 
@@ -119,7 +119,7 @@ class Target(NamedTuple):
 P = TypeVar("P", bound=Protocol)
 
 #: Connects a protocol of a factory to a target, and fires with that protocol.
-Connect = Callable[[Target, IProtocolFactory], Deferred[Any]]
+Connect = Callable[[DialTarget, IProtocolFactory], Deferred[Any]]
 
 
 class _QuietFactory(Factory):
@@ -185,14 +185,14 @@ def as_go_error(reason: Failure, transport: ITransport | None = None) -> Failure
 
 @overload
 def dial(
-    network: INetwork, target: Target, factory: Factory[P], timeout: float, connect: Connect | None = None
+    network: INetwork, target: DialTarget, factory: Factory[P], timeout: float, connect: Connect | None = None
 ) -> Deferred[P]: ...
 @overload
 def dial(
-    network: INetwork, target: Target, factory: IProtocolFactory, timeout: float, connect: Connect | None = None
+    network: INetwork, target: DialTarget, factory: IProtocolFactory, timeout: float, connect: Connect | None = None
 ) -> Deferred[IProtocol]: ...
 def dial(
-    network: INetwork, target: Target, factory: IProtocolFactory, timeout: float, connect: Connect | None = None
+    network: INetwork, target: DialTarget, factory: IProtocolFactory, timeout: float, connect: Connect | None = None
 ) -> Deferred[Any]:
     """
     Connect, and verify the certificate if there is TLS.
@@ -209,7 +209,7 @@ def dial(
 
 
 def _connect(
-    network: INetwork, target: Target, factory: IProtocolFactory, connect: Connect | None
+    network: INetwork, target: DialTarget, factory: IProtocolFactory, connect: Connect | None
 ) -> Deferred[IProtocol]:
     handshake = None
     if (tls := target.tls) is not None:
@@ -221,7 +221,7 @@ def _connect(
     return connected if handshake is None else connected.addCallback(lambda _: handshake.completed)
 
 
-def _end_dial(result: IProtocol | Failure, timer: IDelayedCall, target: Target) -> IProtocol | Failure:
+def _end_dial(result: IProtocol | Failure, timer: IDelayedCall, target: DialTarget) -> IProtocol | Failure:
     is_in_time = timer.active()
     if is_in_time:
         timer.cancel()

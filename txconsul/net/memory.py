@@ -27,7 +27,7 @@ from zope.interface import implementer
 from txconsul.deprecation import FormerName
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import PORT_MAX
-from txconsul.net.memory_ports import ConnectionAttempt, DatagramPort, Port, StreamPort, is_loopback
+from txconsul.net.memory_ports import DatagramPort, MemoryConnectionAttempt, Port, StreamPort, is_loopback
 from txconsul.net.memory_stream import RETRY, MemoryStream
 from txconsul.net.reactor import parse_datagrams, parse_description
 
@@ -332,14 +332,14 @@ class MemoryNetwork:
         seconds = float(named.get("timeout", CONNECT_SECONDS_MAX))
         if kind == "unix":
             path = named.get("path") or positional[0]
-            return ConnectionAttempt(self, factory, seconds, "", path).done
+            return MemoryConnectionAttempt(self, factory, seconds, "", path).done
         if kind not in ("tcp", "tcp6"):
             raise ValueError(f"cannot connect in memory to {description}")
         arguments = dict(zip(("host", "port"), positional, strict=False)) | named
         port = int(arguments["port"])
 
         def connect_to(address: str) -> Deferred[IProtocol]:
-            return ConnectionAttempt(self, factory, seconds, address, port, named.get("bindAddress", "")).done
+            return MemoryConnectionAttempt(self, factory, seconds, address, port, named.get("bindAddress", "")).done
 
         return self.resolve(arguments["host"]).addCallback(connect_to)
 

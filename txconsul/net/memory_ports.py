@@ -177,7 +177,7 @@ class DatagramPort(Port):
             _log.failure("unhandled error while receiving a datagram")
 
 
-class ConnectionAttempt:
+class MemoryConnectionAttempt:
     """
     A connection attempt.
 

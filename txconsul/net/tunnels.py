@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import as_cancelled, dial_error
-from txconsul.net.dialing import Target, factory_for
+from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.protocol_switch import ProtocolSwitch
 
 #: Bytes that a proxy may send before the tunnel is open.
@@ -46,7 +46,7 @@ _STATUS_LINE = re.compile(rb"HTTP/1\.\d (\d{3})(?: +([ -~]{0,100}).*)?\s*")
 
 
 @dataclass(frozen=True)
-class Proxy:
+class TunnelProxy:
     """
     A proxy. As a string, it is its URL without user and password.
 
@@ -71,7 +71,7 @@ class ProxyError(ConnectError):
     @ivar phrase: the reason phrase, or else the status, if an HTTP proxy has refused; otherwise empty.
     """
 
-    def __init__(self, proxy: Proxy, problem: str, phrase: str = "") -> None:
+    def __init__(self, proxy: TunnelProxy, problem: str, phrase: str = "") -> None:
         super().__init__(string=f"proxy {proxy}: {problem}")
         self.problem = problem
         self.phrase = phrase
@@ -81,7 +81,7 @@ class ProxyError(ConnectError):
 
 
 def open_tunnel(
-    network: INetwork, proxy: Proxy, host: str, port: int, factory: IProtocolFactory
+    network: INetwork, proxy: TunnelProxy, host: str, port: int, factory: IProtocolFactory
 ) -> Deferred[IProtocol]:
     """
     Connect a protocol through a proxy. The peer address of its transport is that of the proxy.
@@ -94,7 +94,7 @@ def open_tunnel(
         destination = _parse_host(host)
     except ValueError:
         return fail(ProxyError(proxy, f"invalid host {host!r}"))
-    address = Target(proxy.host, proxy.port)
+    address = DialTarget(proxy.host, proxy.port)
     tunnel = _Tunnel(proxy, destination, port, factory)
 
     def raise_unreachable(reason: Failure) -> NoReturn:
@@ -130,7 +130,7 @@ def _join(host: _Host, port: int) -> str:
     return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"
 
 
-def _http_handshake(proxy: Proxy, host: _Host, port: int, send: Callable[[bytes], None]) -> _Handshake:
+def _http_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], None]) -> _Handshake:
     authority = _join(host, port)
     lines = [f"CONNECT {authority} HTTP/1.1", f"Host: {authority}"]
     if proxy.user is not None:
@@ -149,7 +149,7 @@ def _http_handshake(proxy: Proxy, host: _Host, port: int, send: Callable[[bytes]
             pass
 
 
-def _socks_handshake(proxy: Proxy, host: _Host, port: int, send: Callable[[bytes], None]) -> _Handshake:
+def _socks_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], None]) -> _Handshake:
     methods = bytes([_SOCKS_ANONYMOUS] if proxy.user is None else [_SOCKS_ANONYMOUS, _SOCKS_PASSWORD])
     send(bytes([_SOCKS_VERSION]) + _with_length(methods))
     version, method = yield 2
@@ -190,7 +190,7 @@ class _Tunnel(ProtocolSwitch):
     @ivar opened: fires with the protocol inside.
     """
 
-    def __init__(self, proxy: Proxy, host: _Host, port: int, factory: IProtocolFactory) -> None:
+    def __init__(self, proxy: TunnelProxy, host: _Host, port: int, factory: IProtocolFactory) -> None:
         self.opened: Deferred[IProtocol] = Deferred(lambda _: self.transport.abortConnection())
         self._proxy = proxy
         self._factory = factory

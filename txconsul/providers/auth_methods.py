@@ -11,7 +11,7 @@ from copy import deepcopy
 
 from twisted.internet.defer import Deferred
 
-from txconsul.door.acl_context import Identity
+from txconsul.door.acl_context import LoginIdentity
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.interfaces import IAuthMethod, IAuthMethodFactory, INetwork
 from txconsul.language.go.quote import quote
@@ -51,11 +51,11 @@ class VerifiedMethod:
         """Verify that the method can work."""
         await self._caller.wait(self._clock, CALL_SECONDS_MAX, self._method.check)
 
-    def empty_identity(self) -> Identity:
+    def empty_identity(self) -> LoginIdentity:
         """An identity with all fields and variables, all of them empty."""
         return self._schema.empty_identity()
 
-    async def identify(self, token: str) -> Identity:
+    async def identify(self, token: str) -> LoginIdentity:
         """Verify a bearer token, and return its identity."""
         values = await self._caller.wait(self._clock, CALL_SECONDS_MAX, self._method.identify, token)
         try:
@@ -65,7 +65,7 @@ class VerifiedMethod:
 
 
 class AuthMethods:
-    """See L{txconsul.door.acl_context.AuthMethods}."""
+    """See L{txconsul.door.acl_context.AuthMethodTypes}."""
 
     def __init__(
         self,
@@ -116,11 +116,11 @@ class AuthMethods:
     async def _check(self, method: ACLAuthMethod) -> None:
         await self._create_method(await self._find_factory(method), method).check()
 
-    async def empty_identity(self, method: ACLAuthMethod) -> Identity:
+    async def empty_identity(self, method: ACLAuthMethod) -> LoginIdentity:
         return (await self._cached_method(method)).empty_identity()
 
-    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
+    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[LoginIdentity]:
         return Deferred.fromCoroutine(self._identify(method, bearer_token))
 
-    async def _identify(self, method: ACLAuthMethod, bearer_token: str) -> Identity:
+    async def _identify(self, method: ACLAuthMethod, bearer_token: str) -> LoginIdentity:
         return await (await self._cached_method(method)).identify(bearer_token)

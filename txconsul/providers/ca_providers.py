@@ -9,7 +9,7 @@ from typing import NamedTuple, TypeVar
 from twisted.internet.defer import Deferred, fail
 from twisted.python.failure import Failure
 
-from txconsul.connect.ca_settings import AuthoritySettings, BadSettings
+from txconsul.connect.ca_settings import AuthoritySettings, BadCASettings
 from txconsul.connect.spiffe import trust_domain
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork
@@ -117,7 +117,7 @@ class CAProviders:
             if factory is None:
                 raise InvalidRequest(describe_missing(name, config, self._is_primary, is_stored=is_stored))
             context = self._context(configuration, self._settings(factory, configuration))
-        except BadSettings as error:
+        except BadCASettings as error:
             raise InvalidRequest(f"error configuring provider: {error}") from None
         caller = caller_of(factory)
         provider: ICAProvider = caller.call(factory.provider, deepcopy(config), context)

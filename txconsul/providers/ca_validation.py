@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from copy import deepcopy
 
-from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadSettings, settings_for
+from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadCASettings, settings_for
 from txconsul.errors import Unavailable
 from txconsul.interfaces import ICAProviderFactory
 from txconsul.language.go.quote import quote
@@ -21,7 +21,7 @@ def validate_settings(factory: ICAProviderFactory, config: Mapping[str, object],
     """
     Validate the settings of all authorities, and let the plugin validate its own.
 
-    @raise BadSettings: they are invalid.
+    @raise BadCASettings: they are invalid.
     @raise TxconsulError: the plugin failed.
     """
     settings = AuthoritySettings.read(config)
@@ -29,7 +29,7 @@ def validate_settings(factory: ICAProviderFactory, config: Mapping[str, object],
     try:
         caller_of(factory).configure(factory.validate, deepcopy(config), is_primary)
     except ValueError as error:
-        raise BadSettings(str(error)) from None
+        raise BadCASettings(str(error)) from None
     return settings
 
 
@@ -38,7 +38,7 @@ def describe_missing(name: str, config: Mapping[str, object], is_primary: bool, 
     Return the error for a provider without a plugin.
 
     @param is_stored: whether the cluster uses it already.
-    @raise BadSettings: it is one of Consul's providers, and Consul would refuse the settings.
+    @raise BadCASettings: it is one of Consul's providers, and Consul would refuse the settings.
     """
     if name in PROVIDERS:
         settings_for(name, config, is_primary)

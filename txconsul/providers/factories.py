@@ -35,11 +35,11 @@ class BuiltinCAFactory:
     name = "consul"
 
     def validate(self, config: Mapping[str, object], is_primary: bool) -> None:
-        from txconsul.connect.ca_settings import BadSettings, settings_for
+        from txconsul.connect.ca_settings import BadCASettings, settings_for
 
         try:
             settings_for(self.name, config, is_primary)
-        except BadSettings as error:
+        except BadCASettings as error:
             raise ValueError(str(error)) from None
 
     def provider(self, config: Mapping[str, object], context: CAContext) -> ICAProvider:

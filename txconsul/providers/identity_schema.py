@@ -8,7 +8,7 @@ from typing import cast, get_origin
 
 import msgspec
 
-from txconsul.door.acl_context import Identity
+from txconsul.door.acl_context import LoginIdentity
 from txconsul.records.base import Record
 
 #: The types that a field can have, and the types with which a record has them.
@@ -54,11 +54,11 @@ class IdentitySchema:
                 return name, variable.removeprefix(f"{name}.")
         raise ValueError(f"the variable {variable!r} is not a string among the fields")
 
-    def empty_identity(self) -> Identity:
+    def empty_identity(self) -> LoginIdentity:
         """An identity with all fields and variables, all of them empty."""
-        return Identity(fields=self._record(), variables=dict.fromkeys(self._variables, ""))
+        return LoginIdentity(fields=self._record(), variables=dict.fromkeys(self._variables, ""))
 
-    def identity(self, values: object) -> Identity:
+    def identity(self, values: object) -> LoginIdentity:
         """@raise ValueError: the values are not exactly the declared fields. The text contains no value."""
         if not isinstance(values, dict):
             raise ValueError(f"expected a dict, got {type(values).__name__}")
@@ -79,7 +79,7 @@ class IdentitySchema:
             variable: values[name] if key is None else values[name].get(key, "")
             for variable, (name, key) in self._variables.items()
         }
-        return Identity(fields=record, variables=variables)
+        return LoginIdentity(fields=record, variables=variables)
 
 
 @lru_cache(None)  # like the selectable fields of each class

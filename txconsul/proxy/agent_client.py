@@ -16,11 +16,11 @@ from twisted.logger import Logger
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.client import HTTPClient, same_host
 from txconsul.net.http.http1 import Response
 from txconsul.net.tls.certificates import identity
-from txconsul.watches.change_detection import BadResponse, Progress
+from txconsul.watches.change_detection import BadResponse, ChangeDetector
 from txconsul.watches.plan import Params, Plan, parse
 
 #: The timeout for requests that are not blocking queries, in seconds.
@@ -38,7 +38,7 @@ class AgentClient:
 
     _log = Logger("txconsul.proxy")
 
-    def __init__(self, network: INetwork, settings: Settings) -> None:
+    def __init__(self, network: INetwork, settings: ClientSettings) -> None:
         self.network = network
         settings = settings._replace(prefix=quote(settings.prefix, errors="surrogateescape"))
         if settings.scheme != "https":  # the files need not exist then
@@ -72,7 +72,7 @@ class AgentClient:
         @param watch: a plan, or the parameters of one; see L{txconsul.watches.plan.parse}.
         """
         plan = watch if isinstance(watch, Plan) else parse(watch)
-        progress = Progress(plan)
+        progress = ChangeDetector(plan)
         while True:
             try:
                 response = await self._send("GET", plan.path, progress.next_params(), b"", WATCH_SECONDS)

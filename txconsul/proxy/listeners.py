@@ -15,18 +15,18 @@ from twisted.internet.protocol import Factory
 from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import ServiceID
 from txconsul.errors import PermissionDenied, Unavailable
-from txconsul.net.dialing import Target, TLSOptions, dial
+from txconsul.net.dialing import DialTarget, TLSOptions, dial
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.contexts import wrap
 from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.identity import MeshIdentity, peer_identity
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.relay import AcceptedRelay, AcceptedTLSRelay, RelayProtocol
-from txconsul.proxy.settings import Public, Upstream
+from txconsul.proxy.settings import Public, UpstreamPort
 from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 
-async def _connect(agent: AgentClient, target: Target, seconds: float) -> RelayProtocol:
+async def _connect(agent: AgentClient, target: DialTarget, seconds: float) -> RelayProtocol:
     relay: RelayProtocol = await dial(agent.network, target, Factory.forProtocol(RelayProtocol), seconds)
     return relay
 
@@ -38,7 +38,7 @@ def _check_direction(identity: MeshIdentity, direction: str, upstream: str = "")
         raise PermissionDenied(f"{direction.lower()} connections are refused: {reason}")
 
 
-class Inbound:
+class InboundForwarder:
     """Forwards connections from the mesh to the program, if the intentions allow them."""
 
     def __init__(
@@ -83,10 +83,10 @@ class Inbound:
         if limit and len(self._forwarded) >= limit:
             raise Unavailable(f"{client} may not come in: {limit} connections are open (max_inbound_connections)")
         self._forwarded.add(transport)
-        return await _connect(self._agent, Target(*self._public.program), self._public.local_seconds)
+        return await _connect(self._agent, DialTarget(*self._public.program), self._public.local_seconds)
 
 
-class Instance(NamedTuple):
+class UpstreamInstance(NamedTuple):
     """
     An instance of a service.
 
@@ -98,11 +98,11 @@ class Instance(NamedTuple):
     identity: ServiceID
 
 
-class Outbound:
+class OutboundForwarder:
     """Forwards the program's connections to a healthy instance of an upstream."""
 
     def __init__(
-        self, agent: AgentClient, identity: MeshIdentity, traffic: Traffic, upstream: Upstream, rng: Random
+        self, agent: AgentClient, identity: MeshIdentity, traffic: Traffic, upstream: UpstreamPort, rng: Random
     ) -> None:
         self._agent = agent
         self._traffic = traffic
@@ -125,7 +125,7 @@ class Outbound:
             raise Unavailable("no healthy instances found")
         instance = self._rng.choice(instances)
         secure = TLSOptions(self._identity.outgoing, server_name=None)
-        relay = await _connect(self._agent, Target(instance.host, instance.port, secure), self._upstream.seconds)
+        relay = await _connect(self._agent, DialTarget(instance.host, instance.port, secure), self._upstream.seconds)
         client, _ = peer_identity(relay.transport)
         if client.path().lower() != instance.identity.path().lower():  # the TLS handshake has verified the trust domain
             relay.transport.abortConnection()
@@ -134,7 +134,7 @@ class Outbound:
             )
         return relay
 
-    async def _healthy_instances(self) -> list[Instance]:
+    async def _healthy_instances(self) -> list[UpstreamInstance]:
         """Read the healthy instances of the upstream from the agent."""
         upstream = self._upstream
         params = {"stale": "", **({"dc": upstream.datacenter} if upstream.datacenter else {})}
@@ -149,11 +149,13 @@ class Outbound:
         return [*filter(None, map(_parse_instance, response or ()))]
 
 
-def _parse_instance(row: Any) -> Instance | None:
+def _parse_instance(row: Any) -> UpstreamInstance | None:
     """Convert a row of the health API; None for a gateway, which does not represent a single service."""
     node, service = row["Node"], row["Service"]
     native = (service.get("Connect") or {}).get("Native")
     name = service["Service"] if native else (service.get("Proxy") or {}).get("DestinationServiceName")
     if not name:
         return None
-    return Instance(service["Address"] or node["Address"], service["Port"], ServiceID("", node["Datacenter"], name))
+    return UpstreamInstance(
+        service["Address"] or node["Address"], service["Port"], ServiceID("", node["Datacenter"], name)
+    )

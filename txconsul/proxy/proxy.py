@@ -19,9 +19,9 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
 from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.identity import MeshIdentity
-from txconsul.proxy.listeners import Inbound, Outbound
+from txconsul.proxy.listeners import InboundForwarder, OutboundForwarder
 from txconsul.proxy.metrics import Traffic
-from txconsul.proxy.settings import Public, Settings, Upstream, read_service
+from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
 
 #: Seconds before a port that is in use is tried again.
@@ -31,10 +31,10 @@ DEFAULTS_SECONDS = 2.0
 
 
 #: A listener: the identity, and what it forwards.
-_Port = tuple[MeshIdentity, Public | Upstream]
+_Port = tuple[MeshIdentity, Public | UpstreamPort]
 
 
-class Proxy(MultiService):
+class BuiltinProxy(MultiService):
     """
     @param now_utc: returns seconds since 1970.
     @param settings: the settings; None to read them from the registration.
@@ -50,7 +50,7 @@ class Proxy(MultiService):
         rng: Random,
         now_utc: Callable[[], float],
         *,
-        settings: Settings | None = None,
+        settings: BuiltinProxySettings | None = None,
         id: str = "",
         files: int = 1024,
     ) -> None:
@@ -132,7 +132,7 @@ class Proxy(MultiService):
         if settings and settings.public and identity and not identity.requirements.has_defaults:
             self._log.error("Not listening for the mesh: {error}", error=DEFAULTS_UNKNOWN)
 
-    def _change(self, settings: Settings) -> None:
+    def _change(self, settings: BuiltinProxySettings) -> None:
         """Use these settings from now on, except for C{telemetry}. Open connections are not affected."""
         previous, self._settings = self._settings, settings
         if self._metrics is None:
@@ -148,7 +148,7 @@ class Proxy(MultiService):
         self._identity.requirements.registered = (self._registration or {}).get("Proxy") or {}
         self._update_listeners()
 
-    def _create_metrics(self, settings: Settings) -> Metrics:
+    def _create_metrics(self, settings: BuiltinProxySettings) -> Metrics:
         """Create the metrics, and send them if the registration says where, for as long as the proxy runs."""
         if settings.telemetry:
             from txconsul.proxy.telemetry import proxy_telemetry
@@ -193,7 +193,7 @@ class Proxy(MultiService):
             else:
                 self._log.info("Listening for {name} on {host}:{port}", name=name, host=name.address, port=name.port)
 
-    def _needed_listeners(self) -> dict[_Port, Inbound | Outbound]:
+    def _needed_listeners(self) -> dict[_Port, InboundForwarder | OutboundForwarder]:
         """The needed listeners; none until there is a certificate."""
         settings, identity = self._settings, self._identity
         if not self.running or settings is None or identity is None or not identity.ready.called:
@@ -202,18 +202,20 @@ class Proxy(MultiService):
             return {}
         assert self._metrics is not None
         metrics, service = self._metrics, settings.service
-        needed: dict[_Port, Inbound | Outbound] = {
-            (identity, upstream): Outbound(
+        needed: dict[_Port, InboundForwarder | OutboundForwarder] = {
+            (identity, upstream): OutboundForwarder(
                 self._agent, identity, _upstream_traffic(metrics, service, upstream), upstream, self._rng
             )
             for upstream in settings.upstreams
         }
         if settings.public is not None and identity.requirements.has_defaults:
             traffic = Traffic(metrics, "inbound", dst=service)
-            needed[identity, settings.public] = Inbound(self._agent, identity, traffic, service, settings.public)
+            needed[identity, settings.public] = InboundForwarder(
+                self._agent, identity, traffic, service, settings.public
+            )
         return needed
 
 
-def _upstream_traffic(metrics: Metrics, service: str, upstream: Upstream) -> Traffic:
+def _upstream_traffic(metrics: Metrics, service: str, upstream: UpstreamPort) -> Traffic:
     kind = "prepared_query" if upstream.is_query else "service"
     return Traffic(metrics, "upstream", src=service, dst_type=kind, dst=upstream.name)

@@ -21,7 +21,7 @@ TTL_SECONDS = 30
 BEAT_SECONDS = TTL_SECONDS / 3
 
 
-class Registration(Service):
+class SelfRegistration(Service):
     """While it runs, the proxy is registered on the agent, and its TTL check passes."""
 
     _log = Logger("txconsul.proxy")

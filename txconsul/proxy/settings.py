@@ -27,7 +27,7 @@ _KNOWN_KEYS = (
 )
 
 
-class Upstream(Record, frozen=True):
+class UpstreamPort(Record, frozen=True):
     """
     A local port for an upstream service.
 
@@ -70,7 +70,7 @@ class Public(Record, frozen=True):
         return "the mesh"
 
 
-class Settings(Record, frozen=True):
+class BuiltinProxySettings(Record, frozen=True):
     """
     @ivar service: the name of the destination service.
     @ivar public: None if there is no listener for the mesh.
@@ -79,11 +79,11 @@ class Settings(Record, frozen=True):
 
     service: str
     public: Public | None = None
-    upstreams: tuple[Upstream, ...] = ()
+    upstreams: tuple[UpstreamPort, ...] = ()
     telemetry: object = None
 
 
-def read_upstream(string: str) -> Upstream:
+def read_upstream(string: str) -> UpstreamPort:
     """
     Parse an upstream from the command line: C{name:port}, C{name:address:port}, C{name.query:port}.
 
@@ -105,12 +105,12 @@ def read_upstream(string: str) -> Upstream:
         number = 0
     if not name or not 0 < number <= PORT_MAX:
         raise InvalidRequest(f"upstream {string!r} has no {'port' if name else 'name'}")
-    return Upstream(name=name, port=number, address=address.strip("[]") or "127.0.0.1", is_query=kind == "query")
+    return UpstreamPort(name=name, port=number, address=address.strip("[]") or "127.0.0.1", is_query=kind == "query")
 
 
 def read_service(
     service: Mapping[str, Any], defaults: Mapping[str, object] | None = None
-) -> tuple[Settings, list[str]]:
+) -> tuple[BuiltinProxySettings, list[str]]:
     """
     Read the settings from a proxy's registration, as the agent returns it.
 
@@ -134,7 +134,9 @@ def read_service(
     if ignored := _only_for_envoy(proxy, config):
         problems.append(f"the built-in proxy ignores {', '.join(ignored)}; use Envoy")
     upstreams = [*_read_upstreams(proxy.get("Upstreams") or (), problems)]
-    return Settings(proxy["DestinationServiceName"], public, tuple(upstreams), config.get("telemetry")), problems
+    return BuiltinProxySettings(
+        proxy["DestinationServiceName"], public, tuple(upstreams), config.get("telemetry")
+    ), problems
 
 
 def _only_for_envoy(proxy: Mapping[str, Any], config: Mapping[str, object]) -> list[str]:
@@ -172,7 +174,7 @@ def _read_public_listener(service: Mapping[str, Any], config: dict[str, object],
     )
 
 
-def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> Iterable[Upstream]:
+def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> Iterable[UpstreamPort]:
     for row in rows:
         name = row.get("DestinationName", "")
         config = upstream_settings(row.get("Config"))
@@ -190,7 +192,7 @@ def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> I
         if config.limits or config.ejection_counts or config.ejection_times or config.cluster_json is not None:
             problems.append(f"upstream {name}: limits, passive_health_check and envoy_cluster_json have no effect")
         problems += [f"upstream {name}: {problem}" for problem in config.problems]
-        yield Upstream(
+        yield UpstreamPort(
             name=name,
             port=row["LocalBindPort"],
             address=row.get("LocalBindAddress") or "127.0.0.1",

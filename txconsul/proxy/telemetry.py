@@ -13,7 +13,7 @@ from socket import gethostname
 
 import msgspec
 
-from txconsul.agent.configuration.sections.agent import Telemetry as TelemetrySettings
+from txconsul.agent.configuration.sections.agent import TelemetrySection
 from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
@@ -40,11 +40,11 @@ _FIXED = {
 }
 
 
-def _settings(service: str, block: object) -> TelemetrySettings:
+def _settings(service: str, block: object) -> TelemetrySection:
     """@raise InvalidRequest: a value has a wrong type."""
     try:
         values = {"metrics_prefix": f"consul.proxy.{service}", **_DEFAULTS, **msgspec.convert(block, dict[str, object])}
-        return msgspec.convert({**values, **_FIXED}, TelemetrySettings, strict=False)
+        return msgspec.convert({**values, **_FIXED}, TelemetrySection, strict=False)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"telemetry: {error}") from None
 

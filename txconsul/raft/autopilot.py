@@ -35,7 +35,7 @@ class NodeStatus(Enum):
     LEFT = "left"
 
 
-class Role(Enum):
+class AutopilotRole(Enum):
     """The role of a server in the Raft group."""
 
     LEADER = "leader"
@@ -44,7 +44,7 @@ class Role(Enum):
     STAGING = "staging"
 
 
-class Settings(NamedTuple):
+class AutopilotSettings(NamedTuple):
     """
     The operator's settings, see L{txconsul.records.operator.autopilot.AutopilotConfig}. Durations are in seconds.
 
@@ -87,7 +87,7 @@ class ServerHealth(NamedTuple):
 
     id: str
     address: str
-    role: Role
+    role: AutopilotRole
     known: Known
     stats: Stats
     healthy: bool
@@ -96,7 +96,7 @@ class ServerHealth(NamedTuple):
     @property
     def is_voter(self) -> bool:
         """Whether the server has a vote."""
-        return self.role in (Role.LEADER, Role.VOTER)
+        return self.role in (AutopilotRole.LEADER, AutopilotRole.VOTER)
 
     def is_stable_for(self, seconds: float, now: float) -> bool:
         """Whether it has been healthy for at least this many seconds."""
@@ -131,7 +131,7 @@ class ChangeKind(Enum):
     FORCE_LEAVE = "force leave in gossip, which removes it from the group"
 
 
-class Change(NamedTuple):
+class ServerChange(NamedTuple):
     """
     One change. Several changes are carried out one after the other.
 
@@ -152,12 +152,16 @@ def _is_voter(server: Server) -> bool:
     return server.suffrage == Suffrage.VOTER
 
 
-_ROLES = {Suffrage.VOTER: Role.VOTER, Suffrage.NONVOTER: Role.NONVOTER, Suffrage.STAGING: Role.STAGING}
+_ROLES = {
+    Suffrage.VOTER: AutopilotRole.VOTER,
+    Suffrage.NONVOTER: AutopilotRole.NONVOTER,
+    Suffrage.STAGING: AutopilotRole.STAGING,
+}
 
 
 def assess(
     before: Health | None,
-    settings: Settings,
+    settings: AutopilotSettings,
     configuration: Configuration,
     known: Mapping[str, Known],
     stats: Mapping[str, Stats],
@@ -195,7 +199,7 @@ def assess(
         servers[server.id] = ServerHealth(
             id=server.id,
             address=server.address,
-            role=Role.LEADER if server.id == leader else _ROLES[Suffrage(server.suffrage)],
+            role=AutopilotRole.LEADER if server.id == leader else _ROLES[Suffrage(server.suffrage)],
             known=gossiped,
             stats=reported,
             healthy=healthy,
@@ -216,10 +220,10 @@ def assess(
 def _sort_key(server: ServerHealth) -> tuple[bool, bool, float, str]:
     """Sort key: the leader first, then healthy servers, the longest healthy first."""
     since = server.stable_since if server.healthy else -server.stable_since
-    return server.role is not Role.LEADER, not server.healthy, since, server.id
+    return server.role is not AutopilotRole.LEADER, not server.healthy, since, server.id
 
 
-def promotions(health: Health, settings: Settings, now: float) -> list[Change]:
+def promotions(health: Health, settings: AutopilotSettings, now: float) -> list[ServerChange]:
     """
     Return the non-voters that become voters.
 
@@ -228,13 +232,13 @@ def promotions(health: Health, settings: Settings, now: float) -> list[Change]:
     """
     needed = settings.server_stabilization_time if now - health.started_at > settings.server_stabilization_time else 0.0
     return [
-        Change(ChangeKind.ADD_VOTER, server.id, server.address, server.known.name)
+        ServerChange(ChangeKind.ADD_VOTER, server.id, server.address, server.known.name)
         for server in health.servers.values()
-        if server.role is Role.NONVOTER and not server.known.read_replica and server.is_stable_for(needed, now)
+        if server.role is AutopilotRole.NONVOTER and not server.known.read_replica and server.is_stable_for(needed, now)
     ]
 
 
-def demotions(health: Health, settings: Settings) -> list[Change]:
+def demotions(health: Health, settings: AutopilotSettings) -> list[ServerChange]:
     """
     Return the change for one voter that was restarted as a read replica. If it leads, a healthy voter takes over first.
 
@@ -247,13 +251,13 @@ def demotions(health: Health, settings: Settings) -> list[Change]:
         return []
     for replica in replicas:
         if sum(voter.healthy for voter in voters if voter is not replica) >= _quorum(len(voters) - 1):
-            leads = replica.role is Role.LEADER
+            leads = replica.role is AutopilotRole.LEADER
             kind, server = (ChangeKind.TRANSFER, successors[0]) if leads else (ChangeKind.DEMOTE, replica)
-            return [Change(kind, server.id, server.address, server.known.name)]
+            return [ServerChange(kind, server.id, server.address, server.known.name)]
     return []
 
 
-def moves(configuration: Configuration, known: Iterable[Known]) -> list[Change]:
+def moves(configuration: Configuration, known: Iterable[Known]) -> list[ServerChange]:
     """
     Return the changes for servers that came back with another address.
 
@@ -274,14 +278,14 @@ def moves(configuration: Configuration, known: Iterable[Known]) -> list[Change]:
                 continue
             server = servers[member.id]
             kind = ChangeKind.ADD_NONVOTER if server.suffrage == Suffrage.NONVOTER else ChangeKind.ADD_VOTER
-            changes.append(Change(kind, member.id, member.address, member.name))
+            changes.append(ServerChange(kind, member.id, member.address, member.name))
             used_addresses.remove(server.address)
             used_addresses.add(member.address)
             away.remove(member)
     return changes
 
 
-def addition(configuration: Configuration, id: str, address: str) -> list[Change]:
+def addition(configuration: Configuration, id: str, address: str) -> list[ServerChange]:
     """
     Return the changes that make a server from gossip a member of the group at its present address.
 
@@ -301,10 +305,13 @@ def addition(configuration: Configuration, id: str, address: str) -> list[Change
     if sum(map(_is_voter, replaced)) > voters - _quorum(voters):
         raise TooManyRemovals(f"server {id} at {address} would replace so many voters that the group lost its majority")
     replaced.sort(key=lambda server: not _is_voter(server))
-    return [*(Change(ChangeKind.REMOVE, server.id, server.address) for server in replaced), Change(kind, id, address)]
+    return [
+        *(ServerChange(ChangeKind.REMOVE, server.id, server.address) for server in replaced),
+        ServerChange(kind, id, address),
+    ]
 
 
-def removals(configuration: Configuration, known: Iterable[Known], settings: Settings) -> list[Change]:
+def removals(configuration: Configuration, known: Iterable[Known], settings: AutopilotSettings) -> list[ServerChange]:
     """
     Return the changes that remove servers: those that gossip no longer has, and those that failed or left.
 
@@ -319,9 +326,12 @@ def removals(configuration: Configuration, known: Iterable[Known], settings: Set
         if server is not None and member.status is not NodeStatus.ALIVE:
             failed.append((server, member))
     failed.sort(key=lambda pair: pair[1].id)
-    forget = [(server, Change(ChangeKind.REMOVE, server.id, server.address)) for _, server in sorted(stale.items())]
+    forget = [
+        (server, ServerChange(ChangeKind.REMOVE, server.id, server.address)) for _, server in sorted(stale.items())
+    ]
     expel = [
-        (server, Change(ChangeKind.FORCE_LEAVE, server.id, server.address, member.name)) for server, member in failed
+        (server, ServerChange(ChangeKind.FORCE_LEAVE, server.id, server.address, member.name))
+        for server, member in failed
     ]
     changes = [change for server, change in [*expel, *forget] if not _is_voter(server)]
     voters = sum(map(_is_voter, configuration.servers))

@@ -75,7 +75,7 @@ class AgentProxy(ConnectProxyConfig, frozen=True):
     upstreams: Annotated[tuple[AgentUpstream, ...] | None, OMIT_JSON] = None
 
 
-class AgentService(Record, frozen=True):
+class AgentServiceResponse(Record, frozen=True):
     """
     A service, as its own agent returns it.
 
@@ -111,7 +111,7 @@ class ServiceHealth(Record, frozen=True):
 
     aggregated_status: str = ""
     checks: tuple[HealthCheck, ...] | None = None
-    service: AgentService | None = None
+    service: AgentServiceResponse | None = None
 
 
 class RegisterServiceRequest(WriteRequest, frozen=True):

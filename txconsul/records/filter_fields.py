@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from txconsul.language.bexpr_grammar import Operator
 from txconsul.language.go.strconv import parse_bool, parse_float, parse_int, parse_uint
-from txconsul.records.agent import AgentService
+from txconsul.records.agent import AgentServiceResponse
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import Node, ServiceNode
 from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension, NodeService, ServiceConnect, Upstream
@@ -28,7 +28,7 @@ from txconsul.records.mesh.intentions import Intention
 HIDDEN: Mapping[type[Record], frozenset[str]] = {
     Node: frozenset({"locality"}),
     ServiceNode: frozenset({"service_locality", "service_ports"}),
-    AgentService: frozenset({"content_hash", "datacenter", "locality", "ports"}),
+    AgentServiceResponse: frozenset({"content_hash", "datacenter", "locality", "ports"}),
     NodeService: frozenset({"locality", "locally_registered_as_sidecar", "ports"}),
     ServiceConnect: frozenset({"sidecar_service", "peer_meta"}),
     HealthCheck: frozenset({"definition"}),

@@ -12,7 +12,7 @@ from txconsul.records.base import Record
 STATUS_WORDS = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 
 
-class Member(Record, frozen=True):
+class AgentMember(Record, frozen=True):
     """
     A present or past member of the pool.
 
@@ -34,7 +34,7 @@ class Member(Record, frozen=True):
 
 
 class PoolMember(Record, frozen=True):
-    """The main fields of a L{Member}. @ivar addr: its IP address as text."""
+    """The main fields of a L{AgentMember}. @ivar addr: its IP address as text."""
 
     name: str = ""
     addr: str = ""

@@ -1,8 +1,8 @@
 """
 The messages between two peered clusters.
 
-Each side subscribes to types of resources (L{Request}), receives them and their changes (L{Response}), and accepts or
-refuses each one (L{Request} again).
+Each side subscribes to types of resources (L{ReplicationRequest}), receives them and their changes
+(L{ReplicationResponse}), and accepts or refuses each one (L{ReplicationRequest} again).
 
 Source: the messages of Consul's servers at their gRPC port.
 """
@@ -32,7 +32,7 @@ class Open(Record, frozen=True):
     remote: RemoteInfo | None = None
 
 
-class Problem(Record, frozen=True):
+class RefusalReason(Record, frozen=True):
     """
     Why a resource was refused.
 
@@ -43,29 +43,29 @@ class Problem(Record, frozen=True):
     message: str = msgspec.field(name="message", default="")
 
 
-class Request(Record, frozen=True):
+class ReplicationRequest(Record, frozen=True):
     """A subscription or, with a nonce, the acknowledgement or refusal of a resource."""
 
     peer_id: str = ""
     response_nonce: str = ""
     resource_url: str = ""
-    error: Problem | None = None
+    error: RefusalReason | None = None
 
 
-class Resource(Record, frozen=True):
+class TypedMessage(Record, frozen=True):
     """A message of any type, with the name of its type."""
 
     type_url: str = msgspec.field(name="type_url", default="")
     value: bytes = msgspec.field(name="value", default=b"")
 
 
-class Response(Record, frozen=True):
+class ReplicationResponse(Record, frozen=True):
     """The present state of a resource."""
 
     nonce: str = ""
     resource_url: str = ""
     resource_id: str = ""
-    resource: Resource | None = None
+    resource: TypedMessage | None = None
     operation: int = msgspec.field(name="operation", default=0)
 
 
@@ -81,8 +81,8 @@ class ReplicationMessage(Record, frozen=True):
     """Exactly one of these."""
 
     open: Open | None = msgspec.field(name="open", default=None)
-    request: Request | None = msgspec.field(name="request", default=None)
-    response: Response | None = msgspec.field(name="response", default=None)
+    request: ReplicationRequest | None = msgspec.field(name="request", default=None)
+    response: ReplicationResponse | None = msgspec.field(name="response", default=None)
     terminated: Terminated | None = msgspec.field(name="terminated", default=None)
     heartbeat: Heartbeat | None = msgspec.field(name="heartbeat", default=None)
 
@@ -90,7 +90,7 @@ class ReplicationMessage(Record, frozen=True):
 # ---- resources ----
 
 
-class ExportedService(Record, frozen=True):
+class ExportedInstances(Record, frozen=True):
     """The instances of a service; none if there are none left."""
 
     nodes: tuple[CheckServiceNode, ...] = ()

@@ -32,7 +32,7 @@ INSECURE_REQUEST_BYTES_MAX = 256 << 10
 _CACHED_NAMES = 512
 
 
-class Request(NamedTuple):
+class RPCRequest(NamedTuple):
     """
     One request.
 
@@ -123,7 +123,7 @@ class _Reader:
         return header, body
 
 
-class RequestReader(_Reader):
+class RPCRequestReader(_Reader):
     """Reads the requests of one stream."""
 
     __slots__ = ()
@@ -131,7 +131,7 @@ class RequestReader(_Reader):
     def __init__(self, bytes_max: int = REQUEST_BYTES_MAX) -> None:
         super().__init__(bytes_max)
 
-    def next(self) -> Request | None:
+    def next(self) -> RPCRequest | None:
         """
         Return the next request; None if it is incomplete.
 
@@ -144,7 +144,7 @@ class RequestReader(_Reader):
         method = _string_field(header, b"ServiceMethod", "replace")  # it may be logged
         if len(method) > METHOD_BYTES_MAX:
             raise BadMessage(f"a method name of more than {METHOD_BYTES_MAX} bytes")
-        return Request(_sequence(header), method, body)
+        return RPCRequest(_sequence(header), method, body)
 
 
 class ReplyReader(_Reader):

@@ -33,7 +33,7 @@ from txconsul.rpc import call
 from txconsul.rpc.call import Body
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.yamux.connection import Multiplex
-from txconsul.yamux.stream import INITIAL_WINDOW, Stream
+from txconsul.yamux.stream import INITIAL_WINDOW, YamuxStream
 
 #: Maximum size of all unsent responses together, in bytes. A thousand clients that wait for one large list get their
 #: responses in the same turn, and this must work.
@@ -217,7 +217,7 @@ class _StreamHandler:
         self._server = server
         self._channel = channel
         self._origin = origin
-        self._reader = call.RequestReader(server.request_bytes_max)
+        self._reader = call.RPCRequestReader(server.request_bytes_max)
         #: The pending call, if it has no immediate response.
         self._pending_response: Deferred[Body] | None = None
         #: The rest of a long response that is being sent.
@@ -333,14 +333,14 @@ class _StreamHandler:
         if size:
             self._channel.consumed(size)
 
-    def _run_queued_call(self, request: call.Request) -> None:
+    def _run_queued_call(self, request: call.RPCRequest) -> None:
         self._is_call_queued = False
         if not self._over:
             self._call(request)
             if not self._looping:
                 self._serve()
 
-    def _call(self, request: call.Request) -> None:
+    def _call(self, request: call.RPCRequest) -> None:
         server = self._server
         try:
             if "." not in request.method:
@@ -356,7 +356,7 @@ class _StreamHandler:
         server.add_pending()
         response.addBoth(self._on_result, request)
 
-    def _on_result(self, result: Body | Failure, request: call.Request) -> None:
+    def _on_result(self, result: Body | Failure, request: call.RPCRequest) -> None:
         self._server.remove_pending()
         self._pending_response = None
         if isinstance(result, Failure):
@@ -365,7 +365,7 @@ class _StreamHandler:
             self._reply(request, result)
             self._serve()
 
-    def _reply(self, request: call.Request, body: Body) -> None:
+    def _reply(self, request: call.RPCRequest, body: Body) -> None:
         self._server.requests.add()
         if isinstance(body, bytes):
             self._write(call.reply(request.sequence, request.method, body))
@@ -407,7 +407,7 @@ class _StreamHandler:
             else:
                 self._channel.write(piece)
 
-    def _on_failure(self, failure: Failure, request: call.Request) -> None:
+    def _on_failure(self, failure: Failure, request: call.RPCRequest) -> None:
         if self._over:
             return
         text = self._server.report_failure(failure, request.method, self._origin.peer)
@@ -452,7 +452,7 @@ class _Connection:
         self.multiplex = Multiplex(server.clock, False, accept=self._accept, closed=self._on_closed)
         server.active.add(self)
 
-    def _accept(self, stream: Stream) -> _StreamHandler | None:
+    def _accept(self, stream: YamuxStream) -> _StreamHandler | None:
         if not self._count(len(self.multiplex.session.streams)):
             self._server.log_protocol_error(self._peer, "streams", "too many streams")
             return None
@@ -477,7 +477,7 @@ class _StreamChannel:
 
     __slots__ = ("_multiplex", "_stream")
 
-    def __init__(self, multiplex: Multiplex, stream: Stream) -> None:
+    def __init__(self, multiplex: Multiplex, stream: YamuxStream) -> None:
         self._multiplex = multiplex
         self._stream = stream
 

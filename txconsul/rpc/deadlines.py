@@ -30,7 +30,7 @@ class Timed(Protocol):
         """Called when the timeout has expired."""
 
 
-class Deadlines:
+class CallDeadlines:
     """Calls C{on_timeout} of the objects whose timeout has expired."""
 
     def __init__(self, clock: IReactorTime) -> None:

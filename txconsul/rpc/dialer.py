@@ -22,7 +22,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import PeerMisbehaved, Unreachable
+from txconsul.errors import PeerMisbehaved, ServerUnreachable
 from txconsul.interfaces import INetwork, IServerNetwork
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import escape_argument, factory_for
@@ -86,8 +86,8 @@ class Dialer:
 
         @param kind: L{FirstByte.TLS_INSECURE} is for agents that have no certificate yet. It needs TLS, and no other
             byte is sent inside.
-        @return: a Deferred firing when the protocol is connected, or failing with L{Unreachable}. With TLS, it fires
-            when this side has verified the certificate of the other. The other side may still refuse this one later.
+        @return: a Deferred firing when the protocol is connected, or failing with L{ServerUnreachable}. With TLS, it
+            fires when this side has verified the other's certificate. The other side may still refuse this one later.
         """
         network = self._network_to(peer.datacenter)
         if IServerNetwork.providedBy(network):
@@ -98,12 +98,12 @@ class Dialer:
         host, separator, port = peer.address.rpartition(":")
         host = host.removeprefix("[").removesuffix("]")
         if not separator or not host or not port.isdigit():
-            return fail(Unreachable(f"failed to get conn: address {peer.address}: missing port in address"))
+            return fail(ServerUnreachable(f"failed to get conn: address {peer.address}: missing port in address"))
         creator = self._secure(peer.datacenter)
         secured: _Secured | None = None
         if creator is None:
             if kind is FirstByte.TLS_INSECURE:
-                return fail(Unreachable("failed to get conn: TLS is not configured"))
+                return fail(ServerUnreachable("failed to get conn: TLS is not configured"))
             first = _Announcing(bytes([kind]), protocol)
         else:
             outer, inner = (kind, b"") if kind is FirstByte.TLS_INSECURE else (FirstByte.TLS, bytes([kind]))
@@ -120,7 +120,7 @@ class Dialer:
 
 
 def _raise_unreachable(failure: Failure, target: str, host: str) -> NoReturn:
-    raise Unreachable(f"failed to get conn: {dial_error(failure, target, host) or failure.getErrorMessage()}")
+    raise ServerUnreachable(f"failed to get conn: {dial_error(failure, target, host) or failure.getErrorMessage()}")
 
 
 class _Announcing(ProtocolSwitch):

@@ -10,7 +10,7 @@ from txconsul.driver import Alarm, TimeSlicer
 from txconsul.errors import PeerMisbehaved, RemoteError
 from txconsul.rpc import frames
 from txconsul.rpc.frames import CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
-from txconsul.rpc.link import Link, LinkKey, PendingCall, Pool, lost_error
+from txconsul.rpc.link import Link, LinkKey, LinkPool, PendingCall, lost_error
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT
 
@@ -24,7 +24,7 @@ class FrameLink(Link):
     was sent, and all may be repeated.
     """
 
-    def __init__(self, pool: Pool, key: LinkKey) -> None:
+    def __init__(self, pool: LinkPool, key: LinkKey) -> None:
         super().__init__(pool, key)
         self._connection = _ClientConnection(pool.clock, self._on_frame, self._on_closed)
         self._calls: dict[int, PendingCall] = {}

@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
-from txconsul.errors import CallLost, CallTimedOut, TxconsulError, Unreachable
+from txconsul.errors import CallLost, CallTimedOut, ServerUnreachable, TxconsulError
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
 
@@ -67,7 +67,7 @@ class PendingCall:
 
     def on_timeout(self) -> None:
         sent = self._give_up()
-        self.fail(CallTimedOut() if sent else Unreachable("failed to get conn: i/o timeout"))
+        self.fail(CallTimedOut() if sent else ServerUnreachable("failed to get conn: i/o timeout"))
 
     def _on_cancelled(self, _: Deferred[bytes]) -> None:
         self._give_up()
@@ -83,7 +83,7 @@ def lost_error(why: str) -> CallLost:
     return CallLost("EOF" if why == "connection lost" else f"{why}: EOF")
 
 
-class Pool(Protocol):
+class LinkPool(Protocol):
     """What a link needs of L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
     clock: IReactorTime
@@ -111,7 +111,7 @@ class Link(ABC):
     @ivar active: the number of calls that were sent and have not ended.
     """
 
-    def __init__(self, pool: Pool, key: LinkKey) -> None:
+    def __init__(self, pool: LinkPool, key: LinkKey) -> None:
         self.key = key
         self.peer = key[0]
         self.active = 0
@@ -146,7 +146,7 @@ class Link(ABC):
         if self._is_ready:
             self._transmit(pending_call)
         elif self._over:
-            pending_call.fail(Unreachable(self._problem))
+            pending_call.fail(ServerUnreachable(self._problem))
         else:
             self._waiting.add(pending_call)
 
@@ -178,7 +178,7 @@ class Link(ABC):
 
     def _on_connect_failed(self, failure: Failure) -> None:
         problem = failure.getErrorMessage()
-        if not failure.check(Unreachable):
+        if not failure.check(ServerUnreachable):
             _log.failure("no connection to {peer}", failure, peer=self.peer.address)
             problem = f"failed to get conn: {problem}"
         self._discard_protocol()
@@ -221,7 +221,7 @@ class Link(ABC):
         self._idle_alarm.close()
         self._pool.remove(self)
         for pending_call in self._waiting.take():
-            pending_call.fail(Unreachable(problem))
+            pending_call.fail(ServerUnreachable(problem))
 
 
 class _WaitingCalls:

@@ -6,7 +6,7 @@ second connection.
 
 A call fails with
 
-  - L{Unreachable}: it was not sent, and may be sent to another server;
+  - L{ServerUnreachable}: it was not sent, and may be sent to another server;
   - L{CallLost} or L{CallTimedOut}: it is not known whether it was executed; a read may be repeated, but not a write;
   - L{RemoteError}: the other server returned this error.
 
@@ -23,8 +23,8 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
 from txconsul.driver import Alarm
-from txconsul.errors import Unreachable
-from txconsul.rpc.deadlines import Deadlines
+from txconsul.errors import ServerUnreachable
+from txconsul.rpc.deadlines import CallDeadlines
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_link import FrameLink
 from txconsul.rpc.link import Link, LinkKey, PendingCall
@@ -65,7 +65,7 @@ class ConnectionPool:
         self.idle_streams_max = idle_streams_max
         self.idle_seconds = idle_seconds
         self.reply_bytes_max = reply_bytes_max
-        self.deadlines = Deadlines(clock)
+        self.deadlines = CallDeadlines(clock)
         #: Sequence numbers are unique for all connections of an agent.
         self._sequence = count(1)
         self._links: dict[LinkKey, Link] = {}
@@ -88,7 +88,7 @@ class ConnectionPool:
         """
         pending_call = PendingCall(method, body, next(self._sequence))
         if self._stopping is not None:
-            pending_call.fail(Unreachable("rpc error: shutdown"))
+            pending_call.fail(ServerUnreachable("rpc error: shutdown"))
             return pending_call.response
         self.deadlines.add(pending_call, timeout)
         self.send(peer, framed, pending_call)

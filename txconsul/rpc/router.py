@@ -33,7 +33,7 @@ SECONDS_PER_NODE = 1 / 64
 SKIP = Backoff(2.0, 120.0)
 
 
-class Server(Protocol):
+class RoutableServer(Protocol):
     """The attributes of a server that are needed here; see L{txconsul.serf.server_members.ServerParts}."""
 
     @property
@@ -57,7 +57,7 @@ class Server(Protocol):
         """The features that it announces."""
 
 
-class Ping(NamedTuple):
+class PingServer(NamedTuple):
     """
     Output: ping a server, and pass the result to L{Router.pinged}.
 
@@ -65,7 +65,7 @@ class Ping(NamedTuple):
     """
 
     number: int
-    server: Server
+    server: RoutableServer
 
 
 class Area:
@@ -78,16 +78,16 @@ class Area:
 
     def __init__(self, datacenter: str) -> None:
         self.datacenter = datacenter
-        self.servers: list[Server] = []
+        self.servers: list[RoutableServer] = []
         self.reachable = False
         self.deadline = 0.0
         #: The new order while its servers are being pinged, and the number of those that did not respond; empty at
         #: other times.
-        self.trying: list[Server] = []
+        self.trying: list[RoutableServer] = []
         self.tried = 0
         self.number = 0
 
-    def add(self, server: Server, random: Random) -> None:
+    def add(self, server: RoutableServer, random: Random) -> None:
         """Add or update a server."""
         self.reachable = True
         for place, known in enumerate(self.servers):
@@ -105,7 +105,7 @@ class Area:
         if len(self.servers) > 1 and name in (self.servers[0].name, self.voter().name):
             self.servers.sort(key=lambda server: server.name == name)
 
-    def voter(self) -> Server:
+    def voter(self) -> RoutableServer:
         """Return the first server that is no read replica; the first read replica if there is no other."""
         for server in self.servers:
             if not server.read_replica:
@@ -138,14 +138,14 @@ class Router:
         self.own = frozenset(own)
         self._local = Area(datacenter)
         self._wide: dict[str, Area] = {}
-        self._by_address: dict[str, Server] = {}
+        self._by_address: dict[str, RoutableServer] = {}
         self._nodes = {"lan": 1, "wan": 1}
         self._numbers = 0
-        self._output: list[Ping] = []
+        self._output: list[PingServer] = []
 
     # ---- events from gossip ----
 
-    def lan_changed(self, server: Server, is_present: bool, now: float) -> None:
+    def lan_changed(self, server: RoutableServer, is_present: bool, now: float) -> None:
         """A server of this datacenter was added or updated, or it has left or failed."""
         known = next((present for present in self._local.servers if present.name == server.name), None)
         if known is not None and self._by_address.get(known.address) is known:
@@ -158,7 +158,7 @@ class Router:
         else:
             self._local.remove(server.name)
 
-    def wan_changed(self, server: Server, is_present: bool, now: float) -> None:
+    def wan_changed(self, server: RoutableServer, is_present: bool, now: float) -> None:
         """A server of any datacenter was added, or has left. Failed ones are kept: see L{failed}."""
         area = self._wide.get(server.datacenter)
         if is_present:
@@ -175,7 +175,7 @@ class Router:
         """The size of a pool, C{lan} or C{wan}, has changed."""
         self._nodes[pool] = nodes
 
-    def failed(self, server: Server) -> None:
+    def failed(self, server: RoutableServer) -> None:
         """A server did not respond, or gossip reports it as failed."""
         self._local.failed(server.name)
         if server.address in self._by_address:
@@ -193,7 +193,7 @@ class Router:
 
     # ---- selecting a server ----
 
-    def local(self) -> Server:
+    def local(self) -> RoutableServer:
         """
         Return a server of this datacenter, a voter if there is one.
 
@@ -203,7 +203,7 @@ class Router:
             raise NoKnownServers()
         return self._local.voter()
 
-    def reader(self, stale: bool) -> Server:
+    def reader(self, stale: bool) -> RoutableServer:
         """
         Return a server of this datacenter that serves a read of the state itself; L{local} if there is none.
 
@@ -217,11 +217,11 @@ class Router:
                 return server
         return self.local()
 
-    def at(self, address: str) -> Server | None:
+    def at(self, address: str) -> RoutableServer | None:
         """Return the server of this datacenter with a Raft address; None if gossip has none."""
         return self._by_address.get(address)
 
-    def remote_server(self, datacenter: str) -> Server:
+    def remote_server(self, datacenter: str) -> RoutableServer:
         """
         Return a server of another datacenter.
 
@@ -235,7 +235,7 @@ class Router:
             raise DatacenterUnreachable()
         return area.voter()
 
-    def locals(self) -> list[Server]:
+    def locals(self) -> list[RoutableServer]:
         """All servers of this datacenter, in order of preference."""
         return [*self._local.servers]
 
@@ -246,7 +246,7 @@ class Router:
     # ---- shuffling ----
 
     def pinged(self, number: int, responded: bool, now: float) -> None:
-        """The result of a L{Ping}. Late results are ignored."""
+        """The result of a L{PingServer}. Late results are ignored."""
         area = next((area for area in self._areas() if area.trying and area.number == number), None)
         if area is None:
             return
@@ -270,7 +270,7 @@ class Router:
         """Return the time of the next call to L{wake}."""
         return min((area.deadline for area in self._areas() if area.servers and not area.trying), default=None)
 
-    def take_output(self) -> list[Ping]:
+    def take_output(self) -> list[PingServer]:
         """Return the pings that must be sent."""
         output, self._output = self._output, []
         return output
@@ -290,7 +290,7 @@ class Router:
         else:
             self._numbers += 1
             area.number = self._numbers
-            self._output.append(Ping(area.number, area.trying[0]))
+            self._output.append(PingServer(area.number, area.trying[0]))
 
     def _end_rebalance(self, area: Area, responded: bool, now: float) -> None:
         """End the search for a new order. If no server responded, the old order stays."""
@@ -306,7 +306,9 @@ class Router:
         area.deadline = now + max(least, nodes * SECONDS_PER_NODE / max(1, len(area.servers)))
 
 
-def by_distance(servers: Iterable[Server], own_datacenter: str, seconds_to: Callable[[Server], float]) -> list[str]:
+def by_distance(
+    servers: Iterable[RoutableServer], own_datacenter: str, seconds_to: Callable[[RoutableServer], float]
+) -> list[str]:
     """
     Return the datacenters, the nearest first, then by name.
 

@@ -126,8 +126,8 @@ class ServerPort(Factory):
         @param connections_per_client_max: 0 for no limit.
         """
         self.protocols: dict[int, Maker] = {}
-        self.native_tls: Callable[[Connection], IProtocol | None] = lambda connection: None
-        self.connections: dict[Connection, None] = {}
+        self.native_tls: Callable[[ServerPortConnection], IProtocol | None] = lambda connection: None
+        self.connections: dict[ServerPortConnection, None] = {}
         self.server_hosts: frozenset[str] = frozenset()
         self.handshakes = HandshakeQueue(clock)
         self.clock = clock
@@ -143,7 +143,7 @@ class ServerPort(Factory):
         if client and 0 < self.connections_per_client_max <= self._by_client[client]:
             self.warnings.warn(client, "too many connections from one address: refused peer={peer}", peer=client)
             return None
-        return Connection(self, client)
+        return ServerPortConnection(self, client)
 
     def close_anonymous_connections(self) -> None:
         """
@@ -160,19 +160,19 @@ class ServerPort(Factory):
         for connection in list(self.connections):
             connection.abandon()
 
-    def add_connection(self, connection: Connection) -> None:
+    def add_connection(self, connection: ServerPortConnection) -> None:
         """Count a new connection towards the limit of its client."""
         self.connections[connection] = None
         if connection.client:
             self._accepted.add()
             self._by_client[connection.client] += 1
 
-    def remove_connection(self, connection: Connection) -> None:
+    def remove_connection(self, connection: ServerPortConnection) -> None:
         """Stop counting a closed connection."""
         self.connections.pop(connection, None)
         self._stop_counting(connection)
 
-    def count_for(self, connection: Connection, client: str) -> bool:
+    def count_for(self, connection: ServerPortConnection, client: str) -> bool:
         """Count a connection for the client behind a gateway, not for the gateway. Return whether it is allowed."""
         if 0 < self.connections_per_client_max <= self._by_client[client]:
             return False
@@ -181,14 +181,14 @@ class ServerPort(Factory):
         self._by_client[client] += 1
         return True
 
-    def _stop_counting(self, connection: Connection) -> None:
+    def _stop_counting(self, connection: ServerPortConnection) -> None:
         if connection.client:
             self._by_client[connection.client] -= 1
             if not self._by_client[connection.client]:
                 del self._by_client[connection.client]
 
 
-class Connection(TimeoutMixin, ProtocolSwitch):
+class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
     """
     One connection. Its first byte selects the protocol.
 
@@ -274,7 +274,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         if options is None:
             return self._refuse(kind, "{peer} asks for TLS, for which there is no certificate: closed")
         handshakes = None if self.client in port.server_hosts else port.handshakes
-        return TLSTransport(options, Connection(port, "", kind), is_client=False, handshakes=handshakes)
+        return TLSTransport(options, ServerPortConnection(port, "", kind), is_client=False, handshakes=handshakes)
 
     def _refuse(self, subject: object, text: str, **values: object) -> IProtocol | None:
         """Log why the connection gets no protocol, and return None."""

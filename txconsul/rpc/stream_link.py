@@ -9,17 +9,17 @@ from __future__ import annotations
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, PeerMisbehaved, RemoteError, TxconsulError
 from txconsul.rpc import call
-from txconsul.rpc.link import Link, LinkKey, PendingCall, Pool, lost_error
+from txconsul.rpc.link import Link, LinkKey, LinkPool, PendingCall, lost_error
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.yamux.connection import Multiplex
 from txconsul.yamux.session import SessionOver
-from txconsul.yamux.stream import Stream
+from txconsul.yamux.stream import YamuxStream
 
 
 class StreamLink(Link):
     """A yamux connection to a server, and its streams."""
 
-    def __init__(self, pool: Pool, key: LinkKey) -> None:
+    def __init__(self, pool: LinkPool, key: LinkKey) -> None:
         super().__init__(pool, key)
         self._multiplex = Multiplex(pool.clock, True, gone_away=self.retire, closed=self._on_closed)
         #: Idle streams, the most recently used at the end.
@@ -79,7 +79,7 @@ class _CallStream:
         self._multiplex = multiplex
         self._reader = call.ReplyReader(reply_bytes_max)
         self._call: PendingCall | None = None
-        self._stream: Stream = multiplex.open(self)
+        self._stream: YamuxStream = multiplex.open(self)
 
     def send(self, pending_call: PendingCall) -> None:
         """Send a call."""
@@ -102,7 +102,7 @@ class _CallStream:
         self._link.release(self, False)
         return True
 
-    # ---- L{txconsul.yamux.stream.Receiver} ----
+    # ---- L{txconsul.yamux.stream.StreamReceiver} ----
 
     def received(self, data: bytes) -> None:
         try:
@@ -135,7 +135,7 @@ class _CallStream:
         self._on_lost(CallLost())
 
     def flushed(self) -> None:
-        """See L{Receiver<txconsul.yamux.stream.Receiver>}."""
+        """See L{StreamReceiver<txconsul.yamux.stream.StreamReceiver>}."""
 
     def broken(self, why: str) -> None:
         self._on_lost(lost_error(why))

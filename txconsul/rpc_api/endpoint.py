@@ -27,7 +27,7 @@ from txconsul.rpc_api.large_requests import (
     is_small,
     needs_administration,
 )
-from txconsul.rpc_api.methods import SERVED, Method
+from txconsul.rpc_api.methods import SERVED, RPCMethod
 from txconsul.rpc_api.result_chunks import encode_changes
 from txconsul.sized_cache import Budget
 
@@ -47,7 +47,7 @@ class RPCEndpoint:
     def __init__(
         self,
         door: ICaller,
-        served: Mapping[str, Method] = SERVED,
+        served: Mapping[str, RPCMethod] = SERVED,
         budget: Budget | None = None,
         do_long: Callable[[Steps[str]], str | Deferred[str]] = finish,
     ) -> None:
@@ -74,7 +74,7 @@ class RPCEndpoint:
             return Deferred.fromCoroutine(self._serve_large(row, method, body, source))
         return self._call(row, method, body, source)
 
-    async def _serve_large(self, row: Method, method: str, body: bytes, source: str) -> Body:
+    async def _serve_large(self, row: RPCMethod, method: str, body: bytes, source: str) -> Body:
         """Check the token before the body is decoded."""
         try:
             token = self._do_long(find_token(row.request, body))
@@ -89,7 +89,7 @@ class RPCEndpoint:
         reply = self._call(row, method, body, source)
         return await reply if isinstance(reply, Deferred) else reply
 
-    def _call(self, row: Method, method: str, body: bytes, source: str) -> Body | Deferred[Body]:
+    def _call(self, row: RPCMethod, method: str, body: bytes, source: str) -> Body | Deferred[Body]:
         typed, validator = body[:1] == TYPED_MARK, b""
         try:
             if typed:
@@ -105,7 +105,7 @@ class RPCEndpoint:
         return _encode_reply(response, row, request, context)
 
 
-def _encode_reply(response: Any, row: Method, request: Record, context: Relayed) -> Body:
+def _encode_reply(response: Any, row: RPCMethod, request: Record, context: Relayed) -> Body:
     if type(response) is not RawReply:
         form = row.reply
         if context.typed and type(form) is IndexedReply and form.is_typed:

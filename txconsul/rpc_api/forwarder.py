@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from txconsul import errors
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.door.retries import blocking_seconds
 from txconsul.driver import finish
 from txconsul.endpoints import peering
@@ -32,11 +32,11 @@ from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
-from txconsul.rpc.router import Router, Server
+from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc_api.bodies import TYPED_MARK, LongReplyForm, RawReply, RequestForm
 from txconsul.rpc_api.body_cache import BodyCache
-from txconsul.rpc_api.methods import CALLED, SERVED, Method
+from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
 from txconsul.rpc_api.remote_errors import HOP, error_from_message
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
@@ -50,7 +50,7 @@ LONG_BYTES = 1 << 16
 
 _NO_CONNECTION = "rpc error getting client: "
 #: Looking up an enum member in its class is slow.
-_SERVER = Destination.SERVER
+_SERVER = NextHop.SERVER
 #: Consul's servers have these methods only in their gRPC services.
 _BY_GRPC = frozenset(
     method.name
@@ -68,7 +68,7 @@ class Calls(Protocol):
         """See L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
 
-class Snapshots(Protocol):
+class SnapshotRequester(Protocol):
     """Requests snapshots. L{txconsul.rpc.snapshot.client.SnapshotClient} implements it."""
 
     def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[RemoteArchive]:
@@ -93,7 +93,7 @@ class Forwarder:
         peer_of: Callable[[Any], Peer],
         *,
         leader_address: Callable[[], str],
-        snapshots: Snapshots | None = None,
+        snapshots: SnapshotRequester | None = None,
         call_by_grpc: Callable[[Peer, str, Record, str, float], Deferred[object]] | None = None,
         hold_timeout: float = 7.0,
         default_query_time: float = 300.0,
@@ -117,7 +117,7 @@ class Forwarder:
         self._router = router
         self._peer_of = peer_of
         #: The last server that was called, its peer, and whether it has frames.
-        self._last: tuple[Server, Peer, bool] | None = None
+        self._last: tuple[RoutableServer, Peer, bool] | None = None
         self._leader_address = leader_address
         self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str], Deferred[Any]]] = {}
         if snapshots is not None:
@@ -135,7 +135,7 @@ class Forwarder:
         self._failures = metrics.counter("client.rpc.failed")
         self._cross_dc_calls = metrics.counters("rpc.cross-dc", "datacenter")
 
-    def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
+    def send(self, where: NextHop, method: str, request: Any, context: Context) -> Deferred[Any]:
         """
         See L{RequestForwarder<txconsul.door.retries.RequestForwarder>}. A request that came by RPC is forwarded
         unchanged if the server can read it, and its reply is returned as an L{RawReply}.
@@ -174,18 +174,18 @@ class Forwarder:
             response.addCallback(_without_filtered_flag)
         return response
 
-    def _send_by_grpc(self, server: Server, method: str, request: Record, context: Context) -> Deferred[object]:
+    def _send_by_grpc(self, server: RoutableServer, method: str, request: Record, context: Context) -> Deferred[object]:
         assert self._call_by_grpc is not None
         result = self._call_by_grpc(self._peer_of(server), method, request, context.token, self._timeout(request))
         return result.addErrback(self._on_failure, server)
 
-    def _transfer_by_grpc(self, failure: Failure, server: Server, request: Record, context: Context) -> object:
+    def _transfer_by_grpc(self, failure: Failure, server: RoutableServer, request: Record, context: Context) -> object:
         """Consul transfers its leadership only by gRPC. txconsul 0.1.0 may look the same, but has only RPC."""
         if self._call_by_grpc is None or not str(failure.value).endswith(f"can't find method {transfer_leader.name}"):
             return failure
         return self._send_by_grpc(server, transfer_leader.name, request, context)
 
-    def ask(self, server: Server, method: str, request: Record, token: str = "") -> Deferred[Any]:
+    def ask(self, server: RoutableServer, method: str, request: Record, token: str = "") -> Deferred[Any]:
         """
         Send a request to a given server, without retries.
 
@@ -200,13 +200,13 @@ class Forwarder:
         )
         return response.addCallback(self._decode_reply, row, request)
 
-    def _look_up(self, server: Server) -> tuple[Server, Peer, bool]:
+    def _look_up(self, server: RoutableServer) -> tuple[RoutableServer, Peer, bool]:
         last = self._last
         if last is None or last[0] is not server:
             last = self._last = server, self._peer_of(server), FEATURE in server.flags
         return last
 
-    def _decode_reply(self, body: bytes, row: Method, request: Record, read: PendingRead | None = None) -> object:
+    def _decode_reply(self, body: bytes, row: RPCMethod, request: Record, read: PendingRead | None = None) -> object:
         """Decode a reply. This returns a Deferred if it takes long."""
         form = row.reply
         try:
@@ -219,11 +219,11 @@ class Forwarder:
         except BadMessage as error:
             raise _unreadable_reply(row, error) from None
 
-    def _choose_server(self, where: Destination, method: str, request: Any, context: Context) -> Server:
+    def _choose_server(self, where: NextHop, method: str, request: Any, context: Context) -> RoutableServer:
         router = self._router
         if where is _SERVER:
             return router.reader(request.options.allow_stale) if METHODS[method].reads_state else router.local()
-        if where is Destination.DATACENTER:
+        if where is NextHop.DATACENTER:
             server = router.remote_server(request.datacenter)
             self._cross_dc_calls.add(request.datacenter)
             return server
@@ -242,7 +242,7 @@ class Forwarder:
         longest = blocking_seconds(options, self._default_query_time, self._max_query_time)
         return longest + self._hold_timeout if longest else self.call_timeout
 
-    def _on_failure(self, failure: Failure, server: Server) -> Failure:
+    def _on_failure(self, failure: Failure, server: RoutableServer) -> Failure:
         """Raise a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""
         error = failure.value
         self._failures.add()
@@ -251,10 +251,10 @@ class Forwarder:
             if isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost):
                 self._router.failed(server)
             raise translated from None
-        if isinstance(error, errors.Unreachable | errors.CallLost | errors.CallTimedOut):
+        if isinstance(error, errors.ServerUnreachable | errors.CallLost | errors.CallTimedOut):
             self._router.failed(server)
             message = str(error)
-            prefix = _NO_CONNECTION if isinstance(error, errors.Unreachable) else HOP
+            prefix = _NO_CONNECTION if isinstance(error, errors.ServerUnreachable) else HOP
             raise type(error)(message if message.startswith(prefix) else prefix + message) from None
         return failure  # raising it again would make a reference cycle
 
@@ -268,11 +268,11 @@ def _encode_request(form: RequestForm, request: Record, token: str, framed: bool
     return form.encode(request, token)
 
 
-def _unreadable_reply(row: Method, error: Exception) -> errors.PeerMisbehaved:
+def _unreadable_reply(row: RPCMethod, error: Exception) -> errors.PeerMisbehaved:
     return errors.PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
 
 
-def _checked(decoding: Generator[None, None, object], row: Method) -> Generator[None, None, object]:
+def _checked(decoding: Generator[None, None, object], row: RPCMethod) -> Generator[None, None, object]:
     """The steps that decode a reply, with the error for a malformed one."""
     try:
         return (yield from decoding)
@@ -290,11 +290,11 @@ def _without_filtered_flag(response: object) -> object:
     return replace(response, value=value, hidden=False)
 
 
-def _raw_reply(body: bytes, row: Method, request: Record, read: None) -> RawReply:
+def _raw_reply(body: bytes, row: RPCMethod, request: Record, read: None) -> RawReply:
     return RawReply(body)
 
 
-def _comes_from(source: str, server: Server, router: Router) -> bool:
+def _comes_from(source: str, server: RoutableServer, router: Router) -> bool:
     """
     Return whether a call came from this server. Only the host is compared, since the port is arbitrary. So servers that
     share an address cannot be distinguished.

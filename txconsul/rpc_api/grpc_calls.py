@@ -23,11 +23,11 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints import peering as methods
 from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.operator.cluster import transfer_leader
-from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, Unreachable
+from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, ServerUnreachable
 from txconsul.grpc.channel import Channel, StreamingCall
 from txconsul.grpc.framing import CallFailed
 from txconsul.grpc.metrics import GRPCClientMetrics
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record
 from txconsul.records.config_entry.exported_services import ResolvedExportedService
@@ -124,7 +124,7 @@ class GRPCCalls:
 
     def _on_unreachable(self, failure: Failure, channel: Channel) -> None:
         if channel in self._dialing:
-            self._clock.callLater(0, channel.abort, Unreachable(failure.getErrorMessage()))
+            self._clock.callLater(0, channel.abort, ServerUnreachable(failure.getErrorMessage()))
 
     def _on_closed(self, peer: Peer, channel: Channel) -> None:
         dialing = self._dialing.pop(channel)
@@ -167,7 +167,7 @@ class _Response:
         del self.call, self.result  # both refer to this object
         if not isinstance(error, CallFailed):
             result.errback(error)
-        elif error.status != Status.OK:
+        elif error.status != StatusCode.OK:
             result.errback(RemoteError(str(error)))
         else:
             try:

@@ -20,7 +20,7 @@ from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints import peering as peering_methods
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest
-from txconsul.grpc.server import Serve, Stream
+from txconsul.grpc.server import Serve, ServerCall
 from txconsul.grpc.unary import UnaryResponse
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import BadDuration, format_duration, parse_duration
@@ -123,7 +123,7 @@ class GRPCMethods:
     def methods(self) -> dict[str, Serve]:
         return {path: partial(self._serve, row) for path, row in _ROWS.items()}
 
-    def _serve(self, row: _Row, body: bytes, stream: Stream) -> UnaryResponse:
+    def _serve(self, row: _Row, body: bytes, stream: ServerCall) -> UnaryResponse:
         try:
             request = _READERS[row.request].decode(body)
         except BadMessage as error:
@@ -134,7 +134,7 @@ class GRPCMethods:
         response = maybeDeferred(self._door.call, row.method.name, request, context)
         return UnaryResponse(stream, response.addCallback(self._encode_response, row, stream))
 
-    def _encode_response(self, response: object, row: _Row, stream: Stream) -> bytes:
+    def _encode_response(self, response: object, row: _Row, stream: ServerCall) -> bytes:
         if isinstance(response, ReadResponse):
             stream.headers += _metadata_headers(response)
             response = response.value

@@ -27,7 +27,7 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import Alarm, FairQueue
 from txconsul.endpoints.catalog import reads as catalog
 from txconsul.errors import BadRequest, NoLeader, PermissionDenied, TxconsulError, Unavailable
-from txconsul.grpc.server import Aborted, Serve, Stream
+from txconsul.grpc.server import Aborted, Serve, ServerCall
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import ITSELF, Context, QueryOptions
@@ -100,7 +100,7 @@ class HealthSubscriptions:
     def methods(self) -> dict[str, Serve]:
         return {events.PATH: self.subscribe}
 
-    def subscribe(self, body: bytes, stream: Stream) -> _Subscriber:
+    def subscribe(self, body: bytes, stream: ServerCall) -> _Subscriber:
         """
         Subscribe to a service.
 
@@ -472,7 +472,7 @@ class _Subscriber:
 
     __slots__ = ("_index", "_is_behind", "_messages", "_sent", "digest", "is_due", "service", "stream", "token")
 
-    def __init__(self, service: _Service, token: _Token, stream: Stream, index: int, digest: int | None) -> None:
+    def __init__(self, service: _Service, token: _Token, stream: ServerCall, index: int, digest: int | None) -> None:
         """@param index: of the client's data; 0 if it has none."""
         self.service = service
         self.token = token
@@ -497,7 +497,7 @@ class _Subscriber:
         summary = b""
         if for_txconsul:
             summary = events.summary_event(
-                version.index, events.Summary(version.digest, is_filtered, self.service.is_local)
+                version.index, events.InstancesSummary(version.digest, is_filtered, self.service.is_local)
             )
         if sent is not None:
             changes = yield from version.changes_since(sent, for_txconsul)

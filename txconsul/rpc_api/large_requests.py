@@ -17,7 +17,7 @@ from txconsul.rpc_api.bodies import TYPED_MARK, RequestForm
 from txconsul.rpc_api.config_entry_bodies import CHANGE
 
 
-class Size(NamedTuple):
+class BodySize(NamedTuple):
     """The numbers of all values in a body, and of the lists and maps among them."""
 
     values: int
@@ -25,12 +25,12 @@ class Size(NamedTuple):
 
 
 #: A body is large above one of these. Records have all their fields here, so they are higher than those for HTTP.
-SMALL = Size(values=16_000, containers=2500)
+SMALL = BodySize(values=16_000, containers=2500)
 SMALL_BYTES_MAX = 384 << 10
 #: The same for methods that store values of keys.
 SMALL_VALUES_BYTES_MAX = 1 << 20
 #: The limit of large bodies.
-LARGE = Size(values=500_000, containers=50_000)
+LARGE = BodySize(values=500_000, containers=50_000)
 #: Above L{LARGE}, or above so many items in one list or map, a body needs the permission to write one of these. No HTTP
 #: request of another token leads to more.
 ITEMS_MAX = 50_000
@@ -57,7 +57,7 @@ def _content(form: RequestForm, body: bytes) -> memoryview:
     return memoryview(body)[start:]
 
 
-def _fits(data: bytes | memoryview, limit: Size, items_max: int = LARGE.values) -> bool:
+def _fits(data: bytes | memoryview, limit: BodySize, items_max: int = LARGE.values) -> bool:
     """Whether one value is well-formed and within a limit. Its parts are not kept in memory."""
     values, containers = limit
 
@@ -95,7 +95,7 @@ def needs_administration(form: RequestForm, body: bytes) -> bool:
     return (form is CHANGE and len(body) > _ENTRY_BYTES_MAX) or not _body_fits(form, body, LARGE)
 
 
-def _body_fits(form: RequestForm, body: bytes, limit: Size) -> bool:
+def _body_fits(form: RequestForm, body: bytes, limit: BodySize) -> bool:
     content = _content(form, body)
     if form is not CHANGE:
         return _fits(content, limit, ITEMS_MAX)

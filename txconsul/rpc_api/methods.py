@@ -14,7 +14,7 @@ from types import NoneType
 from typing import Never
 
 from txconsul.door import method_registry
-from txconsul.door.method_registry import Reply, Row, Rows
+from txconsul.door.method_registry import Reply, RowReply, Rows
 from txconsul.endpoints import peering, txn, ui
 from txconsul.endpoints.acl import queries
 from txconsul.endpoints.catalog import coordinates
@@ -43,7 +43,7 @@ from txconsul.rpc_api.bodies import RecordReply, ReplyForm, RequestForm
 
 
 @dataclass(frozen=True, slots=True)
-class Method:
+class RPCMethod:
     """
     The name and the encoding of one RPC method.
 
@@ -76,7 +76,7 @@ def _request_form(record: type[Record]) -> RequestForm:
 def _reply_form(reply: Reply) -> ReplyForm:
     if isinstance(reply, Rows):
         return replies.rows(*reply)
-    if isinstance(reply, Row):
+    if isinstance(reply, RowReply):
         return replies.row(*reply)
     return _VALUES.get(reply) or RecordReply(reply)
 
@@ -88,14 +88,14 @@ def _row(
     wire: str = "",
     *,
     served: bool = True,
-) -> Method:
-    return Method(method.name, request or _request_form(ENDPOINTS[method.name].request), reply, wire, served)
+) -> RPCMethod:
+    return RPCMethod(method.name, request or _request_form(ENDPOINTS[method.name].request), reply, wire, served)
 
 
-def _rows_from_declarations() -> Iterator[Method]:
+def _rows_from_declarations() -> Iterator[RPCMethod]:
     for method in ENDPOINTS.values():
         if method.reply is not None:
-            yield Method(method.name, _request_form(method.request), _reply_form(method.reply))
+            yield RPCMethod(method.name, _request_form(method.request), _reply_form(method.reply))
 
 
 #: Every row.
@@ -152,13 +152,13 @@ METHODS = (
 )
 
 
-def _by_wire(rows: Iterable[Method]) -> dict[str, Method]:
+def _by_wire(rows: Iterable[RPCMethod]) -> dict[str, RPCMethod]:
     return {row.wire_name: row for row in rows if row.served}
 
 
-def _by_name(rows: Iterable[Method]) -> dict[str, Method]:
+def _by_name(rows: Iterable[RPCMethod]) -> dict[str, RPCMethod]:
     """Index the rows by method name. Of several with one name, the first is used to call other servers."""
-    by_name: dict[str, Method] = {}
+    by_name: dict[str, RPCMethod] = {}
     for row in rows:
         by_name.setdefault(row.name, row)
     return by_name

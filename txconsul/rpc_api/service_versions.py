@@ -31,7 +31,7 @@ _Instances = Sequence[CheckServiceNode]
 _numbers = count(1)
 
 
-class Row(Struct, gc=False, eq=False):
+class EncodedInstance(Struct, gc=False, eq=False):
     """An instance with its encoded update, and a hash of that."""
 
     instance: CheckServiceNode
@@ -67,7 +67,7 @@ class Version:
         self.number = next(_numbers)
         self.index = index
         self.is_filtered = is_filtered
-        self.rows: dict[Key, Row] = {}
+        self.rows: dict[Key, EncodedInstance] = {}
         self.names: dict[str, int] = {}
         self.digest = 1
         #: The number of the version that this one was made from, and the keys whose rows differ.
@@ -96,7 +96,9 @@ class Version:
                 row = self.rows.get(key)
                 if row is None or (row.instance is not instance and row.instance != instance):
                     update = events.encode_update(instance)
-                    version._set(key, Row(instance, update, int.from_bytes(blake2b(update, digest_size=8).digest())))
+                    version._set(
+                        key, EncodedInstance(instance, update, int.from_bytes(blake2b(update, digest_size=8).digest()))
+                    )
                     yield
             yield
         if len(instances) < len(version.rows):
@@ -132,7 +134,7 @@ class Version:
         version.names = self.names.copy()
         return version
 
-    def _set(self, key: Key, row: Row | None) -> None:
+    def _set(self, key: Key, row: EncodedInstance | None) -> None:
         before = self.rows.get(key)
         if before is row:
             return
@@ -145,7 +147,7 @@ class Version:
         if before is not None:
             self._count(before, -1)
 
-    def _count(self, row: Row, sign: int) -> None:
+    def _count(self, row: EncodedInstance, sign: int) -> None:
         assert row.instance.service is not None
         self.digest = (self.digest + sign * 2 * row.digest) & _DIGEST_MASK  # it stays odd
         name = row.instance.service.service

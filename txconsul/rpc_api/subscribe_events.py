@@ -59,7 +59,7 @@ _write = writer(MESSAGES["CheckServiceNode"], CheckServiceNode)
 _read = reader(MESSAGES["CheckServiceNode"], CheckServiceNode, indexes=True)
 
 
-class Summary(NamedTuple):
+class InstancesSummary(NamedTuple):
     """
     What a txconsul server says about all instances of a subscriber, at the end of a snapshot or a change.
 
@@ -133,7 +133,7 @@ NEW_SNAPSHOT = build_message(_Event, NewSnapshotToFollow=True).SerializeToString
 
 
 @lru_cache(_CACHED_EVENTS_MAX)
-def summary_event(index: int, summary: Summary) -> bytes:
+def summary_event(index: int, summary: InstancesSummary) -> bytes:
     """Encode the event with a summary. It may also be appended to the message of another event."""
     fields = {
         "Digest": summary.digest,
@@ -180,7 +180,7 @@ class Update(NamedTuple):
     size: int
 
 
-class Event(NamedTuple):
+class SubscribeEvent(NamedTuple):
     """
     One message from a server.
 
@@ -192,7 +192,7 @@ class Event(NamedTuple):
     starts_snapshot: bool
     ends_snapshot: bool
     updates: Iterator[Update]
-    summary: Summary | None
+    summary: InstancesSummary | None
 
 
 def encode_request(request: ServiceSpecificRequest, token: str, digest: int) -> bytes:
@@ -212,14 +212,16 @@ def encode_request(request: ServiceSpecificRequest, token: str, digest: int) -> 
     ).SerializeToString()
 
 
-def decode_event(message: bytes) -> Event:
+def decode_event(message: bytes) -> SubscribeEvent:
     """@raise BadMessage: it is malformed."""
     event = parse_message(_Event, message)
     summary = None
     if event.HasField("Summary"):
-        summary = Summary(event.Summary.Digest, event.Summary.Filtered, event.Summary.FollowsPermissions)
+        summary = InstancesSummary(event.Summary.Digest, event.Summary.Filtered, event.Summary.FollowsPermissions)
     events = [event] if event.HasField("ServiceHealth") else event.EventBatch.Events
-    return Event(event.Index, event.NewSnapshotToFollow, event.EndOfSnapshot, map(_decode_update, events), summary)
+    return SubscribeEvent(
+        event.Index, event.NewSnapshotToFollow, event.EndOfSnapshot, map(_decode_update, events), summary
+    )
 
 
 def _decode_update(event: Any) -> Update:

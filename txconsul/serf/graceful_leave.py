@@ -12,7 +12,7 @@ from collections.abc import Callable
 from txconsul.serf.settings import Settings
 
 
-class GracefulLeave:
+class PoolLeave:
     """
     The steps of a graceful leave. Each ends when its message was sent often enough, or after a timeout.
 

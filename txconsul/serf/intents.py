@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from txconsul.language.duration import parse_duration
 from txconsul.serf.lamport import LTIME_MAX, LamportClock
 from txconsul.serf.members import IntentOutcome, Member, MemberStates
-from txconsul.serf.messages import JoinIntent, LeaveIntent, Status, write
+from txconsul.serf.messages import JoinIntent, LeaveIntent, MemberStatus, write
 from txconsul.serf.outputs import EventKind, MemberEvent
 from txconsul.serf.settings import Settings
 from txconsul.swim.broadcasts import Broadcasts
@@ -71,7 +71,7 @@ class Intents:
 
     def has_others(self) -> bool:
         """Whether there are other members to send to."""
-        return any(member.status is Status.ALIVE and member.name != self._name for member in self._members)
+        return any(member.status is MemberStatus.ALIVE and member.name != self._name for member in self._members)
 
     # ---- received intents ----
 
@@ -136,7 +136,7 @@ class Intents:
     def _prune(self, name: str, now: float) -> None:
         """Forget a member. If it is still leaving, wait until it had time to finish."""
         member = self._members.get(name)
-        if member is None or member.status is not Status.LEAVING:
+        if member is None or member.status is not MemberStatus.LEAVING:
             self._erase(name)
         elif name not in self._erasing:
             self._erasing.add(name)

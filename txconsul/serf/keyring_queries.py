@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 
-from txconsul.serf.messages import BadSerfMessage, KeyRequest, KeyResponse, read, write
+from txconsul.serf.messages import BadSerfMessage, KeyMessage, KeyResponse, read, write
 from txconsul.swim.keyring import BadKey, Keyring
 
 INSTALL = "_serf_install-key"
@@ -29,7 +29,7 @@ def carry_out(name: str, payload: bytes, ring: Keyring | None) -> KeyResponse:
     if ring is None:
         return KeyResponse(message=_NO_RING)
     try:
-        key = read(KeyRequest, payload).key or b""
+        key = read(KeyMessage, payload).key or b""
         {INSTALL: ring.install, USE: ring.use, REMOVE: ring.remove}[name](key)
     except (BadSerfMessage, BadKey) as error:
         return KeyResponse(message=str(error))
@@ -42,7 +42,7 @@ def request(operation: str, key: bytes) -> bytes:
 
     @param operation: one of the constants of this module.
     """
-    return write(KeyRequest(key=key))
+    return write(KeyMessage(key=key))
 
 
 def list_keys(ring: Keyring | None) -> KeyResponse:

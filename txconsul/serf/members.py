@@ -13,16 +13,16 @@ from enum import Enum
 import msgspec
 from msgspec.structs import replace
 
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.swim.members import Address
-from txconsul.swim.messages import State
+from txconsul.swim.messages import MemberState
 
 #: The status for each SWIM state, if no intent changes it.
 STATUS_OF = {
-    State.ALIVE: Status.ALIVE,
-    State.SUSPECT: Status.ALIVE,
-    State.DEAD: Status.FAILED,
-    State.LEFT: Status.LEFT,
+    MemberState.ALIVE: MemberStatus.ALIVE,
+    MemberState.SUSPECT: MemberStatus.ALIVE,
+    MemberState.DEAD: MemberStatus.FAILED,
+    MemberState.LEFT: MemberStatus.LEFT,
 }
 
 
@@ -38,7 +38,7 @@ class Member(msgspec.Struct, frozen=True):
     addr: bytes
     port: int
     tags: Mapping[str, str]
-    status: Status
+    status: MemberStatus
     vsn: bytes
 
     @property
@@ -135,7 +135,7 @@ class MemberStates:
             if intent is not None:
                 known.l_time = intent[1]
                 if intent[0] is Intent.LEAVE:
-                    known.member = replace(member, status=Status.LEAVING)
+                    known.member = replace(member, status=MemberStatus.LEAVING)
         else:
             known.member = member
             self.failed.pop(member.name, None)
@@ -161,10 +161,10 @@ class MemberStates:
         @return: the member as left or failed; None if that is not new.
         """
         known = self._known.get(name)
-        if known is None or known.member.status not in (Status.LEAVING, Status.ALIVE):
+        if known is None or known.member.status not in (MemberStatus.LEAVING, MemberStatus.ALIVE):
             return None
-        left = known.member.status is Status.LEAVING
-        known.member = replace(known.member, status=Status.LEFT if left else Status.FAILED)
+        left = known.member.status is MemberStatus.LEAVING
+        known.member = replace(known.member, status=MemberStatus.LEFT if left else MemberStatus.FAILED)
         known.gone_at, known.guessed = now, False
         (self.left if left else self.failed)[name] = None
         return known.member
@@ -182,8 +182,8 @@ class MemberStates:
         if l_time < known.l_time or (l_time == known.l_time and not known.guessed):
             return IntentOutcome.OLD
         known.l_time, known.guessed = l_time, False
-        if known.member.status is Status.LEAVING:
-            known.member = replace(known.member, status=Status.ALIVE)
+        if known.member.status is MemberStatus.LEAVING:
+            known.member = replace(known.member, status=MemberStatus.ALIVE)
         return IntentOutcome.NEW
 
     def receive_leave(
@@ -204,11 +204,11 @@ class MemberStates:
             return IntentOutcome.REFUTE
         # Store the time even if the status does not change. Otherwise two such intents would be sent on forever.
         known.l_time = l_time
-        known.guessed = guessed and (known.guessed or known.member.status is Status.ALIVE)
-        if known.member.status is Status.ALIVE:
-            known.member = replace(known.member, status=Status.LEAVING)
-        elif known.member.status is Status.FAILED:
-            known.member = replace(known.member, status=Status.LEFT)
+        known.guessed = guessed and (known.guessed or known.member.status is MemberStatus.ALIVE)
+        if known.member.status is MemberStatus.ALIVE:
+            known.member = replace(known.member, status=MemberStatus.LEAVING)
+        elif known.member.status is MemberStatus.FAILED:
+            known.member = replace(known.member, status=MemberStatus.LEFT)
             self.failed.pop(name, None)
             self.left[name] = None
             return IntentOutcome.FORCED

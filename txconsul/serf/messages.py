@@ -16,7 +16,7 @@ from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Position
-from txconsul.records.member import Member
+from txconsul.records.member import AgentMember
 from txconsul.serf.lamport import LTIME_MAX
 from txconsul.swim.messages import NAME_CHARACTERS_MAX
 
@@ -25,7 +25,7 @@ class BadSerfMessage(PeerMisbehaved):
     """Not a Serf message, or an invalid one."""
 
 
-class Kind(IntEnum):
+class SerfMessageKind(IntEnum):
     """The first byte of a message."""
 
     LEAVE = 0
@@ -40,7 +40,7 @@ class Kind(IntEnum):
     RELAY = 9
 
 
-class Status(IntEnum):
+class MemberStatus(IntEnum):
     """The status of a member."""
 
     NONE = 0
@@ -89,7 +89,7 @@ class UserEventsEntry(Record, frozen=True):
     payload: bytes | None = None
 
 
-class UserEvents(Record, frozen=True):
+class EventsAtTime(Record, frozen=True):
     """All events with one Lamport time."""
 
     events: tuple[UserEventsEntry, ...] | None = None
@@ -106,14 +106,14 @@ class PushPullState(Record, frozen=True):
     """
 
     event_l_time: int = 0
-    events: tuple[UserEvents | None, ...] | None = None
+    events: tuple[EventsAtTime | None, ...] | None = None
     l_time: int = 0
     left_members: tuple[str, ...] | None = None
     query_l_time: int = 0
     status_l_times: dict[str, int] | None = None
 
 
-class UserEvent(Record, frozen=True):
+class UserEventMessage(Record, frozen=True):
     """
     A user event.
 
@@ -163,11 +163,11 @@ class QueryResponse(Record, frozen=True):
     payload: bytes | None = None
 
 
-class ConflictResponse(Member, frozen=True):
+class ConflictResponse(AgentMember, frozen=True):
     """The member that a node knows under a name that two nodes claim."""
 
 
-class KeyRequest(Record, frozen=True):
+class KeyMessage(Record, frozen=True):
     """A key to install, use or remove."""
 
     key: bytes | None = None
@@ -187,7 +187,7 @@ class KeyResponse(Record, frozen=True):
     result: bool = False
 
 
-class Destination(Record, frozen=True):
+class RelayAddress(Record, frozen=True):
     """
     An address in Go's form.
 
@@ -202,20 +202,20 @@ class Destination(Record, frozen=True):
 class RelayHeader(Record, frozen=True):
     """The header of a relayed message."""
 
-    dest_addr: Destination = Destination()
+    dest_addr: RelayAddress = RelayAddress()
     dest_name: str = ""
 
 
 _KINDS: dict[int, type[Record]] = {
-    Kind.LEAVE: LeaveIntent,
-    Kind.JOIN: JoinIntent,
-    Kind.PUSH_PULL: PushPullState,
-    Kind.USER_EVENT: UserEvent,
-    Kind.QUERY: Query,
-    Kind.QUERY_RESPONSE: QueryResponse,
-    Kind.CONFLICT_RESPONSE: ConflictResponse,
-    Kind.KEY_REQUEST: KeyRequest,
-    Kind.KEY_RESPONSE: KeyResponse,
+    SerfMessageKind.LEAVE: LeaveIntent,
+    SerfMessageKind.JOIN: JoinIntent,
+    SerfMessageKind.PUSH_PULL: PushPullState,
+    SerfMessageKind.USER_EVENT: UserEventMessage,
+    SerfMessageKind.QUERY: Query,
+    SerfMessageKind.QUERY_RESPONSE: QueryResponse,
+    SerfMessageKind.CONFLICT_RESPONSE: ConflictResponse,
+    SerfMessageKind.KEY_REQUEST: KeyMessage,
+    SerfMessageKind.KEY_RESPONSE: KeyResponse,
 }
 _BYTE_OF = {record: bytes([kind]) for kind, record in _KINDS.items()}
 
@@ -296,7 +296,7 @@ def read_any(data: bytes) -> Record:
 
 def write_relay(header: RelayHeader, message: bytes) -> bytes:
     """Encode a message that another member will relay."""
-    return bytes([Kind.RELAY]) + gomsgpack.encode(header) + message
+    return bytes([SerfMessageKind.RELAY]) + gomsgpack.encode(header) + message
 
 
 def read_relay(data: bytes) -> tuple[RelayHeader, bytes]:

@@ -12,19 +12,19 @@ from ipaddress import ip_address
 from random import Random
 
 from txconsul.records.catalog.coordinates import Position
-from txconsul.serf.graceful_leave import GracefulLeave
+from txconsul.serf.graceful_leave import PoolLeave
 from txconsul.serf.intents import Intents
 from txconsul.serf.members import STATUS_OF, Member, MemberStates
 from txconsul.serf.messages import (
     BadSerfMessage,
     JoinIntent,
-    Kind,
     LeaveIntent,
+    MemberStatus,
     PushPullState,
     Query,
     QueryResponse,
-    Status,
-    UserEvent,
+    SerfMessageKind,
+    UserEventMessage,
     read,
     read_any,
     read_coordinate,
@@ -48,8 +48,7 @@ from txconsul.serf.vivaldi import BadMeasurement, Vivaldi
 from txconsul.swim import outputs as swim
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.keyring import Keyring
-from txconsul.swim.members import Address, Base
-from txconsul.swim.members import Member as SwimMember
+from txconsul.swim.members import Address, Base, SwimMember
 from txconsul.swim.messages import Message
 from txconsul.swim.node import SwimNode
 from txconsul.swim.stream import STEP_NODES, Steps, StreamMessage
@@ -129,7 +128,7 @@ class SerfNode:
         self._sent = sent
         self._outputs: list[Event | swim.Output] = []
         self._joining: dict[int, bool] = {}
-        self._leaving: GracefulLeave | None = None
+        self._leaving: PoolLeave | None = None
         self.swim = SwimNode(
             name,
             address,
@@ -235,7 +234,7 @@ class SerfNode:
         """Leave gracefully. L{Left} follows when the node may be stopped; until then it responds to requests."""
         if self._leaving is not None:
             return
-        self._leaving = GracefulLeave(
+        self._leaving = PoolLeave(
             self.settings, later=self._alarms.set, broadcast=self.swim.leave, done=lambda: self._emit(Left())
         )
         self._intents.broadcast_leave(self.name, now, token=self._leaving.intent)
@@ -375,7 +374,7 @@ class SerfNode:
                         self._on_exchanged(output, now)
                     case swim.Sent():
                         self._on_sent(output.token, now)
-                    case swim.Conflict():
+                    case swim.NameConflict():
                         if output.known.name == self.name and self.settings.resolves_conflicts:
                             self._queries.resolve_conflict(now)
                         self._emit(output)
@@ -395,30 +394,30 @@ class SerfNode:
 
     def _on_member_changed(self, event: swim.MemberChanged, now: float) -> None:
         member = self._member(event.member)
-        if event.change is swim.Change.JOINED:
+        if event.change is swim.MemberChange.JOINED:
             self._emit(MemberEvent(EventKind.JOIN, self.members.mark_joined(member)))
-        elif event.change is swim.Change.UPDATED:
+        elif event.change is swim.MemberChange.UPDATED:
             changed = self.members.update(member)
             if changed is not None:
                 self._emit(MemberEvent(EventKind.UPDATE, changed))
         else:
             gone = self.members.mark_gone(member.name, now)
             if gone is not None:
-                kind = EventKind.LEAVE if gone.status is Status.LEFT else EventKind.FAILED
+                kind = EventKind.LEAVE if gone.status is MemberStatus.LEFT else EventKind.FAILED
                 self._emit(MemberEvent(kind, gone))
 
     def _member(self, member: SwimMember) -> Member:
         try:
             tags = read_tags(member.meta)
         except BadSerfMessage as error:
-            self._emit(swim.Problem(f"Invalid member tags node={member.name}: {error}", True))
+            self._emit(swim.LogMessage(f"Invalid member tags node={member.name}: {error}", True))
             tags = {}
         return Member(member.name, member.addr, member.port, tags, STATUS_OF[member.state], member.vsn)
 
     def _on_exchanged(self, ended: swim.Exchanged, now: float) -> None:
         if self._joining.pop(ended.number, None) is None:
             if ended.problem:
-                self._emit(swim.Problem(f"Push/pull failed: {ended.problem}", False))
+                self._emit(swim.LogMessage(f"Push/pull failed: {ended.problem}", False))
             return
         if not ended.problem and self._leaving is None:  # a join intent would revoke the leave intent
             self._intents.broadcast_join(now)
@@ -432,7 +431,7 @@ class SerfNode:
             position = read_coordinate(pong.payload)
             self.vivaldi.update(pong.member.name, position, round(pong.rtt * 1e9))
         except (BadMeasurement, BadSerfMessage) as error:
-            self._emit(swim.Problem(f"Ignored network coordinate node={pong.member.name}: {error}", False))
+            self._emit(swim.LogMessage(f"Ignored network coordinate node={pong.member.name}: {error}", False))
             return
         self.positions[pong.member.name] = position
         self.positions[self.name] = self.vivaldi.position
@@ -440,13 +439,13 @@ class SerfNode:
     def _on_message(self, raw: bytes, now: float) -> None:
         """Handle a Serf message. A new one is sent on."""
         try:
-            if raw[:1] == bytes([Kind.RELAY]):
+            if raw[:1] == bytes([SerfMessageKind.RELAY]):
                 header, inner = read_relay(raw)
                 self.swim.send_user((header.dest_addr.ip, header.dest_addr.port), inner, header.dest_name)
                 return
             message = read_any(raw)
         except BadSerfMessage as error:
-            self._emit(swim.Problem(f"Ignored invalid Serf message: {error}", True))
+            self._emit(swim.LogMessage(f"Ignored invalid Serf message: {error}", True))
             return
         match message:
             case LeaveIntent():
@@ -455,7 +454,7 @@ class SerfNode:
             case JoinIntent():
                 if self._intents.receive_join(message.node, message.l_time, now):
                     self._rebroadcast(self._intents.queue, raw)
-            case UserEvent():
+            case UserEventMessage():
                 if self._user_events.receive(message):
                     self._rebroadcast(self._user_events.queue, raw)
             case Query():
@@ -464,7 +463,7 @@ class SerfNode:
             case QueryResponse():
                 self._queries.receive_response(message, now)
             case _:
-                self._emit(swim.Problem(f"Ignored unexpected Serf message type={type(message).__name__}", True))
+                self._emit(swim.LogMessage(f"Ignored unexpected Serf message type={type(message).__name__}", True))
 
     def _rebroadcast(self, queue: Broadcasts, raw: bytes) -> None:
         """Queue a received message for others, if it fits into a packet."""
@@ -479,7 +478,7 @@ class SerfNode:
         try:
             state = read(PushPullState, remote.state)
         except BadSerfMessage as error:
-            self._emit(swim.Problem(f"Ignored invalid Serf state in push/pull: {error}", True))
+            self._emit(swim.LogMessage(f"Ignored invalid Serf state in push/pull: {error}", True))
             return
         for clock, time in (
             (self._intents.clock, state.l_time),
@@ -516,7 +515,7 @@ class SerfNode:
         for name, queue in zip(("intent", "query", "event"), self.queues, strict=True):
             if len(queue) > most:
                 self._emit(
-                    swim.Problem(
+                    swim.LogMessage(
                         f"Broadcast queue is too long, dropping the oldest messages queue={name} length={len(queue)}",
                         True,
                     )

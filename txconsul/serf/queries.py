@@ -17,25 +17,25 @@ from txconsul.serf.members import Member, MemberStates
 from txconsul.serf.messages import (
     BadSerfMessage,
     ConflictResponse,
-    Destination,
     KeyResponse,
-    Kind,
+    MemberStatus,
     Query,
     QueryFlag,
     QueryResponse,
+    RelayAddress,
     RelayHeader,
-    Status,
+    SerfMessageKind,
     read,
     write,
     write_relay,
 )
 from txconsul.serf.outputs import Event, NameLost, QueryAck, QueryAnswer, QueryEnded, QueryReceived, RingChanged
 from txconsul.serf.query import QueryParameters, SentQuery, default_timeout, matches_filters, write_filters
-from txconsul.serf.settings import Settings, TooLarge
+from txconsul.serf.settings import MessageTooLarge, Settings
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.members import Address
-from txconsul.swim.outputs import Problem
+from txconsul.swim.outputs import LogMessage
 
 _INTERNAL = "_serf_"
 _PING = "_serf_ping"
@@ -65,7 +65,7 @@ class Queries:
         home: Callable[[], Address],
         tags: Callable[[], Mapping[str, str]],
         send: Callable[[Address, bytes, str], None],
-        emit: Callable[[Event | Problem], None],
+        emit: Callable[[Event | LogMessage], None],
         later: Callable[[float, Callable[[float], object]], None],
     ) -> None:
         """
@@ -95,7 +95,7 @@ class Queries:
         Send a query to all members, including this one, or to those that pass its filters.
 
         @return: a key, which L{QueryAck}, L{QueryAnswer} and L{QueryEnded} contain.
-        @raise TooLarge: the query is too long.
+        @raise MessageTooLarge: the query is too long.
         """
         parameters = parameters or QueryParameters()
         timeout = parameters.timeout
@@ -117,7 +117,7 @@ class Queries:
         )
         raw = write(message)
         if len(raw) > self._settings.query_bytes_max:
-            raise TooLarge(f"query exceeds limit of {self._settings.query_bytes_max} bytes")
+            raise MessageTooLarge(f"query exceeds limit of {self._settings.query_bytes_max} bytes")
         key = (message.l_time, message.id)
         self._running[key] = SentQuery(key, now + timeout, max(1, len(self._members)))
         self._later(now + timeout, lambda later: self._end_query(key))
@@ -129,7 +129,7 @@ class Queries:
         """
         Respond to a received query.
 
-        @raise TooLarge: the response is too long; the caller may send another one.
+        @raise MessageTooLarge: the response is too long; the caller may send another one.
         @raise InvalidRequest: it has a response already, or has timed out.
         """
         query = self._received.get(key)
@@ -139,7 +139,7 @@ class Queries:
         response = QueryResponse(from_=self._name, id=message.id, l_time=message.l_time, payload=payload or None)
         most = self._settings.answer_bytes_max
         if len(write(response)) > most:
-            raise TooLarge(f"response exceeds limit of {most} bytes")
+            raise MessageTooLarge(f"response exceeds limit of {most} bytes")
         del self._received[key]
         self._respond(message, response, now)
 
@@ -206,8 +206,8 @@ class Queries:
             try:
                 self.answer(key, response_payload, now)
                 return
-            except TooLarge as error:
-                self._emit(Problem(f"Cannot respond to internal query name={query.name}: {error}", False))
+            except MessageTooLarge as error:
+                self._emit(LogMessage(f"Cannot respond to internal query name={query.name}: {error}", False))
         del self._received[key]
 
     def _respond(self, query: Query, response: QueryResponse, now: float) -> None:
@@ -221,11 +221,13 @@ class Queries:
         factor = query.relay_factor
         if not factor or len(self._members) < factor + 1:
             return
-        header = RelayHeader(dest_addr=Destination(ip=query.addr, port=query.port), dest_name=query.source_node)
+        header = RelayHeader(dest_addr=RelayAddress(ip=query.addr, port=query.port), dest_name=query.source_node)
         relayed = write_relay(header, raw)
         if len(relayed) > self._settings.answer_bytes_max:
             return
-        others = [member for member in self._members if member.status is Status.ALIVE and member.name != self._name]
+        others = [
+            member for member in self._members if member.status is MemberStatus.ALIVE and member.name != self._name
+        ]
         for member in self._random.sample(others, min(factor, len(others))):
             self._send(member.address, relayed, member.name)
 
@@ -247,7 +249,7 @@ class Queries:
         if name == LIST:
             return self._encode_truncated(list_keys(self._keyring))
         if name != _PING:
-            self._emit(Problem(f"Ignored unknown internal query name={name}", False))
+            self._emit(LogMessage(f"Ignored unknown internal query name={name}", False))
         return None
 
     def _encode_truncated(self, response: KeyResponse) -> bytes:
@@ -280,7 +282,7 @@ class Queries:
 def _conflict_response(member: Member | None) -> bytes:
     """Encode the member that this node knows under a name; nil for none."""
     if member is None:
-        return bytes([Kind.CONFLICT_RESPONSE]) + gomsgpack.pack(None)
+        return bytes([SerfMessageKind.CONFLICT_RESPONSE]) + gomsgpack.pack(None)
     vsn = member.vsn.ljust(6, b"\0")
     return write(
         ConflictResponse(

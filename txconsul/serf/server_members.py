@@ -14,7 +14,7 @@ from ipaddress import ip_address
 import msgspec
 
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 
 _NUMBER = re.compile(r"[+-]?[0-9]+")
 _VERSION = re.compile(r"([0-9]+)\.([0-9]+)\.([0-9]+)")
@@ -63,7 +63,7 @@ class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
     build: tuple[int, int, int]
     version: int
     raft_version: int
-    status: Status
+    status: MemberStatus
     read_replica: bool
     use_tls: bool
     flags: Mapping[str, int]
@@ -123,7 +123,7 @@ def server_of(member: Member) -> ServerParts | None:
 
 def without_feature(servers: Iterable[ServerParts], feature: str) -> list[ServerParts]:
     """The servers that do not announce a feature. A failed one may come back."""
-    return [server for server in servers if server.status is not Status.LEFT and feature not in server.flags]
+    return [server for server in servers if server.status is not MemberStatus.LEFT and feature not in server.flags]
 
 
 def without_replica_support(servers: Iterable[ServerParts]) -> list[str]:

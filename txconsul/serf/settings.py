@@ -9,10 +9,10 @@ from __future__ import annotations
 import msgspec
 
 from txconsul.errors import InvalidRequest
-from txconsul.swim.timing import Timing
+from txconsul.swim.timing import GossipTiming
 
 
-class TooLarge(InvalidRequest):
+class MessageTooLarge(InvalidRequest):
     """An event, a query or a response is too long."""
 
 
@@ -32,7 +32,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     @ivar queue_min: queues are pruned above this length, or above twice the number of members if that is more.
     """
 
-    timing: Timing
+    timing: GossipTiming
     protocol: int = 5
     coordinates: bool = True
     resolves_conflicts: bool = True

@@ -6,19 +6,19 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from txconsul.serf.messages import write, write_coordinate
-from txconsul.swim.delegate import Delegate
-from txconsul.swim.members import Member
-from txconsul.swim.messages import Kind, NodeState, State
+from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.members import SwimMember
+from txconsul.swim.messages import MemberState, NodeState, SwimMessageKind
 from txconsul.swim.stream import Steps
 
 if TYPE_CHECKING:
     from txconsul.serf.node import SerfNode
 
 #: The type byte of user messages, which precedes each Serf message.
-USER_BYTE = bytes([Kind.USER])
+USER_BYTE = bytes([SwimMessageKind.USER])
 
 
-class SwimDelegate(Delegate):
+class SwimDelegate(SwimCallbacks):
     """Handles the requests of the SWIM node."""
 
     def __init__(self, node: SerfNode) -> None:
@@ -37,13 +37,20 @@ class SwimDelegate(Delegate):
     def has_broadcasts(self) -> bool:
         return any(map(len, self._node.queues))
 
-    def refuse_alive(self, member: Member) -> str:
+    def refuse_alive(self, member: SwimMember) -> str:
         return self._node.member_refusal(member)
 
     def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
         return self._node.merge_refusal(
-            Member(
-                node.name, node.addr, node.port, node.meta or b"", node.vsn, node.incarnation, State(node.state), 0.0
+            SwimMember(
+                node.name,
+                node.addr,
+                node.port,
+                node.meta or b"",
+                node.vsn,
+                node.incarnation,
+                MemberState(node.state),
+                0.0,
             )
             for node in nodes
         )

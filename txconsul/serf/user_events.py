@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from txconsul.serf.dedup_buffer import DedupBuffer
-from txconsul.serf.messages import UserEvent, UserEvents, UserEventsEntry, write
+from txconsul.serf.messages import EventsAtTime, UserEventMessage, UserEventsEntry, write
 from txconsul.serf.outputs import UserEventReceived
-from txconsul.serf.settings import Settings, TooLarge
+from txconsul.serf.settings import MessageTooLarge, Settings
 from txconsul.swim.broadcasts import Broadcasts
 
 
@@ -33,21 +33,21 @@ class UserEventQueue:
         Send a user event to all members, including this one.
 
         @return: its Lamport time.
-        @raise TooLarge: name and payload are too long.
+        @raise MessageTooLarge: name and payload are too long.
         """
         most = self._settings.event_bytes_max
         if len(name.encode("utf-8", "surrogateescape")) + len(payload) > most:
-            raise TooLarge(f"user event exceeds configured limit of {most} bytes before encoding")
+            raise MessageTooLarge(f"user event exceeds configured limit of {most} bytes before encoding")
         l_time = self.seen.clock.time
-        event = UserEvent(cc=coalesce, l_time=l_time, name=name, payload=payload or None)
+        event = UserEventMessage(cc=coalesce, l_time=l_time, name=name, payload=payload or None)
         raw = write(event)
         if len(raw) > most:
-            raise TooLarge(f"encoded user event exceeds configured limit of {most} bytes after encoding")
+            raise MessageTooLarge(f"encoded user event exceeds configured limit of {most} bytes after encoding")
         self.receive(event)
         self.queue.queue("", raw)
         return l_time
 
-    def receive(self, event: UserEvent) -> bool:
+    def receive(self, event: UserEventMessage) -> bool:
         """
         Handle an event.
 
@@ -59,19 +59,19 @@ class UserEventQueue:
         self._emit(UserEventReceived(event.l_time, event.name, payload, event.cc))
         return True
 
-    def ring(self) -> tuple[UserEvents | None, ...]:
+    def ring(self) -> tuple[EventsAtTime | None, ...]:
         """The last events, as a push/pull contains them."""
         return tuple([None if slot is None else _entry(*slot) for slot in self.seen.slots()])
 
-    def receive_recent(self, ring: Sequence[UserEvents | None]) -> None:
+    def receive_recent(self, ring: Sequence[EventsAtTime | None]) -> None:
         """Handle the last events of another node; some may be new."""
         for slot in ring:
             if slot is not None:
                 for entry in slot.events or ():
-                    self.receive(UserEvent(l_time=slot.l_time, name=entry.name, payload=entry.payload))
+                    self.receive(UserEventMessage(l_time=slot.l_time, name=entry.name, payload=entry.payload))
 
 
-def _entry(l_time: int, event: Sequence[tuple[str, bytes]]) -> UserEvents:
+def _entry(l_time: int, event: Sequence[tuple[str, bytes]]) -> EventsAtTime:
     """The events with one Lamport time."""
     entries = [UserEventsEntry(name=name, payload=payload or None) for name, payload in event]
-    return UserEvents(events=tuple(entries), l_time=l_time)
+    return EventsAtTime(events=tuple(entries), l_time=l_time)

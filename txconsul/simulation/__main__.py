@@ -13,7 +13,7 @@ from twisted.logger import globalLogBeginner, textFileLogObserver
 from txconsul.simulation.agents import AgentsWorld
 from txconsul.simulation.gossip_experiments import EXPERIMENTS
 from txconsul.simulation.nodes import NodesWorld
-from txconsul.simulation.raft_cluster import World
+from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.seeds import discard_log, simulate, simulate_all
 
 _ABOUT = "Simulate clusters with faults: run many seeds, or repeat a failed one."
@@ -24,7 +24,7 @@ _PROGRESS_SECONDS = 10.0
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m txconsul.simulation", description=_ABOUT)
     kinds = parser.add_subparsers(dest="kind", required=True)
-    raft = kinds.add_parser(World.kind, help="groups of Raft servers with their drivers")
+    raft = kinds.add_parser(RaftWorld.kind, help="groups of Raft servers with their drivers")
     agents = kinds.add_parser(AgentsWorld.kind, help="whole agents with their HTTP APIs, and what clients see of them")
     nodes = kinds.add_parser(NodesWorld.kind, help="agents that are rebuilt and renamed, and the catalog")
     for kind in (raft, agents, nodes):

@@ -15,10 +15,10 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.net.http.http1 import Response
-from txconsul.simulation.agents_clients import TIMEOUT_SECONDS, Client, Lost, Refused
+from txconsul.simulation.agents_clients import TIMEOUT_SECONDS, Lost, NoEffect, WorkloadClient
 from txconsul.simulation.agents_faults import AgentsFaults
 from txconsul.simulation.agents_kv_events import Following, events_are_complete, events_in
-from txconsul.simulation.agents_kv_expiry import Expiring
+from txconsul.simulation.agents_kv_expiry import ExpiringKeysClient
 from txconsul.simulation.agents_kv_replication import COPYING, REPLICATION, Replicated
 from txconsul.simulation.agents_tls import tls_configuration
 from txconsul.simulation.agents_workloads import WORKLOADS, Running, StaleReading
@@ -122,7 +122,7 @@ class AgentsWorld:
         self.until = self.clock.now + rng.uniform(8.0, 40.0)
         kinds = [kind for kind in WORKLOADS if rng.random() < 0.6] or [WORKLOADS[0]]
         self.histories = {kind: History() for kind in kinds}
-        self.clients: list[Client] = [
+        self.clients: list[WorkloadClient] = [
             kind(self, number, Random(f"{kind.name} {number} {seed}"), self.histories[kind])
             for kind in kinds
             for number in range(rng.choice((2, 4)))
@@ -132,7 +132,7 @@ class AgentsWorld:
         if self.size > 1:
             self.clients.append(StaleReading(self, 0, Random(f"stale reading {seed}"), self.cluster.agents))
         if Random(f"expires {seed}").random() < EXPIRING_SHARE:
-            self.clients.append(Expiring(self, 0, Random(f"expiring {seed}"), self.cluster))
+            self.clients.append(ExpiringKeysClient(self, 0, Random(f"expiring {seed}"), self.cluster))
         if is_wide:
             self.clients.append(Replicated(self, 0, Random(f"replicated {seed}")))
         for client in self.clients:
@@ -293,10 +293,10 @@ class AgentsWorld:
                     self._restart_lost()
                 self._run(self.clock.now + 1.0)
 
-    def _passes_final_check(self, client: Client, key: str) -> bool:
+    def _passes_final_check(self, client: WorkloadClient, key: str) -> bool:
         try:
             self.cluster.result(Deferred.fromCoroutine(client.final_check(key)))
-        except (Refused, Lost):
+        except (NoEffect, Lost):
             return False
         return True
 

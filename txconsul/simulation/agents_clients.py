@@ -35,7 +35,7 @@ TOKEN_UNRESOLVED = b"'primary-dc-down'"
 STATUSES = (200, 404, 409, 410)
 
 
-class Row(TypedDict, total=False):
+class ResponseRow(TypedDict, total=False):
     """The fields that workloads use of a key, or of a service instance."""
 
     Value: str | None
@@ -44,7 +44,7 @@ class Row(TypedDict, total=False):
     Service: dict[str, dict[str, str]]
 
 
-class Refused(Exception):
+class NoEffect(Exception):
     """The request had no effect."""
 
 
@@ -52,7 +52,7 @@ class Lost(Exception):
     """The outcome of the request is unknown."""
 
 
-class Agent(Protocol):
+class TargetAgent(Protocol):
     """An agent to which clients send requests."""
 
     @property
@@ -67,7 +67,7 @@ class Agent(Protocol):
         """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
 
 
-class World(Protocol):
+class ClientWorld(Protocol):
     """What clients need from the simulation."""
 
     @property
@@ -83,11 +83,11 @@ class World(Protocol):
     def next_value(self) -> str:
         """A value that was never written."""
 
-    def any_agent(self, rng: Random) -> Agent:
+    def any_agent(self, rng: Random) -> TargetAgent:
         """Any agent, running or not."""
 
 
-class Client:
+class WorkloadClient:
     """
     Runs one step after the other until it is stopped.
 
@@ -101,7 +101,7 @@ class Client:
     name = ""
     keys: tuple[str, ...] = ("",)
 
-    def __init__(self, world: World, number: int, rng: Random) -> None:
+    def __init__(self, world: ClientWorld, number: int, rng: Random) -> None:
         self.client = f"{self.name}{number}"
         self.successes = 0
         self.ended = False
@@ -121,7 +121,7 @@ class Client:
         while not self._stopped:
             try:
                 await self.step()
-            except (Refused, Lost):
+            except (NoEffect, Lost):
                 pass
             else:
                 self.successes += 1
@@ -136,7 +136,7 @@ class Client:
         """
         Check an object after the recovery.
 
-        @raise Refused: the result is not known yet; likewise L{Lost}.
+        @raise NoEffect: the result is not known yet; likewise L{Lost}.
         """
         raise AssertionError("subclasses implement final_check")
 
@@ -146,13 +146,13 @@ class Client:
         target: str,
         body: Body = b"",
         *,
-        agent: Agent | None = None,
+        agent: TargetAgent | None = None,
         datacenter: str = DATACENTER,
     ) -> Response:
         """
         Send a request to an agent, by default to any.
 
-        @raise Refused: it had no effect.
+        @raise NoEffect: it had no effect.
         @raise Lost: its outcome is unknown.
         """
         world = self._world
@@ -164,15 +164,15 @@ class Client:
             response = await request
         except (ConnectError, ConnectingCancelledError) as error:
             world.trace(f"{self.client}> {agent.name} {method} {target}: no connection, {type(error).__name__}")
-            raise Refused from None
+            raise NoEffect from None
         except Exception as error:
             world.trace(f"{self.client}> {agent.name} {method} {target}: {type(error).__name__}")
             raise Lost from None
         world.trace(f"{self.client}> {agent.name} {method} {target} {body!r}: {response.status} {response.body[:60]!r}")
         if response.status == 429 or (response.status >= 500 and any(text in response.body for text in REFUSALS)):
-            raise Refused
+            raise NoEffect
         if response.status == 403 and TOKEN_UNRESOLVED in response.body:
-            raise Refused
+            raise NoEffect
         if response.status >= 500:
             raise Lost
         if response.status not in STATUSES:
@@ -181,7 +181,7 @@ class Client:
         return response
 
 
-class Workload(Client):
+class Workload(WorkloadClient):
     """
     A client that changes and reads objects of one kind, and whose history is checked.
 
@@ -202,16 +202,16 @@ class Workload(Client):
     is_streamed = False
     reads = 0.5
 
-    def __init__(self, world: World, number: int, rng: Random, history: History) -> None:
+    def __init__(self, world: ClientWorld, number: int, rng: Random, history: History) -> None:
         """@param history: shared by all clients of this kind."""
         super().__init__(world, number, rng)
         self._history = history
         self._indexes: dict[str, int] = {}
         #: The rows of each object at its last read.
-        self._rows: dict[str, list[Row]] = {}
+        self._rows: dict[str, list[ResponseRow]] = {}
 
     async def step(self) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         rng, key = self._rng, self._rng.choice(self.keys)
         if rng.random() < self.reads:
             await self.read(key, rng.choice(self.modes), waits=rng.random() < 0.2)
@@ -219,14 +219,14 @@ class Workload(Client):
             await self.change(key)
 
     async def final_check(self, key: str) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         await self.read(key, "consistent")
 
     async def change(self, key: str) -> None:
         """Change an object with L{perform} requests."""
         raise AssertionError("subclasses implement change")
 
-    def model_state(self, rows: list[Row]) -> Hashable:
+    def model_state(self, rows: list[ResponseRow]) -> Hashable:
         """Convert the rows of a read into a state of the model."""
         raise AssertionError("subclasses implement model_state")
 
@@ -260,7 +260,7 @@ class Workload(Client):
         *,
         parse_output: Callable[[Response], object] = Response.json,
         is_old: bool = False,
-        agent: Agent | None = None,
+        agent: TargetAgent | None = None,
     ) -> object:
         """
         Send the request of an operation, and record it in the history.
@@ -274,7 +274,7 @@ class Workload(Client):
         number = self._history.call(self.client, key, input, is_old=is_old)
         try:
             response = await self.request(method, target, body, agent=agent)
-        except Refused:
+        except NoEffect:
             self._history.refused(number)
             raise
         except Lost:

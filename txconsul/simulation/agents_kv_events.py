@@ -22,7 +22,7 @@ from twisted.internet.protocol import Factory
 from txconsul.net.http.http1 import HTTPClientProtocol
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.raft.log import Entry, EntryType
-from txconsul.simulation.agents_clients import DATACENTER, Client, Lost, World
+from txconsul.simulation.agents_clients import DATACENTER, ClientWorld, Lost, WorkloadClient
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.state.commands import decode_command
 from txconsul.state.machine import StateMachine
@@ -59,7 +59,7 @@ class _Stream(HTTPClientProtocol):
         return bytes(self._body)
 
 
-class Following(Client):
+class Following(WorkloadClient):
     """
     Follows events by long poll and by stream, at any agent, each time from its last index.
 
@@ -70,7 +70,7 @@ class Following(Client):
 
     def __init__(
         self,
-        world: World,
+        world: ClientWorld,
         number: int,
         rng: Random,
         connect: Callable[[MemoryAgent, Factory], Deferred[IProtocol]],
@@ -83,7 +83,7 @@ class Following(Client):
         self._index = 0
 
     async def step(self) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         target = f"{_PATH}?prefix={self._prefix}&from={self._index}"
         if self._index and self._rng.random() < 0.4:
             await self._stream(f"{target}&dc={DATACENTER}", self._rng.choice((0.5, 5.0, 15.0)))
@@ -95,7 +95,7 @@ class Following(Client):
             self._record_messages(response.body.splitlines())
 
     async def final_check(self, key: str) -> None:
-        """See L{Client}. Afterwards, it has every event up to the end of the recovery."""
+        """See L{WorkloadClient}. Afterwards, it has every event up to the end of the recovery."""
         last = json.loads((await self.request("GET", _PATH)).body)["Index"]
         while self._index < last:
             await self.step()

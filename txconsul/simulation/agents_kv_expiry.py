@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from txconsul.simulation.agents_clients import Client, Lost, World
+from txconsul.simulation.agents_clients import ClientWorld, Lost, WorkloadClient
 from txconsul.simulation.invariants import InvariantViolated
 
 if TYPE_CHECKING:
@@ -69,12 +69,12 @@ class _Key:
         return self.written[0] + self.ttl - difference, self.written[1] + self.ttl + difference
 
 
-class Expiring(Client):
+class ExpiringKeysClient(WorkloadClient):
     """Writes keys that expire, and checks that they expire neither early nor late."""
 
     name = "expiring"
 
-    def __init__(self, world: World, number: int, rng: Random, cluster: MemoryCluster) -> None:
+    def __init__(self, world: ClientWorld, number: int, rng: Random, cluster: MemoryCluster) -> None:
         super().__init__(world, number, rng)
         self._cluster = cluster
         self._live: list[_Key] = []
@@ -84,12 +84,12 @@ class Expiring(Client):
             server.wall_offset += rng.choice((0.0, rng.uniform(-0.5, 0.5)))
 
     def start(self, pause: float) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         super().start(pause)
         Deferred.fromCoroutine(self._observe()).addErrback(self._world.failed)
 
     async def step(self) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         rng = self._rng
         if len(self._live) < KEYS_MAX and rng.random() < 0.3:
             self._keys_created += 1
@@ -105,7 +105,7 @@ class Expiring(Client):
             await self._write(key)
 
     async def final_check(self, key: str) -> None:
-        """See L{Client}. All keys must have their expected state."""
+        """See L{WorkloadClient}. All keys must have their expected state."""
         for live_key in [*self._live]:
             await self._read(live_key, "consistent")
         if any(live_key.ttl and live_key.fastest - live_key.slowest < JUMP_SECONDS for live_key in self._live):

@@ -11,7 +11,7 @@ from __future__ import annotations
 from base64 import b64decode
 from random import Random
 
-from txconsul.simulation.agents_clients import DATACENTER, Client, Lost, Refused, World
+from txconsul.simulation.agents_clients import DATACENTER, ClientWorld, Lost, NoEffect, WorkloadClient
 from txconsul.simulation.invariants import InvariantViolated
 
 #: The datacenter with the copies.
@@ -33,12 +33,12 @@ KEYS_MAX = 12
 CHECKS_PER_WRITE = 10
 
 
-class Replicated(Client):
+class Replicated(WorkloadClient):
     """Writes keys in one datacenter, and checks their copies in the other one."""
 
     name = "replicated"
 
-    def __init__(self, world: World, number: int, rng: Random) -> None:
+    def __init__(self, world: ClientWorld, number: int, rng: Random) -> None:
         super().__init__(world, number, rng)
         #: Value and flags of the keys that the source has.
         self._source: dict[str, tuple[str, int]] = {}
@@ -52,7 +52,7 @@ class Replicated(Client):
         self._checks = 0
 
     async def step(self) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         rng, choice = self._rng, self._rng.random()
         if choice < 0.5:
             await self._write()
@@ -64,7 +64,7 @@ class Replicated(Client):
             await self._read_copy(rng.choice(sorted(self._source)))
 
     async def final_check(self, key: str) -> None:
-        """See L{Client}. A write makes the servers compare all keys."""
+        """See L{WorkloadClient}. A write makes the servers compare all keys."""
         self._checks += 1
         if self._checks % CHECKS_PER_WRITE == 1:
             await self._write()
@@ -110,7 +110,7 @@ class Replicated(Client):
         self._uncertain.add(name)
         try:
             await self.request(method, target, body)
-        except Refused:
+        except NoEffect:
             if before is not None:
                 self._source[name] = before
             self._uncertain.discard(name)

@@ -6,7 +6,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
 from random import Random
 
-from txconsul.simulation.agents_clients import DATACENTER, Client, Lost, Row, Workload, World
+from txconsul.simulation.agents_clients import DATACENTER, ClientWorld, Lost, ResponseRow, Workload, WorkloadClient
 from txconsul.simulation.invariants import no_response_from_before
 from txconsul.state.store import Store
 from txconsul.testing.linearizability import History, Model
@@ -14,7 +14,7 @@ from txconsul.testing.memory_agent import MemoryAgent
 from txconsul.testing.models import Appended, Lock, Register
 
 
-def _decode_value(row: Row) -> str:
+def _decode_value(row: ResponseRow) -> str:
     """The value of a key."""
     return b64decode(row["Value"] or "").decode()
 
@@ -26,7 +26,7 @@ class Registers(Workload):
     model: Model = Register()
     keys = ("r0", "r1", "r2")
 
-    def model_state(self, rows: list[Row]) -> str | None:
+    def model_state(self, rows: list[ResponseRow]) -> str | None:
         """See L{Workload}."""
         return _decode_value(rows[0]) if rows else None
 
@@ -50,7 +50,7 @@ class Appending(Workload):
     model: Model = Appended()
     keys = ("l0", "l1")
 
-    def model_state(self, rows: list[Row]) -> tuple[str, ...]:
+    def model_state(self, rows: list[ResponseRow]) -> tuple[str, ...]:
         """See L{Workload}."""
         return tuple(_decode_value(rows[0]).split(",")) if rows else ()
 
@@ -80,11 +80,11 @@ class Locking(Workload):
     #: them too.
     _NODE = "locker"
 
-    def __init__(self, world: World, number: int, rng: Random, history: History) -> None:
+    def __init__(self, world: ClientWorld, number: int, rng: Random, history: History) -> None:
         super().__init__(world, number, rng, history)
         self._sessions: dict[str, str] = {}
 
-    def model_state(self, rows: list[Row]) -> str | None:
+    def model_state(self, rows: list[ResponseRow]) -> str | None:
         """See L{Workload}."""
         return rows[0].get("Session", "") if rows else ""
 
@@ -118,7 +118,7 @@ class Serving(Workload):
     is_streamed = True
     reads = 0.6
 
-    def model_state(self, rows: list[Row]) -> str | None:
+    def model_state(self, rows: list[ResponseRow]) -> str | None:
         """See L{Workload}."""
         return rows[0]["Service"]["Meta"]["value"] if rows else None
 
@@ -130,7 +130,7 @@ class Serving(Workload):
         await self.perform(key, ("write", value), "PUT", "/v1/catalog/register", registration)
 
 
-class Running(Client):
+class Running(WorkloadClient):
     """
     Services that agents register in the catalog by anti-entropy. After the recovery, the catalog must have exactly
     these.
@@ -138,12 +138,12 @@ class Running(Client):
 
     name = "running"
 
-    def __init__(self, world: World, number: int, rng: Random, agents: Mapping[str, MemoryAgent]) -> None:
+    def __init__(self, world: ClientWorld, number: int, rng: Random, agents: Mapping[str, MemoryAgent]) -> None:
         super().__init__(world, number, rng)
         self._agents = agents
 
     async def step(self) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         agent, name = self._rng.choice(list(self._agents.values())), self._rng.choice(("web", "db"))
         if self._rng.random() < 0.7:
             service = {"Name": name, "Meta": {"value": self._world.next_value()}}
@@ -152,7 +152,7 @@ class Running(Client):
             await self.request("PUT", f"/v1/agent/service/deregister/{name}", agent=agent)
 
     async def final_check(self, key: str) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         for agent in self._agents.values():
             datacenter = agent.configuration["datacenter"]
             runs = (await self.request("GET", "/v1/agent/services", agent=agent, datacenter=datacenter)).json()
@@ -165,7 +165,7 @@ class Running(Client):
                 raise Lost
 
 
-class StaleReading(Client):
+class StaleReading(WorkloadClient):
     """
     Sends stale reads, also to servers that were just restarted. No response may be older than the server's state in an
     earlier run, which is looked up in its store.
@@ -179,7 +179,7 @@ class StaleReading(Client):
         "/v1/catalog/services?cached": lambda store: store.catalog.services_index(),
     }
 
-    def __init__(self, world: World, number: int, rng: Random, agents: Mapping[str, MemoryAgent]) -> None:
+    def __init__(self, world: ClientWorld, number: int, rng: Random, agents: Mapping[str, MemoryAgent]) -> None:
         super().__init__(world, number, rng)
         self._agents = agents
         self._first = frozenset(agents)
@@ -187,7 +187,7 @@ class StaleReading(Client):
         self._indexes: dict[tuple[str, str], tuple[int, int, int]] = {}
 
     async def step(self) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         servers = [agent for agent in self._agents.values() if agent.configuration["server"]]
         server = self._rng.choice([server for server in servers if server.configuration["datacenter"] == DATACENTER])
         target = self._rng.choice(list(self._TARGETS))
@@ -196,7 +196,7 @@ class StaleReading(Client):
         no_response_from_before(server.name, target, before, response.index)
 
     async def final_check(self, key: str) -> None:
-        """See L{Client}."""
+        """See L{WorkloadClient}."""
         await self.step()
 
     def _index_before_restart(self, server: MemoryAgent, target: str) -> int:

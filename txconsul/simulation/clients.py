@@ -14,7 +14,7 @@ from txconsul.simulation.server import SimulatedServer
 from txconsul.simulation.state_machine import Place, command
 
 if TYPE_CHECKING:
-    from txconsul.simulation.raft_cluster import World
+    from txconsul.simulation.raft_cluster import RaftWorld
 
 #: Only a few, so that clients conflict.
 KEYS = ("x", "y", "z")
@@ -22,7 +22,7 @@ KEYS = ("x", "y", "z")
 _TIMEOUT_SECONDS = 1.0
 
 
-class Client:
+class RaftClient:
     """
     Sends one request after the other, to the presumed leader or to any server.
 
@@ -30,7 +30,7 @@ class Client:
     @ivar read: how many reads got a response.
     """
 
-    def __init__(self, world: World, rng: Random, pause: float) -> None:
+    def __init__(self, world: RaftWorld, rng: Random, pause: float) -> None:
         """@param pause: seconds between two requests, on average."""
         self.written = 0
         self.read = 0

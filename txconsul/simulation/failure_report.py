@@ -86,7 +86,7 @@ def git_commit() -> str:
     return process.stdout.strip()
 
 
-class World(Protocol):
+class AnyWorld(Protocol):
     """
     A simulation of any kind.
 
@@ -105,7 +105,7 @@ class World(Protocol):
         """Its string describes the present faults."""
 
 
-def format_report(world: World, violation: InvariantViolated, servers: int | None, lines: int = _LINES) -> str:
+def format_report(world: AnyWorld, violation: InvariantViolated, servers: int | None, lines: int = _LINES) -> str:
     """
     Describe the violation, the command that repeats it, the conditions, and the last messages of the servers concerned.
 

@@ -17,14 +17,14 @@ from typing import Any
 from txconsul.serf.node import SerfNode
 from txconsul.serf.outputs import MemberEvent
 from txconsul.serf.settings import Settings
-from txconsul.swim.delegate import Delegate
-from txconsul.swim.members import Address, Base, Member
-from txconsul.swim.messages import ErrorMessage, Kind, Message, State, read_message
+from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.members import Address, Base, SwimMember
+from txconsul.swim.messages import ErrorMessage, MemberState, Message, SwimMessageKind, read_message
 from txconsul.swim.node import SwimNode
-from txconsul.swim.outputs import MemberChanged, Problem, Request, Send
+from txconsul.swim.outputs import LogMessage, MemberChanged, SendPacket, StreamRequest
 from txconsul.swim.packet import parts
 from txconsul.swim.stream import StreamMessage
-from txconsul.swim.timing import LAN, Timing
+from txconsul.swim.timing import LAN, GossipTiming
 
 VSN = bytes.fromhex("010502020504")
 #: The same messages reach many nodes; each is decoded once and cached.
@@ -36,7 +36,7 @@ _Action = Callable[..., object]
 #: When the members of a converged pool joined.
 _LONG_AGO = -1e6
 #: The outputs about members, from nodes of either layer.
-_OBSERVED = (MemberChanged, Problem, MemberEvent)
+_OBSERVED = (MemberChanged, LogMessage, MemberEvent)
 
 
 class GossipWorld:
@@ -54,7 +54,7 @@ class GossipWorld:
         count: int,
         seed: int,
         *,
-        timing: Timing = LAN,
+        timing: GossipTiming = LAN,
         loss: float = 0.0,
         converged: bool = True,
         serf: Settings | None = None,
@@ -83,9 +83,9 @@ class GossipWorld:
         for _ in range(count):
             self.add(base)
 
-    def _member(self, number: int) -> Member:
+    def _member(self, number: int) -> SwimMember:
         addr, port = address_of(number)
-        return Member(name_of(number), addr, port, b"", VSN, 1, State.ALIVE, _LONG_AGO)
+        return SwimMember(name_of(number), addr, port, b"", VSN, 1, MemberState.ALIVE, _LONG_AGO)
 
     def add(self, base: Base | None = None) -> int:
         """Add a node. @return: its number."""
@@ -99,7 +99,15 @@ class GossipWorld:
         else:
             timing, now = self._timing, self.now
             node = SwimNode(
-                name, address, meta=b"", vsn=VSN, timing=timing, delegate=Delegate(), random=random, now=now, base=base
+                name,
+                address,
+                meta=b"",
+                vsn=VSN,
+                timing=timing,
+                delegate=SwimCallbacks(),
+                random=random,
+                now=now,
+                base=base,
             )
         self.nodes.append(node)
         self._wakes.append(0.0)
@@ -184,9 +192,9 @@ class GossipWorld:
 
     def _process_output(self, number: int, node: Node) -> None:
         for output in node.take_output():
-            if type(output) is Send:
+            if type(output) is SendPacket:
                 self._send_packet(number, output)
-            elif type(output) is Request:
+            elif type(output) is StreamRequest:
                 self._connect(number, output)
             elif isinstance(output, _OBSERVED):
                 self._digest.update(repr((self.now, number, output)).encode())
@@ -199,13 +207,13 @@ class GossipWorld:
     def _latency(self) -> float:
         return 0.0002 + self.random.random() * 0.001
 
-    def _send_packet(self, number: int, packet: Send) -> None:
+    def _send_packet(self, number: int, packet: SendPacket) -> None:
         self.packets += 1
         target = self._numbers.get(packet.to)
         if target is None or self.nodes[target] is None or (self.loss and self.random.random() < self.loss):
             return
         data = packet.data
-        messages = [_read(part) for part in (parts(data, []) if data[0] == Kind.COMPOUND else (data,))]
+        messages = [_read(part) for part in (parts(data, []) if data[0] == SwimMessageKind.COMPOUND else (data,))]
         self._send(number, target, self._deliver_packet, (messages, number))
 
     def _send(self, number: int, target: int, act: _Action, argument: object) -> None:
@@ -223,19 +231,19 @@ class GossipWorld:
             assert not isinstance(message, ErrorMessage)  # only streams have these
             node.receive(message, source, self.now)
 
-    def _connect(self, number: int, request: Request) -> None:
+    def _connect(self, number: int, request: StreamRequest) -> None:
         target = self._numbers.get(request.to)
         if target is None or self.nodes[target] is None:
             self._schedule(0.01, number, self._fail, request.number)
         else:
             self._send(number, target, self._serve, (request, number))
 
-    def _serve(self, node: Node, argument: tuple[Request, int]) -> None:
+    def _serve(self, node: Node, argument: tuple[StreamRequest, int]) -> None:
         request, sender = argument
         response = node.serve(request.message, self.now)
         self._schedule(self._latency(), sender, self._deliver_response, (request, response))
 
-    def _deliver_response(self, node: Node, argument: tuple[Request, StreamMessage | None]) -> None:
+    def _deliver_response(self, node: Node, argument: tuple[StreamRequest, StreamMessage | None]) -> None:
         request, response = argument
         if self.now <= request.deadline and (response is not None or not request.wants_answer):
             node.answered(request.number, response, self.now)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.node import SerfNode
 from txconsul.serf.outputs import EventKind, MemberEvent
 from txconsul.serf.settings import Settings
@@ -98,7 +98,7 @@ def measure_replacement(
     _run_until(world, _SETTLE_SECONDS, measure_queues)
     alive = {name_of(number) for number, node in enumerate(world.nodes) if node is not None}
     views = [
-        {member.name for member in node.members if member.status is Status.ALIVE}
+        {member.name for member in node.members if member.status is MemberStatus.ALIVE}
         for node in world.nodes
         if node is not None
     ]

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from txconsul.simulation.gossip import GossipWorld
 from txconsul.simulation.gossip_churn import measure_pruning, measure_replacement
-from txconsul.swim.messages import State
-from txconsul.swim.outputs import Change, MemberChanged, Problem
-from txconsul.swim.timing import LAN, Timing, suspicion_minimum
+from txconsul.swim.messages import MemberState
+from txconsul.swim.outputs import LogMessage, MemberChange, MemberChanged
+from txconsul.swim.timing import LAN, GossipTiming, suspicion_minimum
 
 #: SWIM with suspicion, without the two parts of Lifeguard that only change timeouts.
 WITHOUT_LIFEGUARD = replace(LAN, awareness_max_multiplier=1, suspicion_max_timeout_mult=1)
@@ -54,11 +54,11 @@ def _deaths(nodes: int, seed: int, deaths: int) -> list[tuple[float, float]]:
     dead: dict[str, float] = {}
 
     def record(now: float, number: int, output: object) -> None:
-        if isinstance(output, Problem):
+        if isinstance(output, LogMessage):
             name = output.text.split(" ", 1)[0]
             if name in died:
                 suspected.setdefault(name, now - died[name])
-        elif isinstance(output, MemberChanged) and output.change is Change.GONE and output.member.name in died:
+        elif isinstance(output, MemberChanged) and output.change is MemberChange.GONE and output.member.name in died:
             dead.setdefault(output.member.name, now - died[output.member.name])
 
     world.observe = record
@@ -83,7 +83,7 @@ def detection(nodes: int, seed: int, deaths: int, worlds: int) -> str:
     )
 
 
-def _false_positives(timing: Timing, seed: int, nodes: int, stalled: int, seconds: float) -> int:
+def _false_positives(timing: GossipTiming, seed: int, nodes: int, stalled: int, seconds: float) -> int:
     """How often a healthy member is declared dead while others stall again and again."""
     world, random = GossipWorld(nodes, seed, timing=timing), Random(seed)
     stalling = random.sample(range(nodes), stalled)
@@ -92,7 +92,7 @@ def _false_positives(timing: Timing, seed: int, nodes: int, stalled: int, second
 
     def record(now: float, number: int, output: object) -> None:
         nonlocal false
-        if isinstance(output, MemberChanged) and output.member.state is State.DEAD:
+        if isinstance(output, MemberChanged) and output.member.state is MemberState.DEAD:
             false += output.member.name not in names
 
     def hold_up(number: int) -> None:

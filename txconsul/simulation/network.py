@@ -26,7 +26,7 @@ from txconsul.testing.clock import SimulatedClock
 _PIECE_BYTES = 64
 
 
-class Receiver(Protocol):
+class SimulatedReceiver(Protocol):
     """The receiving side of a server."""
 
     def receive(self, sender: str, message: Message) -> None:
@@ -50,7 +50,7 @@ class Network:
     def __init__(self, clock: SimulatedClock, rng: Random, trace: Callable[[str], None]) -> None:
         self.conditions = Conditions(delay=0.002)
         self.cuts: set[tuple[str, str]] = set()
-        self.servers: dict[str, Receiver] = {}
+        self.servers: dict[str, SimulatedReceiver] = {}
         self.clock = clock
         self.sent: Callable[[str, str, Message], None] = lambda sender, to, message: None
         self.paused_until: Callable[[str], float] = lambda server: 0.0

@@ -17,7 +17,7 @@ from txconsul.raft.messages import Message
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
 from txconsul.simulation import invariants
-from txconsul.simulation.clients import KEYS, Client
+from txconsul.simulation.clients import KEYS, RaftClient
 from txconsul.simulation.failure_report import Transcript
 from txconsul.simulation.invariants import Facts, InvariantViolated
 from txconsul.simulation.network import Network
@@ -36,7 +36,7 @@ class _Interrupted(Exception):
     """The run has reached the time at which it should stop."""
 
 
-class World:
+class RaftWorld:
     """
     @ivar facts: the observations.
     @ivar transcript: what happened.
@@ -85,7 +85,7 @@ class World:
         for id in names[: self.size]:
             self.servers[id].bootstrap = first
         self.clients = [
-            Client(self, Random(f"client {number} {seed}"), rng.choice((0.02, 0.1)))
+            RaftClient(self, Random(f"client {number} {seed}"), rng.choice((0.02, 0.1)))
             for number in range(rng.choice((2, 4)))
         ]
         for server in self.servers.values():

@@ -19,7 +19,7 @@ from txconsul.simulation.state_machine import epoch_stream
 from txconsul.storage.memory import RESERVE_BYTES
 
 if TYPE_CHECKING:
-    from txconsul.simulation.raft_cluster import World
+    from txconsul.simulation.raft_cluster import RaftWorld
 
 T = TypeVar("T")
 
@@ -31,7 +31,7 @@ class Faults(FaultInjection[SimulatedServer]):
     cut_seconds = 2.0
     bad_network_seconds = 1.5
 
-    def __init__(self, world: World, rng: Random) -> None:
+    def __init__(self, world: RaftWorld, rng: Random) -> None:
         super().__init__(world, rng, world.servers, world.network)
         self._world = world
         faults: list[Callable[[], None]] = [

@@ -7,12 +7,12 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from txconsul.simulation import invariants
-from txconsul.simulation.clients import Client
+from txconsul.simulation.clients import RaftClient
 from txconsul.simulation.server import SimulatedServer
 from txconsul.storage.memory import RESERVE_BYTES
 
 if TYPE_CHECKING:
-    from txconsul.simulation.raft_cluster import World
+    from txconsul.simulation.raft_cluster import RaftWorld
 
 #: How long an election may take, in units of C{Timing.heartbeat}. The first winner may have to step down again.
 _ELECTION_TIMEOUTS = 100
@@ -25,7 +25,7 @@ _CHECK_SECONDS = 0.05
 class FullDisks:
     """Fills the disks of a healthy group while a client writes, and checks that reads and renewals continue."""
 
-    def __init__(self, world: World, rng: Random, run: Callable[[float], None]) -> None:
+    def __init__(self, world: RaftWorld, rng: Random, run: Callable[[float], None]) -> None:
         """@param run: runs the simulation for some seconds."""
         self._world = world
         self._rng = rng
@@ -37,7 +37,7 @@ class FullDisks:
         assert leader.consensus is not None
         voters = [world.servers[id] for id in sorted(leader.consensus.core.members.voters)]
         full = rng.sample(voters, rng.randint((len(voters) + 1) // 2, len(voters)))
-        client = Client(world, rng, 0.05)
+        client = RaftClient(world, rng, 0.05)
         for server in full:
             server.disk.full, server.disk.reserve_bytes = True, RESERVE_BYTES
         world.trace(f"*> full disks at {'+'.join(server.id for server in full)}")

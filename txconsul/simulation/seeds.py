@@ -12,16 +12,16 @@ from txconsul.simulation.agents import AgentsWorld
 from txconsul.simulation.failure_report import format_report
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.nodes import NodesWorld
-from txconsul.simulation.raft_cluster import World
+from txconsul.simulation.raft_cluster import RaftWorld
 
 #: The simulations, by their names on the command line.
-WORLDS: dict[str, type[World | AgentsWorld | NodesWorld]] = {
-    world.kind: world for world in (World, AgentsWorld, NodesWorld)
+WORLDS: dict[str, type[RaftWorld | AgentsWorld | NodesWorld]] = {
+    world.kind: world for world in (RaftWorld, AgentsWorld, NodesWorld)
 }
 
 
 def simulate(
-    seed: int, servers: int | None = None, until: float | None = None, lines: int = 12, kind: str = World.kind
+    seed: int, servers: int | None = None, until: float | None = None, lines: int = 12, kind: str = RaftWorld.kind
 ) -> str | None:
     """@return: a report about the violated invariant, or None."""
     return _simulate(seed, servers, until, lines, kind)[0]
@@ -48,7 +48,7 @@ def discard_log() -> None:
 
 
 def _simulate(
-    seed: int, servers: int | None, until: float | None = None, lines: int = 12, kind: str = World.kind
+    seed: int, servers: int | None, until: float | None = None, lines: int = 12, kind: str = RaftWorld.kind
 ) -> tuple[str | None, int]:
     world = WORLDS[kind](seed, servers)
     try:

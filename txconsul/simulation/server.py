@@ -26,7 +26,7 @@ from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotSt
 from txconsul.testing.clock import ProcessClock
 
 if TYPE_CHECKING:
-    from txconsul.simulation.raft_cluster import World
+    from txconsul.simulation.raft_cluster import RaftWorld
 
 T = TypeVar("T")
 
@@ -102,7 +102,7 @@ class SimulatedServer(Observer):
     @ivar configurations: indexes of the configuration entries in its log.
     """
 
-    def __init__(self, world: World, id: str, policy: SnapshotPolicy, timing: Timing, rng: Random) -> None:
+    def __init__(self, world: RaftWorld, id: str, policy: SnapshotPolicy, timing: Timing, rng: Random) -> None:
         self.name = self.id = id
         self.consensus: Consensus | None = None
         self.crash_chance = 0.0

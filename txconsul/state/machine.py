@@ -20,7 +20,7 @@ from txconsul.state.snapshot_restore import STEP_RECORDS, load
 from txconsul.state.store import Store
 
 
-class Observer(Protocol):
+class StateObserver(Protocol):
     """Gets every change of the state."""
 
     def changed(self, index: int, record: object, changes: Sequence[Change]) -> None:
@@ -52,7 +52,7 @@ class StateMachine:
         self.store = Store() if store is None else store
         self.later: Callable[[Iterator[object], float], object] = _run_all_steps
         self.wrote: Callable[[int], object] = lambda rows: None
-        self.observer: Observer | None = None
+        self.observer: StateObserver | None = None
 
     def apply(self, index: int, data: bytes, record: object) -> object:
         """

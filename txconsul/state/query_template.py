@@ -13,8 +13,8 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.query_template import BadEvaluation, Scope, Template
-from txconsul.language.query_template_syntax import BadTemplate
+from txconsul.language.query_template import BadEvaluation, CompiledTemplate, TemplateValues
+from txconsul.language.query_template_syntax import BadQueryTemplate
 from txconsul.language.regexp.groups import GroupPattern
 from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.catalog.prepared_queries import (
@@ -45,7 +45,7 @@ class QueryTemplate:
         if options.type != NAME_PREFIX_MATCH:
             raise InvalidRequest(f"Bad Template.Type '{options.type}'")
         self._query = query
-        self._templates: dict[str, Template] = {}
+        self._templates: dict[str, CompiledTemplate] = {}
         _visit_service(query.service, self._parse)
         self._pattern: GroupPattern | None = None
         if options.regexp:
@@ -58,8 +58,8 @@ class QueryTemplate:
 
     def _parse(self, path: str, text: str) -> str:
         try:
-            self._templates[path] = Template(text)
-        except BadTemplate as error:
+            self._templates[path] = CompiledTemplate(text)
+        except BadQueryTemplate as error:
             raise InvalidRequest(f"Bad format '{text}' in Service{path}: {error}") from None
         return text
 
@@ -75,7 +75,7 @@ class QueryTemplate:
     def _render(self, name: str, segment: str) -> PreparedQuery:
         query = self._query
         matches = self._pattern.match(name) if self._pattern is not None else ()
-        scope = Scope(name, query.name, name.removeprefix(query.name), segment, matches)
+        scope = TemplateValues(name, query.name, name.removeprefix(query.name), segment, matches)
 
         def fill_in(path: str, text: str) -> str:
             try:

@@ -70,7 +70,7 @@ PIECE_RECORDS = 500
 PRESERVED = frozenset({Command.INTENTION, Command.RESOURCE_OPERATION})
 
 
-class Stored(NamedTuple):
+class StoredTable(NamedTuple):
     """
     A table whose rows are records of the stream, one each.
 
@@ -112,26 +112,26 @@ def _virtual_ip_key(row: ServiceVirtualIP) -> tuple[str, str]:
     return row.service.peer.lower(), row.service.service_name.name.lower()
 
 
-STORED: dict[int, Stored] = {
-    Command.SERVICE_VIRTUAL_IP: Stored("service-virtual-ips", ServiceVirtualIP, _virtual_ip_key),
-    Command.FREE_VIRTUAL_IP: Stored("free-virtual-ips", FreeVirtualIP, attrgetter("is_counter"), has_index=False),
-    Command.SESSION: Stored("sessions", Session, lambda session: session.id.lower(), has_index=False),
-    Command.ACL_TOKEN_SET: Stored("acl-tokens", ACLToken, _token_key),
-    Command.ACL_POLICY_SET: Stored("acl-policies", ACLPolicy, _uuid_row_key),
-    Command.ACL_ROLE_SET: Stored("acl-roles", ACLRole, _uuid_row_key),
-    Command.ACL_BINDING_RULE_SET: Stored("acl-binding-rules", ACLBindingRule, _uuid_row_key),
-    Command.ACL_AUTH_METHOD_SET: Stored("acl-auth-methods", ACLAuthMethod, lambda method: method.name.lower()),
-    Command.PREPARED_QUERY: Stored("prepared-queries", PreparedQuery, _query_row_key),
-    Command.AUTOPILOT: Stored("autopilot-config", AutopilotConfig, _singleton_key, has_index=False),
-    Command.SYSTEM_METADATA: Stored("system-metadata", SystemMetadataEntry, attrgetter("key"), has_index=False),
-    Command.CONNECT_CA: Stored("connect-ca-roots", CARoot, attrgetter("id")),
-    Command.CONNECT_CA_PROVIDER_STATE: Stored("connect-ca-builtin", CAConsulProviderState, attrgetter("id")),
-    Command.CONNECT_CA_CONFIG: Stored("connect-ca-config", CAConfiguration, _singleton_key, has_index=False),
-    Command.PEERING_WRITE: Stored("peering", Peering, lambda peering: digits(peering.id), is_message=True),
-    Command.PEERING_TRUST_BUNDLE_WRITE: Stored(
+STORED: dict[int, StoredTable] = {
+    Command.SERVICE_VIRTUAL_IP: StoredTable("service-virtual-ips", ServiceVirtualIP, _virtual_ip_key),
+    Command.FREE_VIRTUAL_IP: StoredTable("free-virtual-ips", FreeVirtualIP, attrgetter("is_counter"), has_index=False),
+    Command.SESSION: StoredTable("sessions", Session, lambda session: session.id.lower(), has_index=False),
+    Command.ACL_TOKEN_SET: StoredTable("acl-tokens", ACLToken, _token_key),
+    Command.ACL_POLICY_SET: StoredTable("acl-policies", ACLPolicy, _uuid_row_key),
+    Command.ACL_ROLE_SET: StoredTable("acl-roles", ACLRole, _uuid_row_key),
+    Command.ACL_BINDING_RULE_SET: StoredTable("acl-binding-rules", ACLBindingRule, _uuid_row_key),
+    Command.ACL_AUTH_METHOD_SET: StoredTable("acl-auth-methods", ACLAuthMethod, lambda method: method.name.lower()),
+    Command.PREPARED_QUERY: StoredTable("prepared-queries", PreparedQuery, _query_row_key),
+    Command.AUTOPILOT: StoredTable("autopilot-config", AutopilotConfig, _singleton_key, has_index=False),
+    Command.SYSTEM_METADATA: StoredTable("system-metadata", SystemMetadataEntry, attrgetter("key"), has_index=False),
+    Command.CONNECT_CA: StoredTable("connect-ca-roots", CARoot, attrgetter("id")),
+    Command.CONNECT_CA_PROVIDER_STATE: StoredTable("connect-ca-builtin", CAConsulProviderState, attrgetter("id")),
+    Command.CONNECT_CA_CONFIG: StoredTable("connect-ca-config", CAConfiguration, _singleton_key, has_index=False),
+    Command.PEERING_WRITE: StoredTable("peering", Peering, lambda peering: digits(peering.id), is_message=True),
+    Command.PEERING_TRUST_BUNDLE_WRITE: StoredTable(
         "peering-trust-bundles", PeeringTrustBundle, lambda bundle: bundle.peer_name.lower(), is_message=True
     ),
-    Command.PEERING_SECRETS_WRITE: Stored(
+    Command.PEERING_SECRETS_WRITE: StoredTable(
         "peering-secrets", PeeringSecrets, lambda row: digits(row.peer_id), has_index=False, is_message=True
     ),
 }
@@ -228,7 +228,7 @@ def _values_by_type(
             yield type_, ((value, _WEIGHT) for value in preserved[type_])
 
 
-def _table_values(rows: dict[Any, Record], stored: Stored) -> _Values:
+def _table_values(rows: dict[Any, Record], stored: StoredTable) -> _Values:
     write: Callable[[Record], object] = coder(stored.record).encode if stored.is_message else to_wire(stored.record)
     for key in sorted(rows):
         yield write(rows[key]), _WEIGHT

@@ -30,7 +30,7 @@ from txconsul.state.db.table import Table
 from txconsul.state.mesh.config_entries import INDEX
 from txconsul.state.schema.names import PEER
 from txconsul.state.schema.tables import Tables
-from txconsul.state.snapshot import PRESERVED, STORED, Stored
+from txconsul.state.snapshot import PRESERVED, STORED, StoredTable
 from txconsul.state.store import Store
 
 #: Records restored in one step: one or two milliseconds for services.
@@ -190,7 +190,7 @@ def _restore_registration(store: Store, request: RegisterRequest) -> None:
         tables.raise_index(check.modify_index, "checks", PEER + "checks")
 
 
-def _table_reader(tables: Tables, table: Table[object, Record], stored: Stored) -> Callable[[object], object]:
+def _table_reader(tables: Tables, table: Table[object, Record], stored: StoredTable) -> Callable[[object], object]:
     """Return the function that stores the values of an ordinary table."""
     read = partial(_decode_message, stored.record) if stored.is_message else from_wire(stored.record)
 

@@ -18,12 +18,12 @@ from txconsul.state.catalog.coordinates import Coordinates
 from txconsul.state.catalog.failure_times import FailureTimes
 from txconsul.state.catalog.list_cache import Listings
 from txconsul.state.catalog.reads import Catalog
-from txconsul.state.catalog.registrations import Registrations
+from txconsul.state.catalog.registrations import CatalogWriter
 from txconsul.state.catalog.virtual_ips import VirtualIPs
 from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.watches import Key, Watches, keys_of_peer
-from txconsul.state.kv.keys import KV
-from txconsul.state.kv.sessions import Sessions
+from txconsul.state.kv.keys import KVStore
+from txconsul.state.kv.sessions import SessionStore
 from txconsul.state.mesh.ca import ConnectCA
 from txconsul.state.mesh.config_entries import ConfigEntries
 from txconsul.state.mesh.intentions import Intentions
@@ -36,7 +36,7 @@ from txconsul.state.txn import transact
 FREED_AFTER_SECONDS = 30.0
 
 
-class Cache(Protocol):
+class DerivedCache(Protocol):
     """Data that was made from the state, in so many parts that they cannot all be dropped in one turn."""
 
     def __len__(self) -> int:
@@ -80,7 +80,7 @@ class Store:
     def __init__(self) -> None:
         self.watches = Watches()
         self.derived = Watches()
-        self.caches: list[Cache] = []
+        self.caches: list[DerivedCache] = []
         self._leftovers: list[Iterator[None]] = []
         self._use_tables(Tables())
 
@@ -111,11 +111,11 @@ class Store:
     def _use_tables(self, tables: Tables, virtual_ips: VirtualIPs | None = None) -> None:
         self._peers: dict[str, Store] = {}
         self.tables = tables
-        self.kv = KV(tables)
+        self.kv = KVStore(tables)
         self.prepared_queries = PreparedQueries(tables)
-        self.sessions = Sessions(tables, self.kv, self.prepared_queries)
+        self.sessions = SessionStore(tables, self.kv, self.prepared_queries)
         self.virtual_ips = virtual_ips or VirtualIPs(tables)
-        self.registrations = Registrations(tables, self.sessions, self.virtual_ips)
+        self.registrations = CatalogWriter(tables, self.sessions, self.virtual_ips)
         self.catalog = Catalog(tables)
         self.listings = Listings(tables, self.catalog)
         self.failure_times = FailureTimes(tables)

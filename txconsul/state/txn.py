@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 Found = list[TxnResult | Range[DirEntry]]
 
 
-class Results:
+class LazyResults:
     """Results that include large trees. Only the part of the response that is being written is in memory."""
 
     __slots__ = ("_found", "_length")
@@ -92,7 +92,7 @@ def transact(store: Store, index: int, operations: Iterable[TxnOp]) -> TxnRespon
     if errors:
         tables.rollback(mark)
         return TxnResponse(errors=tuple(errors))
-    all_results: Any = Results(results) if Range in map(type, results) else tuple(results)
+    all_results: Any = LazyResults(results) if Range in map(type, results) else tuple(results)
     return TxnResponse(results=all_results)
 
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from txconsul.swim.members import Member
+from txconsul.swim.members import SwimMember
 from txconsul.swim.messages import NodeState
 from txconsul.swim.stream import Steps
 
 
-class Delegate:
+class SwimCallbacks:
     """Callbacks that return at once. They must not do I/O or call the node."""
 
     def ack_payload(self) -> bytes | None:
@@ -32,7 +32,7 @@ class Delegate:
         """Whether L{broadcasts} would return any message if there were room."""
         return False
 
-    def refuse_alive(self, member: Member) -> str:
+    def refuse_alive(self, member: SwimMember) -> str:
         """Why to refuse a member; empty to accept it."""
         return ""
 

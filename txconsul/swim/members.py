@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from txconsul.swim.messages import Alive, NodeState, State
+from txconsul.swim.messages import Alive, MemberState, NodeState
 
 #: 4 or 16 bytes of an IP address, and a port.
 Address = tuple[bytes, int]
@@ -20,7 +20,7 @@ Address = tuple[bytes, int]
 _CHECKSUMS = 5
 
 
-class Member(msgspec.Struct, frozen=True):
+class SwimMember(msgspec.Struct, frozen=True):
     """
     A member as this node sees it.
 
@@ -34,7 +34,7 @@ class Member(msgspec.Struct, frozen=True):
     meta: bytes
     vsn: bytes
     incarnation: int
-    state: State
+    state: MemberState
     changed: float
 
     @property
@@ -45,7 +45,7 @@ class Member(msgspec.Struct, frozen=True):
     @property
     def is_gone(self) -> bool:
         """Whether it failed or left, so that it cannot be contacted."""
-        return self.state is State.DEAD or self.state is State.LEFT
+        return self.state is MemberState.DEAD or self.state is MemberState.LEFT
 
     @property
     def protocol_max(self) -> int:
@@ -86,7 +86,7 @@ class Base:
 
     __slots__ = ("members", "places")
 
-    def __init__(self, members: Sequence[Member] = ()) -> None:
+    def __init__(self, members: Sequence[SwimMember] = ()) -> None:
         self.members = tuple(members)
         self.places = {member.name: position for position, member in enumerate(self.members)}
 
@@ -102,7 +102,7 @@ class MemberTable:
     def __init__(self, base: Base = _EMPTY) -> None:
         self._base = base
         #: The differences from the base; None for forgotten members.
-        self._own: dict[str, Member | None] = {}
+        self._own: dict[str, SwimMember | None] = {}
         #: Names that are not in the base, by their place after it.
         self._added: list[str] = []
         self._forgotten = 0  # number of forgotten members of the base
@@ -111,20 +111,20 @@ class MemberTable:
     def __len__(self) -> int:
         return self.places - self._forgotten
 
-    def __iter__(self) -> Iterator[Member]:
+    def __iter__(self) -> Iterator[SwimMember]:
         for position in range(self.places):
             member = self.at(position)
             if member is not None:
                 yield member
 
-    def get(self, name: str) -> Member | None:
+    def get(self, name: str) -> SwimMember | None:
         """The member with this name, or None."""
         if name in self._own:
             return self._own[name]
         position = self._base.places.get(name)
         return None if position is None else self._base.members[position]
 
-    def at(self, place: int) -> Member | None:
+    def at(self, place: int) -> SwimMember | None:
         """The member at a place, or None if it is free. Places change when members are forgotten."""
         shared = self._base.members
         if place < len(shared):
@@ -132,7 +132,7 @@ class MemberTable:
             return self._own.get(member.name, member) if self._own else member
         return self._own[self._added[place - len(shared)]]
 
-    def put(self, member: Member) -> None:
+    def put(self, member: SwimMember) -> None:
         """Add or replace a member."""
         name = member.name
         if name not in self._own:
@@ -143,7 +143,7 @@ class MemberTable:
             self._forgotten -= 1
         self._own[name] = member
 
-    def forget(self, gone: Sequence[Member]) -> None:
+    def forget(self, gone: Sequence[SwimMember]) -> None:
         """Remove members."""
         names = {member.name for member in gone}
         for name in names:

@@ -14,12 +14,12 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from txconsul.swim.broadcasts import Broadcasts
-from txconsul.swim.delegate import Delegate
+from txconsul.swim.delegate import SwimCallbacks
 from txconsul.swim.lifeguard import Awareness, Suspicion
-from txconsul.swim.members import Member, MemberTable
-from txconsul.swim.messages import Alive, Dead, NodeState, State, Suspect, write_message
-from txconsul.swim.outputs import Change, Conflict, MemberChanged, Output, Problem
-from txconsul.swim.timing import Timing, suspicion_minimum
+from txconsul.swim.members import MemberTable, SwimMember
+from txconsul.swim.messages import Alive, Dead, MemberState, NodeState, Suspect, write_message
+from txconsul.swim.outputs import LogMessage, MemberChange, MemberChanged, NameConflict, Output
+from txconsul.swim.timing import GossipTiming, suspicion_minimum
 
 #: An incarnation is an unsigned 32-bit number. The last one cannot be refuted.
 INCARNATION_MAX = (1 << 32) - 1
@@ -44,9 +44,9 @@ class MembershipState:
     def __init__(
         self,
         name: str,
-        timing: Timing,
+        timing: GossipTiming,
         members: MemberTable,
-        delegate: Delegate,
+        delegate: SwimCallbacks,
         emit: Callable[[Output], None],
         later: Callable[[float, Callable[[float], object]], None],
     ) -> None:
@@ -73,14 +73,16 @@ class MembershipState:
 
     # ---- this node ----
 
-    def introduce(self, me: Member, now: float) -> None:
+    def introduce(self, me: SwimMember, now: float) -> None:
         """Announce this node, or a change of it, with a new incarnation."""
         known = self.members.get(self.name)
         self._incarnation = min(self._incarnation + 1, INCARNATION_MAX)
-        me = replace(me, incarnation=self._incarnation, state=State.ALIVE, changed=known.changed if known else now)
+        me = replace(
+            me, incarnation=self._incarnation, state=MemberState.ALIVE, changed=known.changed if known else now
+        )
         self.members.put(me)
         self._broadcast(me.alive(), self.name)
-        self._emit(MemberChanged(Change.UPDATED if known else Change.JOINED, me))
+        self._emit(MemberChanged(MemberChange.UPDATED if known else MemberChange.JOINED, me))
 
     def leave(self, now: float, token: object) -> None:
         """
@@ -93,10 +95,12 @@ class MembershipState:
         if me is not None and not me.is_gone:
             self.dead(Dead(from_=self.name, incarnation=me.incarnation, node=self.name), now, token)
 
-    def _refute(self, me: Member, incarnation: int) -> None:
+    def _refute(self, me: SwimMember, incarnation: int) -> None:
         """Refute a claim about this node, with a higher incarnation than the claim's."""
         if incarnation >= INCARNATION_MAX:
-            self._emit(Problem(f"Cannot refute a claim about this node with the last incarnation={incarnation}", True))
+            self._emit(
+                LogMessage(f"Cannot refute a claim about this node with the last incarnation={incarnation}", True)
+            )
         self._incarnation = min(max(self._incarnation, incarnation) + 1, INCARNATION_MAX)
         self.awareness.change(+1)
         me = replace(me, incarnation=self._incarnation)
@@ -115,28 +119,28 @@ class MembershipState:
             return
         if len(message.vsn) >= 3 and (not all(message.vsn[:3]) or message.vsn[0] > message.vsn[1]):
             self._emit(
-                Problem(
+                LogMessage(
                     f"Ignored alive message with invalid versions node={message.node} vsn={message.vsn[:3].hex()}",
                     False,
                 )
             )
             return
-        other = Member(
+        other = SwimMember(
             message.node,
             message.addr,
             message.port,
             message.meta or b"",
             message.vsn,
             message.incarnation,
-            State.ALIVE,
+            MemberState.ALIVE,
             now,
         )
         refusal = self._delegate.refuse_alive(other)
         if refusal:
-            self._emit(Problem(f"Refused member node={message.node}: {refusal}", False))
+            self._emit(LogMessage(f"Refused member node={message.node}: {refusal}", False))
             return
         if known is not None and moved and not self._may_move(known, now):
-            self._emit(Conflict(known, other))
+            self._emit(NameConflict(known, other))
             return
         if is_self and known is not None:
             if message.incarnation < known.incarnation:
@@ -146,24 +150,28 @@ class MembershipState:
                 self._refute(known, message.incarnation)
             return
         if known is None and len(self.members) >= MEMBERS_MAX:
-            self._emit(Problem(f"Refused member node={message.node}: the pool already has {MEMBERS_MAX} members", True))
+            self._emit(
+                LogMessage(f"Refused member node={message.node}: the pool already has {MEMBERS_MAX} members", True)
+            )
             return
         self.counts["msg.alive"] += 1
         self._suspicions.pop(message.node, None)
         self.gone.discard(message.node)
-        if known is not None and known.state is State.ALIVE:
+        if known is not None and known.state is MemberState.ALIVE:
             other = replace(other, changed=known.changed)
         self.members.put(other)
         self._broadcast(message, message.node)
         if known is None or known.is_gone:
-            self._emit(MemberChanged(Change.JOINED, other))
+            self._emit(MemberChanged(MemberChange.JOINED, other))
         elif moved or known.meta != other.meta:
-            self._emit(MemberChanged(Change.UPDATED, other))
+            self._emit(MemberChanged(MemberChange.UPDATED, other))
 
-    def _may_move(self, known: Member, now: float) -> bool:
+    def _may_move(self, known: SwimMember, now: float) -> bool:
         """Whether a name may be used from another address: its owner left, or has been dead for long enough."""
         after = self._timing.dead_node_reclaim_time
-        return known.state is State.LEFT or (known.state is State.DEAD and after > 0 and now - known.changed > after)
+        return known.state is MemberState.LEFT or (
+            known.state is MemberState.DEAD and after > 0 and now - known.changed > after
+        )
 
     def suspect(self, message: Suspect, now: float) -> None:
         """Handle a suspect message: a member did not respond to another one."""
@@ -176,14 +184,14 @@ class MembershipState:
                 self._broadcast(message, message.node)
                 self._expire_at(running.deadline, message.node)
             return
-        if known.state is not State.ALIVE:
+        if known.state is not MemberState.ALIVE:
             return
         if message.node == self.name:
             self._refute(known, message.incarnation)
             return
         self.counts["msg.suspect"] += 1
         self._broadcast(message, message.node)
-        self.members.put(replace(known, incarnation=message.incarnation, state=State.SUSPECT, changed=now))
+        self.members.put(replace(known, incarnation=message.incarnation, state=MemberState.SUSPECT, changed=now))
         count, timing = len(self.members), self._timing
         expected = timing.suspicion_mult - 2
         if count - 2 < expected:
@@ -212,10 +220,10 @@ class MembershipState:
             return
         del self._suspicions[name]
         known = self.members.get(name)
-        if known is not None and known.state is State.SUSPECT:
+        if known is not None and known.state is MemberState.SUSPECT:
             self.counts["degraded.timeout"] += running.lacks_confirmations
             self._emit(
-                Problem(
+                LogMessage(
                     f"Suspicion timed out, marking member as failed node={name} confirmations={running.confirmations}",
                     False,
                 )
@@ -239,11 +247,11 @@ class MembershipState:
             return
         self.counts["msg.dead"] += 1
         self._broadcast(message, message.node, token)
-        state = State.LEFT if message.from_ == message.node else State.DEAD
+        state = MemberState.LEFT if message.from_ == message.node else MemberState.DEAD
         gone = replace(known, incarnation=message.incarnation, state=state, changed=now)
         self.members.put(gone)
         self.gone.add(message.node)
-        self._emit(MemberChanged(Change.GONE, gone))
+        self._emit(MemberChanged(MemberChange.GONE, gone))
 
     def forget_gone(self, now: float) -> None:
         """Forget the members that have been gone for so long that all others must know it."""
@@ -261,7 +269,7 @@ class MembershipState:
         Merge another node's full state. Members that are dead there only become suspect here, as that state may be old.
         """
         for node in nodes:
-            if node.state == State.ALIVE:
+            if node.state == MemberState.ALIVE:
                 message = Alive(
                     addr=node.addr,
                     incarnation=node.incarnation,
@@ -271,7 +279,7 @@ class MembershipState:
                     vsn=node.vsn,
                 )
                 self.alive(message, now)
-            elif node.state == State.LEFT:
+            elif node.state == MemberState.LEFT:
                 self.dead(Dead(from_=node.name, incarnation=node.incarnation, node=node.name), now)
             else:
                 self.suspect(Suspect(from_=self.name, incarnation=node.incarnation, node=node.name), now)
@@ -283,9 +291,9 @@ class MembershipState:
         Each member uses one version of the protocol and one of the delegate protocol. All others must support both.
         """
         first_names: dict[bytes, str] = {}  # thousands of members have only a few versions
-        members: list[Member | NodeState] = [*self.members, *nodes]
+        members: list[SwimMember | NodeState] = [*self.members, *nodes]
         for member in members:
-            if member.vsn not in first_names and member.state == State.ALIVE:
+            if member.vsn not in first_names and member.state == MemberState.ALIVE:
                 first_names[member.vsn] = member.name
         versions = [(name, vsn) for vsn, name in first_names.items() if len(vsn) == _VSN_BYTES]
         for what, at in (("protocol", 0), ("delegate protocol", 3)):

@@ -28,7 +28,7 @@ class BadGossip(PeerMisbehaved):
     """The packet or stream belongs to another pool, or is not from memberlist."""
 
 
-class Kind(IntEnum):
+class SwimMessageKind(IntEnum):
     """The first byte of a message, or of a layer around messages."""
 
     PING = 0
@@ -48,7 +48,7 @@ class Kind(IntEnum):
     LABEL = 244
 
 
-class State(IntEnum):
+class MemberState(IntEnum):
     """The state of a member."""
 
     ALIVE = 0
@@ -174,7 +174,7 @@ class NodeState(Record, frozen=True):
     """
     One member in a push/pull.
 
-    @ivar state: a L{State}.
+    @ivar state: a L{MemberState}.
     """
 
     addr: bytes = b""
@@ -182,24 +182,24 @@ class NodeState(Record, frozen=True):
     meta: bytes | None = None
     name: str = ""
     port: int = 0
-    state: int = State.ALIVE
+    state: int = MemberState.ALIVE
     vsn: bytes = b""
 
 
 Message = Ping | IndirectPing | Ack | Nack | Suspect | Alive | Dead | User
 
 _MAPS: dict[int, type[Record]] = {
-    Kind.PING: Ping,
-    Kind.INDIRECT_PING: IndirectPing,
-    Kind.ACK: Ack,
-    Kind.SUSPECT: Suspect,
-    Kind.ALIVE: Alive,
-    Kind.DEAD: Dead,
-    Kind.NACK: Nack,
-    Kind.ERROR: ErrorMessage,
+    SwimMessageKind.PING: Ping,
+    SwimMessageKind.INDIRECT_PING: IndirectPing,
+    SwimMessageKind.ACK: Ack,
+    SwimMessageKind.SUSPECT: Suspect,
+    SwimMessageKind.ALIVE: Alive,
+    SwimMessageKind.DEAD: Dead,
+    SwimMessageKind.NACK: Nack,
+    SwimMessageKind.ERROR: ErrorMessage,
 }
 _BYTE_OF: dict[type[Record], bytes] = {record: bytes([kind]) for kind, record in _MAPS.items()}
-_USER_BYTE = bytes([Kind.USER])
+_USER_BYTE = bytes([SwimMessageKind.USER])
 
 R = TypeVar("R", bound=Record)
 
@@ -269,7 +269,7 @@ _LARGEST = {
     "incarnation": _UINT32_MAX,
     "port": _UINT16_MAX,
     "source_port": _UINT16_MAX,
-    "state": State.LEFT,
+    "state": MemberState.LEFT,
     "nodes": _INT64_MAX,
     "user_state_len": _INT64_MAX,
     "user_msg_len": _INT64_MAX,

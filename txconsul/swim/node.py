@@ -14,8 +14,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from txconsul.swim.delegate import Delegate
-from txconsul.swim.members import Address, Base, Member, MemberTable
+from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.members import Address, Base, MemberTable, SwimMember
 from txconsul.swim.membership_state import MembershipState
 from txconsul.swim.messages import (
     META_BYTES_MAX,
@@ -24,22 +24,22 @@ from txconsul.swim.messages import (
     Dead,
     ErrorMessage,
     IndirectPing,
+    MemberState,
     Message,
     Nack,
     NodeState,
     Ping,
-    State,
     Suspect,
     User,
     write_message,
 )
 from txconsul.swim.outputs import (
     Exchanged,
+    LogMessage,
     Output,
-    Problem,
-    Request,
-    Send,
+    SendPacket,
     Sent,
+    StreamRequest,
     UserMessage,
     UserState,
 )
@@ -47,7 +47,7 @@ from txconsul.swim.packet import COMPOUND_OVERHEAD_BYTES, PARTS_MAX, compound
 from txconsul.swim.probing import Prober, tick_after
 from txconsul.swim.stream import STEP_NODES, PushPull, Steps, StreamMessage
 from txconsul.swim.timers import Alarms
-from txconsul.swim.timing import Timing, push_pull_interval, transmit_limit
+from txconsul.swim.timing import GossipTiming, push_pull_interval, transmit_limit
 
 #: The search for random members stops after this many tries, times the pool's size.
 _TRIES = 3
@@ -78,9 +78,9 @@ class SwimNode:
         *,
         meta: bytes,
         vsn: bytes,
-        timing: Timing,
+        timing: GossipTiming,
         random: Random,
-        delegate: Delegate,
+        delegate: SwimCallbacks,
         now: float,
         overhead_bytes: int = 0,
         base: Base | None = None,
@@ -113,7 +113,7 @@ class SwimNode:
         self._gossip_phase = now
         self._gossip_is_set = False
         if self.members.get(name) is None:
-            me = Member(name, address[0], address[1], _validate_meta(meta), vsn, 0, State.ALIVE, now)
+            me = SwimMember(name, address[0], address[1], _validate_meta(meta), vsn, 0, MemberState.ALIVE, now)
             self.membership.introduce(me, now)
         self._start(now)
 
@@ -145,7 +145,7 @@ class SwimNode:
     # ---- operations ----
 
     @property
-    def me(self) -> Member:
+    def me(self) -> SwimMember:
         """This node's own member entry."""
         me = self.members.get(self.name)
         assert me is not None
@@ -175,7 +175,7 @@ class SwimNode:
         """
         Start a push/pull with the node at this address. A node joins a pool in this way.
 
-        @param name: of that node, here and in the methods that send: see L{Send}.
+        @param name: of that node, here and in the methods that send: see L{SendPacket}.
         @return: a number; L{Exchanged} reports the result with it.
         """
         message = PushPull(join, self._states(), self.delegate.local_state(join))
@@ -262,21 +262,21 @@ class SwimNode:
                     self._start_merge(request, None, now)
                 else:
                     response = ErrorMessage(error="too many pending push/pull requests")
-                    self.emit(Problem(f"Push/pull failed: {response.error}", True))
+                    self.emit(LogMessage(f"Push/pull failed: {response.error}", True))
             case Ping():
                 if request.node in ("", self.name):
                     response = Ack(seq_no=request.seq_no)
                 else:
-                    self.emit(Problem(f"Ignored a stream ping for another node={request.node}", False))
+                    self.emit(LogMessage(f"Ignored a stream ping for another node={request.node}", False))
             case User():
                 self.emit(UserMessage(request.payload))
             case _:
-                self.emit(Problem(f"Ignored an unexpected message over a stream: {request}", True))
+                self.emit(LogMessage(f"Ignored an unexpected message over a stream: {request}", True))
         self.schedule_gossip(now)
         return response
 
     def answered(self, number: int, response: StreamMessage | None, now: float) -> None:
-        """Handle the response to a L{Request}. It is None when a request without a response was sent."""
+        """Handle the response to a L{StreamRequest}. It is None when a request without a response was sent."""
         if number in self._exchanges:
             to, join = self._exchanges.pop(number)
             if type(response) is PushPull:
@@ -288,7 +288,7 @@ class SwimNode:
         self.schedule_gossip(now)
 
     def failed(self, number: int, reason: str, now: float) -> None:
-        """A L{Request} failed: no connection, no response in time, or an invalid response."""
+        """A L{StreamRequest} failed: no connection, no response in time, or an invalid response."""
         self._prober.on_stream_response(number, None)
         if number in self._exchanges:
             to, _ = self._exchanges.pop(number)
@@ -301,21 +301,23 @@ class SwimNode:
         self._gossip_is_set = False
         after = self.timing.gossip_to_the_dead_time
 
-        def is_receiver(member: Member) -> bool:
-            if member.state is State.DEAD:
+        def is_receiver(member: SwimMember) -> bool:
+            if member.state is MemberState.DEAD:
                 return now - member.changed <= after
-            return member.state is not State.LEFT and member.name != self.name
+            return member.state is not MemberState.LEFT and member.name != self.name
 
         for member in self.random_members(self.timing.gossip_nodes, is_receiver):
             messages = self._take_broadcasts(self._room)
             for data in _packets(messages):
-                self.emit(Send(member.address, data, member.verifies_checksums, member.name))
+                self.emit(SendPacket(member.address, data, member.verifies_checksums, member.name))
             if not messages:
                 break
 
     def _push_pull(self, now: float) -> None:
         self._schedule_push_pull(now)
-        for member in self.random_members(1, lambda member: member.state is State.ALIVE and member.name != self.name):
+        for member in self.random_members(
+            1, lambda member: member.state is MemberState.ALIVE and member.name != self.name
+        ):
             self.exchange(member.address, now, join=False, name=member.name)
 
     def _start_merge(self, remote: PushPull, exchange: Exchanged | None, now: float) -> None:
@@ -355,7 +357,7 @@ class SwimNode:
         if exchange is not None:
             self.emit(exchange._replace(problem=problem))
         elif problem:
-            self.emit(Problem(f"Push/pull failed: {problem}", True))
+            self.emit(LogMessage(f"Push/pull failed: {problem}", True))
 
     def _states(self) -> list[NodeState]:
         return [member.node_state() for member in self.members]
@@ -364,7 +366,7 @@ class SwimNode:
         """Send a message in a packet, filled up with broadcasts."""
         others = self._take_broadcasts(self._room - _PART_BYTES - len(message))
         for data in _packets([message, *others]):
-            self.emit(Send(to, data, False, name))
+            self.emit(SendPacket(to, data, False, name))
 
     def _take_broadcasts(self, room: int) -> list[bytes]:
         """Return broadcasts that fit into C{room} bytes: membership messages first, then those of the layer above."""
@@ -387,7 +389,7 @@ class SwimNode:
         @return: the number of the request.
         """
         self._requests += 1
-        self.emit(Request(self._requests, to, message, deadline, wants_answer, name))
+        self.emit(StreamRequest(self._requests, to, message, deadline, wants_answer, name))
         return self._requests
 
     # ---- helpers ----
@@ -396,12 +398,12 @@ class SwimNode:
         """Add an output for the driver."""
         self._outputs.append(output)
 
-    def random_members(self, count: int, is_suitable: Callable[[Member], bool]) -> list[Member]:
+    def random_members(self, count: int, is_suitable: Callable[[SwimMember], bool]) -> list[SwimMember]:
         """
         Return up to C{count} different random members that are suitable. A small pool is searched completely, a large
         one only at enough random places.
         """
-        places, random, chosen = self.members.places, self.random, dict[str, Member]()
+        places, random, chosen = self.members.places, self.random, dict[str, SwimMember]()
         if places < count * _TRIES:
             order = random.sample(range(places), places)
         else:

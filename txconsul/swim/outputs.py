@@ -8,11 +8,11 @@ from __future__ import annotations
 from enum import Enum
 from typing import NamedTuple
 
-from txconsul.swim.members import Address, Member
+from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.stream import StreamMessage
 
 
-class Change(Enum):
+class MemberChange(Enum):
     """How a member changed."""
 
     JOINED = "joined"
@@ -21,7 +21,7 @@ class Change(Enum):
     GONE = "gone"
 
 
-class Send(NamedTuple):
+class SendPacket(NamedTuple):
     """
     Send one packet.
 
@@ -36,13 +36,13 @@ class Send(NamedTuple):
     name: str = ""
 
 
-class Request(NamedTuple):
+class StreamRequest(NamedTuple):
     """
     Open a stream, send the message, and pass the response back with C{number}: L{answered} or L{failed}.
 
     @ivar deadline: when to give up.
     @ivar wants_answer: False for a user message, which is done once it is sent.
-    @ivar name: as in L{Send}.
+    @ivar name: as in L{SendPacket}.
     """
 
     number: int
@@ -60,15 +60,15 @@ class MemberChanged(NamedTuple):
     @ivar member: its new entry.
     """
 
-    change: Change
-    member: Member
+    change: MemberChange
+    member: SwimMember
 
 
-class Conflict(NamedTuple):
+class NameConflict(NamedTuple):
     """An alive message has the name of a known member but another address. It was ignored."""
 
-    known: Member
-    other: Member
+    known: SwimMember
+    other: SwimMember
 
 
 class UserMessage(NamedTuple):
@@ -96,7 +96,7 @@ class Ponged(NamedTuple):
     @ivar payload: from the layer above.
     """
 
-    member: Member
+    member: SwimMember
     rtt: float
     payload: bytes | None
 
@@ -133,7 +133,7 @@ class Sent(NamedTuple):
     token: object
 
 
-class Problem(NamedTuple):
+class LogMessage(NamedTuple):
     """
     A message for the log.
 
@@ -145,5 +145,15 @@ class Problem(NamedTuple):
 
 
 Output = (
-    Send | Request | MemberChanged | Conflict | UserMessage | UserState | Ponged | Probed | Exchanged | Sent | Problem
+    SendPacket
+    | StreamRequest
+    | MemberChanged
+    | NameConflict
+    | UserMessage
+    | UserState
+    | Ponged
+    | Probed
+    | Exchanged
+    | Sent
+    | LogMessage
 )

@@ -16,7 +16,7 @@ from txconsul.codec import gomsgpack
 from txconsul.records.base import Record
 from txconsul.swim import lzw
 from txconsul.swim.keyring import NONCE_BYTES, OVERHEAD_BYTES, Keyring, NotDecrypted
-from txconsul.swim.messages import BadGossip, ErrorMessage, Kind, Message, read_message, read_record
+from txconsul.swim.messages import BadGossip, ErrorMessage, Message, SwimMessageKind, read_message, read_record
 
 LABEL_BYTES_MAX = 255
 #: The most bytes in an unpacked packet. Members send packets of at most 64 KiB, and compressed ones hold a few times
@@ -42,7 +42,7 @@ class Compressed(Record, frozen=True):
     buf: bytes = b""
 
 
-class Opened(NamedTuple):
+class OpenedPacket(NamedTuple):
     """
     @ivar messages: the valid messages.
     @ivar damage: the reasons why others were dropped.
@@ -55,7 +55,7 @@ class Opened(NamedTuple):
 def compound(messages: list[bytes]) -> bytes:
     """Combine up to 255 messages, each of at most 65535 bytes."""
     lengths = b"".join([len(message).to_bytes(2, "big") for message in messages])
-    return bytes([Kind.COMPOUND, len(messages)]) + lengths + b"".join(messages)
+    return bytes([SwimMessageKind.COMPOUND, len(messages)]) + lengths + b"".join(messages)
 
 
 def with_compression(data: bytes) -> bytes:
@@ -65,7 +65,7 @@ def with_compression(data: bytes) -> bytes:
 
 def compression_layer(data: bytes) -> bytes:
     """The layer for data that is compressed already."""
-    return bytes([Kind.COMPRESS]) + gomsgpack.encode(Compressed(buf=data))
+    return bytes([SwimMessageKind.COMPRESS]) + gomsgpack.encode(Compressed(buf=data))
 
 
 def decompress_in_pieces(fields: object, bytes_max: int) -> Iterator[bytes]:
@@ -86,12 +86,12 @@ def decompress_in_pieces(fields: object, bytes_max: int) -> Iterator[bytes]:
 
 def with_checksum(data: bytes) -> bytes:
     """Add a CRC-32, which members with protocol 5 or later verify."""
-    return bytes([Kind.CRC]) + crc32(data).to_bytes(4, "big") + data
+    return bytes([SwimMessageKind.CRC]) + crc32(data).to_bytes(4, "big") + data
 
 
 def with_label(label: bytes, data: bytes) -> bytes:
     """Add the pool's label, if it has one."""
-    return bytes([Kind.LABEL, len(label)]) + label + data if label else data
+    return bytes([SwimMessageKind.LABEL, len(label)]) + label + data if label else data
 
 
 class Wrapping:
@@ -165,7 +165,7 @@ class Wrapping:
 
     # ---- incoming ----
 
-    def open(self, packet: bytes) -> Opened:
+    def open(self, packet: bytes) -> OpenedPacket:
         """
         Decode the messages of a packet.
 
@@ -179,11 +179,11 @@ class Wrapping:
             except NotDecrypted as error:
                 if self.verify_incoming:
                     raise BadGossip(str(error)) from None
-        if len(data) >= _CRC_BYTES and data[0] == Kind.CRC:
+        if len(data) >= _CRC_BYTES and data[0] == SwimMessageKind.CRC:
             if crc32(data[_CRC_BYTES:]) != int.from_bytes(data[1:_CRC_BYTES], "big"):
                 raise BadGossip("wrong checksum")
             data = data[_CRC_BYTES:]
-        opened = Opened([], [])
+        opened = OpenedPacket([], [])
         _unpack(data, opened, DEPTH_MAX, UNPACKED_BYTES_MAX)
         return opened
 
@@ -206,7 +206,7 @@ class Wrapping:
             raise BadGossip(f"label {label!r} belongs to another pool")
 
 
-def _unpack(data: bytes, opened: Opened, depth: int, room: int) -> int:
+def _unpack(data: bytes, opened: OpenedPacket, depth: int, room: int) -> int:
     """
     Add the messages in C{data} to C{opened}.
 
@@ -217,11 +217,11 @@ def _unpack(data: bytes, opened: Opened, depth: int, room: int) -> int:
     try:
         if len(opened.messages) + len(opened.damage) >= MESSAGES_MAX:
             raise BadGossip("too many messages in a packet")
-        if kind == Kind.COMPOUND or kind == Kind.COMPRESS:
+        if kind == SwimMessageKind.COMPOUND or kind == SwimMessageKind.COMPRESS:
             if not depth:
                 raise BadGossip("too many layers in a packet")
             inner: Iterable[bytes]
-            if kind == Kind.COMPOUND:
+            if kind == SwimMessageKind.COMPOUND:
                 inner = parts(data, opened.damage)
             else:
                 whole = b"".join(decompress_in_pieces(gomsgpack.unpack(data[1:]), room))

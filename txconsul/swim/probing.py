@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from txconsul.swim.members import Address, Member
-from txconsul.swim.messages import Ack, IndirectPing, Nack, Ping, State, Suspect, write_message
-from txconsul.swim.outputs import Ponged, Probed, Problem, Send
+from txconsul.swim.members import Address, SwimMember
+from txconsul.swim.messages import Ack, IndirectPing, MemberState, Nack, Ping, Suspect, write_message
+from txconsul.swim.outputs import LogMessage, Ponged, Probed, SendPacket
 from txconsul.swim.packet import compound
 from txconsul.swim.probe_order import ProbeOrder
 from txconsul.swim.stream import StreamMessage
@@ -46,7 +46,7 @@ class Probe(msgspec.Struct, eq=False):
     """
 
     number: int
-    member: Member
+    member: SwimMember
     sent: float
     deadline: float
     is_direct: bool = True
@@ -107,7 +107,7 @@ class Prober:
         if member is not None:
             self._start_probe(member, now)
 
-    def _next_target(self, now: float) -> Member | None:
+    def _next_target(self, now: float) -> SwimMember | None:
         """The next member of the round that is not gone. After a round, a new one starts."""
         members, rounds = self._node.members, 0
         while True:
@@ -131,19 +131,19 @@ class Prober:
                 del self.unanswered[name]
         self._order = ProbeOrder(members.places, self._node.random)
 
-    def _start_probe(self, member: Member, now: float) -> None:
+    def _start_probe(self, member: SwimMember, now: float) -> None:
         node, timing, number = self._node, self._node.timing, self._next_sequence()
         deadline = now + node.membership.awareness.scale_timeout(timing.probe_interval)
         probe = self._probe = Probe(number, member, now, deadline)
         node.counts["degraded.probe"] += node.health_score > 0
         ping = write_message(self._ping(number, member.name))
-        if member.state is State.ALIVE:
+        if member.state is MemberState.ALIVE:
             node.send(member.address, ping, member.name)
         else:
             # Send the suspicion along, so that the member can refute it at once (Lifeguard's buddy system).
             suspicion = Suspect(from_=node.name, incarnation=member.incarnation, node=member.name)
             both = compound([ping, write_message(suspicion)])
-            node.emit(Send(member.address, both, member.verifies_checksums, member.name))
+            node.emit(SendPacket(member.address, both, member.verifies_checksums, member.name))
         node.alarms.set(now + timing.probe_timeout, lambda later: self._probe_indirectly(probe, later))
         node.alarms.set(deadline, lambda later: self._end(probe, later))
 
@@ -156,7 +156,7 @@ class Prober:
         self.unanswered[member.name] = self.unanswered.get(member.name, 0) + 1
         for helper in node.random_members(
             node.timing.indirect_checks,
-            lambda candidate: candidate.state is State.ALIVE and candidate.name not in (node.name, member.name),
+            lambda candidate: candidate.state is MemberState.ALIVE and candidate.name not in (node.name, member.name),
         ):
             nack = helper.protocol_max >= _NACKS
             probe.nacks_expected += nack
@@ -219,10 +219,10 @@ class Prober:
         if probe.by_stream:
             node.membership.awareness.change(-1)
             how = "answers over TCP but not over UDP" if node.uses_udp else "responds to streams but not to packets"
-            node.emit(Problem(f"Member {how}, check the network node={name}", True))
+            node.emit(LogMessage(f"Member {how}, check the network node={name}", True))
             return
         node.membership.awareness.change(probe.missing_nacks)
-        node.emit(Problem(f"Suspecting member, no ping got a response node={name}", False))
+        node.emit(LogMessage(f"Suspecting member, no ping got a response node={name}", False))
         node.membership.suspect(Suspect(from_=node.name, incarnation=probe.member.incarnation, node=name), now)
 
     # ---- being probed ----
@@ -231,7 +231,7 @@ class Prober:
         """Respond to a ping."""
         node = self._node
         if ping.node not in ("", node.name):
-            node.emit(Problem(f"Ignored a ping for another node={ping.node}", False))
+            node.emit(LogMessage(f"Ignored a ping for another node={ping.node}", False))
             return
         ack = Ack(payload=node.delegate.ack_payload(), seq_no=ping.seq_no)
         node.send(_source(ping, sender), write_message(ack), ping.source_node)

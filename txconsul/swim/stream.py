@@ -22,10 +22,10 @@ from txconsul.swim.messages import (
     Ack,
     BadGossip,
     ErrorMessage,
-    Kind,
     NodeState,
     Ping,
     PushPullHeader,
+    SwimMessageKind,
     User,
     UserHeader,
     read_fields,
@@ -51,7 +51,7 @@ _FIELDS_MAX = 1 << 10
 _BUFFER_BYTES = 1 << 14
 #: The first bytes of TLS records: an alert and a handshake (RFC 8446, section 5.1). No message has these types.
 _TLS_RECORDS = (21, 22)
-_SMALL = (Kind.PING, Kind.ACK, Kind.ERROR)
+_SMALL = (SwimMessageKind.PING, SwimMessageKind.ACK, SwimMessageKind.ERROR)
 #: Members that are written, read or merged in one step.
 STEP_NODES = 50
 
@@ -82,7 +82,7 @@ def write_stream(message: StreamMessage, wrapping: Wrapping, *, compress: bool) 
     if compress and len(data) <= COMPRESSED_BYTES_MAX:
         data = compression_layer((yield from _join_pieces(lzw.compress_in_pieces(data))))
     if wrapping.keyring is not None and wrapping.encrypts:
-        head = bytes([Kind.ENCRYPT]) + wrapping.encrypted_size(len(data)).to_bytes(4, "big")
+        head = bytes([SwimMessageKind.ENCRYPT]) + wrapping.encrypted_size(len(data)).to_bytes(4, "big")
         data = head + wrapping.encrypt(data, head + wrapping.label)
     return with_label(wrapping.label, data)
 
@@ -90,12 +90,16 @@ def write_stream(message: StreamMessage, wrapping: Wrapping, *, compress: bool) 
 def _pieces(message: StreamMessage) -> Iterator[bytes]:
     if type(message) is PushPull:
         header = PushPullHeader(join=message.join, nodes=len(message.nodes), user_state_len=len(message.user_state))
-        yield bytes([Kind.PUSH_PULL]) + gomsgpack.encode(header)
+        yield bytes([SwimMessageKind.PUSH_PULL]) + gomsgpack.encode(header)
         for start in range(0, len(message.nodes), STEP_NODES):
             yield b"".join([gomsgpack.encode(node) for node in message.nodes[start : start + STEP_NODES]])
         yield message.user_state
     elif type(message) is User:
-        yield bytes([Kind.USER]) + gomsgpack.encode(UserHeader(user_msg_len=len(message.payload))) + message.payload
+        yield (
+            bytes([SwimMessageKind.USER])
+            + gomsgpack.encode(UserHeader(user_msg_len=len(message.payload)))
+            + message.payload
+        )
     else:
         yield write_message(message)  # type: ignore[arg-type]
 
@@ -135,7 +139,7 @@ class StreamReader:
         self._has_label = self._has_label or self._read_label()
         if not self._has_label or not self._data:
             return None
-        if self._data[0] == Kind.ENCRYPT:
+        if self._data[0] == SwimMessageKind.ENCRYPT:
             plain = self._decrypt()
             return None if plain is None else (yield from _read_whole(plain, "encrypted"))
         if self._wrapping.keyring is not None and self._wrapping.verify_incoming:
@@ -154,7 +158,7 @@ class StreamReader:
                 "not; compare the block transports of both"
             )
         label = b""
-        if data[0] == Kind.LABEL:
+        if data[0] == SwimMessageKind.LABEL:
             if len(data) < 2 or len(data) < 2 + data[1]:
                 return False
             label = bytes(data[2 : 2 + data[1]])
@@ -235,15 +239,15 @@ class _PlainReader:
 
     def _read(self) -> Steps[StreamMessage | None]:
         kind, unpack = self._kind, self._unpacker.unpack
-        if kind == Kind.PUSH_PULL:
+        if kind == SwimMessageKind.PUSH_PULL:
             return self._read_push_pull()
-        if kind == Kind.USER:
+        if kind == SwimMessageKind.USER:
             if self._user is None:
                 self._user = read_record(UserHeader, unpack())
                 _check_limit(self._user.user_msg_len, FRAME_BYTES_MAX, "user message")
             payload = self._read_rest(self._user.user_msg_len)
             return None if payload is None else User(payload=payload)
-        if kind == Kind.COMPRESS and self._may_compress:
+        if kind == SwimMessageKind.COMPRESS and self._may_compress:
             data = yield from _join_pieces(decompress_in_pieces(unpack(), UNPACKED_BYTES_MAX))
             return (yield from _read_whole(data, "compressed"))
         if kind in _SMALL:

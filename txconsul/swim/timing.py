@@ -14,7 +14,7 @@ import msgspec
 _PUSH_PULL_SCALE_FROM = 32
 
 
-class Timing(msgspec.Struct, frozen=True, kw_only=True):
+class GossipTiming(msgspec.Struct, frozen=True, kw_only=True):
     """
     The settings of C{gossip_lan} and C{gossip_wan}, and memberlist's fixed values.
 
@@ -52,8 +52,8 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     packet_bytes: int = 1400
 
 
-LAN = Timing()
-WAN = Timing(
+LAN = GossipTiming()
+WAN = GossipTiming(
     stream_timeout=30.0,
     suspicion_mult=6,
     push_pull_interval=60.0,
@@ -63,7 +63,7 @@ WAN = Timing(
     gossip_interval=0.5,
     gossip_to_the_dead_time=60.0,
 )
-LOCAL = Timing(
+LOCAL = GossipTiming(
     stream_timeout=1.0,
     indirect_checks=1,
     retransmit_mult=2,

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent
-from txconsul.agent.configuration import Configuration, HostInfo, agent_flags, load
+from txconsul.agent.configuration import AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.startup import agent_service
@@ -204,7 +204,7 @@ class MemoryAgent:
     def _wall_ns(self) -> int:
         return int((BEGAN_UTC + self._cluster.clock.now + self.wall_offset) * _NANOSECONDS)
 
-    def _load_configuration(self, received: Mapping[str, object] = {}) -> Configuration:
+    def _load_configuration(self, received: Mapping[str, object] = {}) -> AgentConfiguration:
         keys = {
             "node_name": self.name,
             "bind_addr": self.address,

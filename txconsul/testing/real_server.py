@@ -12,7 +12,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent
-from txconsul.agent.configuration import Configuration, ConfigurationError, agent_flags, load
+from txconsul.agent.configuration import AgentConfiguration, ConfigurationError, agent_flags, load
 from txconsul.agent.environment import this_process
 from txconsul.agent.server.stores import volatile
 from txconsul.agent.unsupported_settings import check
@@ -120,7 +120,7 @@ class TestServer:
         self._network.fixed = {_HTTP: http_port, _DNS: dns_port}
         self._index, self._term, self._starts_empty = index, 1, True
 
-    def _load_configuration(self) -> Configuration:
+    def _load_configuration(self) -> AgentConfiguration:
         ports = dict(self.configuration.get("ports", {}))
         for name in ("http", "dns"):
             if isinstance(ports.get(name), int) and ports[name] > 0:

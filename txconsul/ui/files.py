@@ -26,10 +26,10 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.request_resolver import NotAPath
 from txconsul.api.request_target import Redirected
 from txconsul.api.responses import UI_DISABLED, json_value
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, decode_path
+from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route, decode_path
 from txconsul.http.request import Request
-from txconsul.http.response import Response
-from txconsul.ui.own_files import VERSION_LENGTH, Files, read_files
+from txconsul.http.response import HTTPResponse
+from txconsul.ui.own_files import VERSION_LENGTH, UIFiles, read_files
 
 T = TypeVar("T")
 
@@ -69,7 +69,7 @@ class _RedirectToUI(Redirected):
     with_headers = True
 
 
-def _as_not_found(failure: Failure) -> Response:
+def _as_not_found(failure: Failure) -> HTTPResponse:
     failure.trap(OSError)
     _log.warn("Failed to read the files of the web UI: error={error}", error=failure.value)
     raise NotAPath(_NOT_FOUND)
@@ -81,35 +81,35 @@ class _OwnUI:
     def __init__(self, placeholders: Mapping[str, str], run_blocking: RunBlocking) -> None:
         self._placeholders = placeholders
         self._run_blocking = run_blocking
-        self._files: Files | None = None
+        self._files: UIFiles | None = None
 
-    def serve(self, api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    def serve(self, api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         """A file, or the page."""
         path = "start.js" if call.target.has(_START) else decode_path(call.path_suffix)
         if self._files is not None and (path == "start.js" or _VERSIONED.fullmatch(path)):
             return self._respond(self._files, api, path)
         return self._read().addCallback(self._respond, api, path).addErrback(_as_not_found)
 
-    def describe(self, api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    def describe(self, api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         """
         The version of the files, and the rest of the path as it has arrived. By this the page finds the API, and
         learns that the agent responds, that it was upgraded, or that a proxy changes paths.
         """
 
-        def respond(files: Files) -> Response:
+        def respond(files: UIFiles) -> HTTPResponse:
             value = {"Version": files.version, "Path": call.path_suffix.decode("utf-8", "replace")}
             return json_value(api.settings, value, call.pretty)
 
         return respond(self._files) if self._files else self._read().addCallback(respond).addErrback(_as_not_found)
 
-    def _read(self) -> Deferred[Files]:
-        def keep(files: Files) -> Files:
+    def _read(self) -> Deferred[UIFiles]:
+        def keep(files: UIFiles) -> UIFiles:
             self._files = files
             return files
 
         return self._run_blocking(lambda: read_files(_OWN, self._files)).addCallback(keep)
 
-    def _respond(self, files: Files, api: API, path: str) -> Response:
+    def _respond(self, files: UIFiles, api: API, path: str) -> HTTPResponse:
         versioned = _VERSIONED.fullmatch(path)
         name = versioned[2] if versioned else path
         data = files.contents.get(name) if name != _INDEX else None
@@ -119,9 +119,11 @@ class _OwnUI:
             name, data = _INDEX, self._page(files, path)
         kind = _TYPES.get(PurePosixPath(name).suffix, b"text/plain")
         head = b"Content-Type: %b; charset=utf-8\r\nVary: Accept-Encoding\r\n" % kind
-        return Response(200, api.settings.index_head + _POLICY + (_KEEP if versioned else _DO_NOT_KEEP) + head, data)
+        return HTTPResponse(
+            200, api.settings.index_head + _POLICY + (_KEEP if versioned else _DO_NOT_KEEP) + head, data
+        )
 
-    def _page(self, files: Files, path: str) -> bytes:
+    def _page(self, files: UIFiles, path: str) -> bytes:
         depth = len([segment for segment in path.split("/") if segment])
         values = {**self._placeholders, "version": files.version, "depth": str(depth)}
         return re.sub(r"{{(\w+)}}", lambda name: escape(values[name[1]]), files.contents[_INDEX].decode()).encode()
@@ -131,16 +133,16 @@ def _directory_action(root: Path, run_blocking: RunBlocking) -> Action:
     """Serves the files of C{ui_config.dir} as they are. C{root} is absolute, and has no dot segments."""
     from mimetypes import guess_type  # only for an agent with such a directory
 
-    def read(head: bytes, path: str) -> Response:
+    def read(head: bytes, path: str) -> HTTPResponse:
         """The file for a path, if there is one in the directory; else the page. Guessing a type reads files too."""
         file = Path(os.path.normpath(root / path.lstrip("/")))
         if not (path and file.is_relative_to(root) and file.is_file()):
             file = root / _INDEX
         kind = guess_type(file.name)[0] or "application/octet-stream"
         charset = "; charset=utf-8" if kind.startswith("text/") else ""
-        return Response(200, head + f"Content-Type: {kind}{charset}\r\n".encode(), file.read_bytes())
+        return HTTPResponse(200, head + f"Content-Type: {kind}{charset}\r\n".encode(), file.read_bytes())
 
-    def serve(api: API, call: Call, request: Request) -> Deferred[Response]:
+    def serve(api: API, call: PreparedCall, request: Request) -> Deferred[HTTPResponse]:
         head, path = api.settings.index_head, decode_path(call.path_suffix)
         return run_blocking(lambda: read(head, path)).addErrback(_as_not_found)
 
@@ -156,10 +158,10 @@ def _redirect_routes(content_path: bytes) -> list[Route]:
     def is_browser(request: Request) -> bool:
         return b"text/html" in (request.header(b"accept") or b"")
 
-    def from_root(api: API, call: Call, request: Request) -> Response:
+    def from_root(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
         raise _RedirectToUI(content_path[1:] if is_browser(request) else content_path, b"")
 
-    def add_slash(api: API, call: Call, request: Request) -> Response:
+    def add_slash(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
         relative = content_path.split(b"/")[-2] + b"/"
         raise Redirected(relative if is_browser(request) else content_path, request.target.partition(b"?")[2])
 
@@ -172,8 +174,8 @@ def _redirect_routes(content_path: bytes) -> list[Route]:
 def disabled_routes(content_path: str) -> list[Route]:
     """The route at the path of a disabled UI, which says how to enable it."""
 
-    def explain(api: API, call: Call, request: Request) -> Response:
-        return Response(404, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
+    def explain(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+        return HTTPResponse(404, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
 
     return [Route(content_path.encode(), {"*": Action(explain, tenancy=IGNORED)})] if content_path != "/" else []
 

@@ -15,11 +15,11 @@ from urllib.parse import quote, unquote, urlsplit
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, call_door, render_result
+from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route, call_door, render_result
 from txconsul.endpoints import ui
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.catalog.requests import DCSpecificRequest
 
 #: Sends a GET to a URL. The result is the status, the content type and the body.
@@ -28,7 +28,7 @@ Fetch = Callable[[str], Deferred[tuple[int, str, bytes]]]
 _PATH = b"/v1/internal/ui/metrics-proxy/"
 
 
-def _not_configured(api: API, call: Call, request: Request) -> Response:
+def _not_configured(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
     raise NotFound("Metrics proxy is not enabled")
 
 
@@ -45,13 +45,13 @@ def metrics_route(base_url: str, paths: Collection[str], fetch: Fetch) -> Route:
     """
     base = urlsplit(base_url)
 
-    def forward(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    def forward(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         path = normpath(f"{base.path}/{call.path_suffix.decode('utf-8', 'replace')}").replace("//", "/")
         if paths and path not in paths:
             api.log.error(
                 "path", "metrics proxy: path is not allowed: path={path} path_allowlist={paths}", path=path, paths=paths
             )
-            return Response(403, api.settings.common_head)
+            return HTTPResponse(403, api.settings.common_head)
         if not f"{path}/".startswith(f"{base.path.rstrip('/')}/"):
             raise BadRequest("Invalid path.")
         parameters = request.target.partition(b"?")[2].decode("latin-1").split("&")
@@ -62,9 +62,9 @@ def metrics_route(base_url: str, paths: Collection[str], fetch: Fetch) -> Route:
         allowed = call_door(api.door, ui.may_read_metrics, DCSpecificRequest(), call.context)
         return render_result(api, allowed, call, lambda api, call, _: fetch(url).addCallback(render, api))  # type: ignore[arg-type, return-value]
 
-    def render(response: tuple[int, str, bytes], api: API) -> Response:
+    def render(response: tuple[int, str, bytes], api: API) -> HTTPResponse:
         status, kind, body = response
         head = b"X-Content-Type-Options: nosniff\r\nContent-Type: %b\r\n" % kind.encode("latin-1", "replace")
-        return Response(status, api.settings.common_head + head, body)
+        return HTTPResponse(status, api.settings.common_head + head, body)
 
     return Route(_PATH, {"GET": Action(forward, tenancy=IGNORED)})

@@ -15,7 +15,7 @@ from typing import NamedTuple
 VERSION_LENGTH = 12
 
 
-class Files(NamedTuple):
+class UIFiles(NamedTuple):
     """
     @ivar version: follows from the names and contents, so it is the same at all agents of a release.
     @ivar contents: by path below the directory.
@@ -27,7 +27,7 @@ class Files(NamedTuple):
     stats: list[tuple[str, int, int]]
 
 
-def read_files(root: Path, earlier: Files | None) -> Files:
+def read_files(root: Path, earlier: UIFiles | None) -> UIFiles:
     """
     Read a directory, unless it is unchanged since an earlier result. This waits for the disk.
 
@@ -41,4 +41,4 @@ def read_files(root: Path, earlier: Files | None) -> Files:
     digest = sha256()
     for name, data in contents.items():
         digest.update(b"%b %d\n%b" % (name.encode(), len(data), data))
-    return Files(digest.hexdigest()[:VERSION_LENGTH], contents, stats)
+    return UIFiles(digest.hexdigest()[:VERSION_LENGTH], contents, stats)

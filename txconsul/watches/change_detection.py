@@ -56,7 +56,7 @@ class Cursor(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Change:
+class WatchUpdate:
     """
     New data for the handler.
 
@@ -70,7 +70,7 @@ class Change:
     cursor: Cursor
 
 
-class Progress:
+class ChangeDetector:
     """Detects the changes of one watch. @param cursor: from an earlier run; by default, any response is a change."""
 
     def __init__(self, plan: Plan, cursor: Cursor = Cursor()) -> None:  # noqa: B008
@@ -91,7 +91,7 @@ class Progress:
             params["hash"] = self._hash
         return params
 
-    def response_received(self, status: int, index: int, body: bytes) -> Change | None:
+    def response_received(self, status: int, index: int, body: bytes) -> WatchUpdate | None:
         """
         Process the response to a watch's query.
 
@@ -142,14 +142,14 @@ class Progress:
         except (TypeError, AttributeError, LookupError, RecursionError) as error:
             raise BadResponse(f"unexpected format of the agent's response: {error}") from None
 
-    def _detect_change(self, index: int, data: object) -> Change | None:
+    def _detect_change(self, index: int, data: object) -> WatchUpdate | None:
         cursor = Cursor(hashlib.sha256(render(data)).hexdigest())
         if cursor == self._cursor:
             return None
         self._cursor = cursor
-        return Change(index, data, cursor)
+        return WatchUpdate(index, data, cursor)
 
-    def _new_events(self, index: int, data: object) -> Change | None:
+    def _new_events(self, index: int, data: object) -> WatchUpdate | None:
         """The events after the last reported one; all, if the agent no longer has that one."""
         events = data if isinstance(data, list) else []
         ids = [str(event.get("ID", "")) if isinstance(event, dict) else "" for event in events]
@@ -158,4 +158,4 @@ class Progress:
         if before.digest and not new:
             return None
         self._cursor = Cursor("events", ids[-1] if ids else before.event)
-        return Change(index, new, self._cursor)
+        return WatchUpdate(index, new, self._cursor)

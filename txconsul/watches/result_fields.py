@@ -24,7 +24,7 @@ def sort_keys(value: object) -> object:
     return [sort_keys(item) for item in value] if isinstance(value, list) else value
 
 
-class Field(NamedTuple):
+class ResultField(NamedTuple):
     """
     @ivar zero: the value if the field is missing.
     @ivar omitted: whether it is left out when empty.
@@ -36,7 +36,7 @@ class Field(NamedTuple):
     shape: Shape = sort_keys
 
 
-def record(*fields: Field) -> Shape:
+def record(*fields: ResultField) -> Shape:
     """Return a function that converts a JSON object to one with exactly these fields."""
 
     def shape(value: object) -> object:
@@ -62,22 +62,22 @@ def list_of(of: Shape) -> Shape:
     return shape
 
 
-def _string_fields(names: str) -> tuple[Field, ...]:
-    return tuple(Field(name) for name in names.split())
+def _string_fields(names: str) -> tuple[ResultField, ...]:
+    return tuple(ResultField(name) for name in names.split())
 
 
-def _number_fields(names: str) -> tuple[Field, ...]:
-    return tuple(Field(name, 0) for name in names.split())
+def _number_fields(names: str) -> tuple[ResultField, ...]:
+    return tuple(ResultField(name, 0) for name in names.split())
 
 
-def _optional(names: str) -> tuple[Field, ...]:
+def _optional(names: str) -> tuple[ResultField, ...]:
     """Fields that are left out when empty."""
-    return tuple(Field(name, omitted=True) for name in names.split())
+    return tuple(ResultField(name, omitted=True) for name in names.split())
 
 
-def _objects(names: str) -> tuple[Field, ...]:
+def _objects(names: str) -> tuple[ResultField, ...]:
     """Fields that are left out when missing; empty objects are kept."""
-    return tuple(Field(name, None, omitted=True) for name in names.split())
+    return tuple(ResultField(name, None, omitted=True) for name in names.split())
 
 
 def _format_duration(value: Any) -> object:
@@ -96,7 +96,7 @@ AS_IS: Shape = sort_keys
 KEY = record(
     *_string_fields("Key"),
     *_number_fields("CreateIndex ModifyIndex LockIndex Flags"),
-    Field("Value", None),
+    ResultField("Value", None),
     *_string_fields("Session"),
     *_TENANCY,
 )
@@ -104,8 +104,8 @@ KEYS = list_of(KEY)
 
 _NODE = record(
     *_string_fields("ID Node Address Datacenter"),
-    Field("TaggedAddresses", None),
-    Field("Meta", None),
+    ResultField("TaggedAddresses", None),
+    ResultField("Meta", None),
     *_INDEXES,
     *_optional("Partition PeerName"),
     *_objects("Locality"),
@@ -113,17 +113,17 @@ _NODE = record(
 NODES = list_of(_NODE)
 
 _DEFINITION = record(
-    Field("Interval", "0s", shape=_format_duration),
-    Field("Timeout", "0s", shape=_format_duration),
-    Field("DeregisterCriticalServiceAfter", "0s", shape=_format_duration),
+    ResultField("Interval", "0s", shape=_format_duration),
+    ResultField("Timeout", "0s", shape=_format_duration),
+    ResultField("DeregisterCriticalServiceAfter", "0s", shape=_format_duration),
     *_string_fields("HTTP"),
-    Field("Header", None),
+    ResultField("Header", None),
     *_string_fields("Method Body TLSServerName"),
-    Field("TLSSkipVerify", False),
+    ResultField("TLSSkipVerify", False),
     *_string_fields("TCP"),
-    Field("TCPUseTLS", False),
+    ResultField("TCPUseTLS", False),
     *_string_fields("UDP GRPC OSService"),
-    Field("GRPCUseTLS", False),
+    ResultField("GRPCUseTLS", False),
     *_optional("SessionName"),
 )
 
@@ -138,12 +138,12 @@ def _convert_definition(value: object) -> object:
 
 _CHECK = record(
     *_string_fields("Node CheckID Name Status Notes Output ServiceID ServiceName"),
-    Field("ServiceTags", None),
+    ResultField("ServiceTags", None),
     *_string_fields("Type"),
     *_TENANCY,
     *_number_fields("ExposedPort"),
     *_optional("PeerName"),
-    Field("Definition", _convert_definition({}), shape=_convert_definition),
+    ResultField("Definition", _convert_definition({}), shape=_convert_definition),
     *_INDEXES,
 )
 CHECKS = list_of(_CHECK)
@@ -152,7 +152,7 @@ _UPSTREAM = record(
     *_optional("DestinationType DestinationPartition DestinationNamespace DestinationPeer"),
     *_string_fields("DestinationName"),
     *_optional("Datacenter LocalBindAddress LocalBindPort LocalBindSocketPath LocalBindSocketMode Config"),
-    Field("MeshGateway", {}),
+    ResultField("MeshGateway", {}),
     *_optional("CentrallyConfigured"),
 )
 _PROXY = record(
@@ -160,24 +160,24 @@ _PROXY = record(
     *_optional("LocalServiceSocketPath Mode"),
     *_objects("TransparentProxy"),
     *_optional("Config"),
-    Field("Upstreams", omitted=True, shape=list_of(_UPSTREAM)),
-    Field("MeshGateway", {}),
-    Field("Expose", {}),
+    ResultField("Upstreams", omitted=True, shape=list_of(_UPSTREAM)),
+    ResultField("MeshGateway", {}),
+    ResultField("Expose", {}),
     *_objects("AccessLogs"),
 )
 AGENT_SERVICE = record(
     *_optional("Kind"),
     *_string_fields("ID Service"),
-    Field("Tags", None),
-    Field("Meta", None),
+    ResultField("Tags", None),
+    ResultField("Meta", None),
     *_number_fields("Port"),
     *_optional("Ports"),
     *_string_fields("Address"),
     *_optional("SocketPath TaggedAddresses"),
-    Field("Weights", {"Passing": 0, "Warning": 0}, shape=record(*_number_fields("Passing Warning"))),
-    Field("EnableTagOverride", False),
+    ResultField("Weights", {"Passing": 0, "Warning": 0}, shape=record(*_number_fields("Passing Warning"))),
+    ResultField("EnableTagOverride", False),
     *_optional("CreateIndex ModifyIndex ContentHash"),
-    Field("Proxy", None, omitted=True, shape=_PROXY),
+    ResultField("Proxy", None, omitted=True, shape=_PROXY),
     *_objects("Connect"),
     *_optional("PeerName"),
     *_TENANCY,
@@ -186,23 +186,23 @@ AGENT_SERVICE = record(
 )
 SERVICE = list_of(
     record(
-        Field("Node", None, shape=_NODE),
-        Field("Service", None, shape=AGENT_SERVICE),
-        Field("Checks", None, shape=CHECKS),
+        ResultField("Node", None, shape=_NODE),
+        ResultField("Service", None, shape=AGENT_SERVICE),
+        ResultField("Checks", None, shape=CHECKS),
     )
 )
 
 EVENTS = list_of(
     record(
         *_string_fields("ID Name"),
-        Field("Payload", None),
+        ResultField("Payload", None),
         *_string_fields("NodeFilter ServiceFilter TagFilter"),
         *_number_fields("Version LTime"),
     )
 )
 
-_ROOT = record(*_string_fields("ID Name RootCert"), Field("Active", False), *_INDEXES)
-ROOTS = record(*_string_fields("ActiveRootID TrustDomain"), Field("Roots", None, shape=list_of(_ROOT)))
+_ROOT = record(*_string_fields("ID Name RootCert"), ResultField("Active", False), *_INDEXES)
+ROOTS = record(*_string_fields("ActiveRootID TrustDomain"), ResultField("Roots", None, shape=list_of(_ROOT)))
 LEAF = record(
     *_string_fields("SerialNumber"),
     *_optional("CertPEM PrivateKeyPEM"),

@@ -10,7 +10,7 @@ from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.rate_limits import InstanceLevelRateLimits
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.xds.access_logs import usable_access_logs
-from txconsul.xds.builders.routes import Routing
+from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_json import NOT_INSTALLED, EnvoyAPI
 from txconsul.xds.extensions.preparing import customized_options
 from txconsul.xds.output import Output, Steps
@@ -82,7 +82,7 @@ class ConfigSnapshot(Record, frozen=True):
         """Add the resources. This runs at each update, so all real work belongs in parts."""
         raise NotImplementedError
 
-    def routings(self) -> Sequence[Routing]:
+    def routings(self) -> Sequence[UpstreamRouting]:
         """The upstreams that extensions can name."""
         return ()
 

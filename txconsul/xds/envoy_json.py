@@ -22,7 +22,7 @@ from txconsul.xds.envoy_protobuf import (
     NAMES,
     URLS,
     WRAPPERS,
-    Field,
+    EnvoyField,
     Message,
     declare,
     encode,
@@ -146,7 +146,7 @@ def _camel_case(name: str) -> str:
     return first + "".join([word[0].upper() + word[1:] for word in others])
 
 
-def read_field(api: EnvoyAPI, field: Field, place: Place, value: object) -> object:
+def read_field(api: EnvoyAPI, field: EnvoyField, place: Place, value: object) -> object:
     """Convert the value of a declared field. Raises L{ValueError} or L{Undeclared}."""
     if field.is_list and isinstance(value, list):
         return [_read_value(api, field.type, place, item) for item in value]

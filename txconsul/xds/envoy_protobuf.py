@@ -73,7 +73,7 @@ class Prebuilt(Message):
 # ---- the table ----
 
 
-class Field(NamedTuple):
+class EnvoyField(NamedTuple):
     """A field of a message. C{type} is that of the items, if it is a list or a map."""
 
     number: int
@@ -83,7 +83,7 @@ class Field(NamedTuple):
 
 
 #: The declared messages and enums, by their names in the table.
-MESSAGES: dict[str, dict[str, Field]] = {}
+MESSAGES: dict[str, dict[str, EnvoyField]] = {}
 ENUMS: dict[str, dict[str, int]] = {}
 #: The type URLs of messages by their names, and the reverse.
 URLS: dict[str, str] = {}
@@ -117,7 +117,9 @@ def declare(table: str) -> None:
         for digits, field, *words in (item.split() for item in items.split(", ") if item):
             is_map = words[:1] == ["map"]
             kind = "".join(words[is_map:])
-            _declare_once(fields, field, Field(int(digits), kind.rstrip("*") or "string", kind.endswith("*"), is_map))
+            _declare_once(
+                fields, field, EnvoyField(int(digits), kind.rstrip("*") or "string", kind.endswith("*"), is_map)
+            )
 
 
 def _declare_once(declared: dict[str, Any], name: str, value: object) -> None:

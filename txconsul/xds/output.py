@@ -32,7 +32,7 @@ _VARIANTS_MAX = 4
 _CLOSED, _MISSING, _PROBLEM = "closed", "missing", "problem"
 
 
-class Configuration(NamedTuple):
+class ProxyResources(NamedTuple):
     """
     The resources of a proxy, and what the log says about them.
 
@@ -134,7 +134,7 @@ class Output:
 
     # ---- for the stream ----
 
-    def finish(self) -> Configuration:
+    def finish(self) -> ProxyResources:
         """Return all that was added. Of resources with one name, the last counts."""
         self._earlier = {}
         resources: dict[str, dict[str, Resource]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)}
@@ -143,7 +143,7 @@ class Output:
         notes: dict[str, list[str]] = {_CLOSED: [], _MISSING: [], _PROBLEM: []}
         for kind, text in dict.fromkeys(self._notes):
             notes[kind].append(text)
-        return Configuration(resources, notes[_CLOSED], notes[_MISSING], notes[_PROBLEM])
+        return ProxyResources(resources, notes[_CLOSED], notes[_MISSING], notes[_PROBLEM])
 
     # ---- reuse ----
 

@@ -20,7 +20,7 @@ class CannotApply(ValueError):
     """An extension cannot be applied. The message says why."""
 
 
-class Log(Protocol):
+class ProblemLog(Protocol):
     """See L{txconsul.xds.output.Output}."""
 
     def closed(self, listener: str, why: str) -> None: ...
@@ -46,7 +46,7 @@ class Extension(Record, frozen=True):
         return chain
 
 
-class Failed(Extension, frozen=True):
+class FailedExtension(Extension, frozen=True):
     """Stands for an extension without which no traffic may pass in some directions."""
 
     directions: tuple[str, ...]
@@ -68,7 +68,7 @@ class Extensions(Record, frozen=True):
     ordered: tuple[Extension, ...]
     local_cluster: str = ""
 
-    def apply(self, log: Log, type_url: str, message: Message, authorizes: bool) -> Message | None:
+    def apply(self, log: ProblemLog, type_url: str, message: Message, authorizes: bool) -> Message | None:
         """Return the changed resource; None for a listener that stays closed."""
         if type_url == SECRET:
             return message
@@ -91,7 +91,7 @@ class Extensions(Record, frozen=True):
             return None
         return {**message, "filter_chains": chains, "default_filter_chain": default}
 
-    def _change_chain(self, log: Log, listener: str, direction: str, chain: Message) -> Message:
+    def _change_chain(self, log: ProblemLog, listener: str, direction: str, chain: Message) -> Message:
         """A closed chain stays, without filters. Otherwise another one could get its connections."""
         for extension in self.ordered:
             try:

@@ -20,8 +20,19 @@ from zope.interface import implementer
 
 from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.yamux.session import Broken, Closed, Ended, Flushed, GoneAway, Opened, Output, Received, Send, Session
-from txconsul.yamux.stream import Receiver, Stream
+from txconsul.yamux.session import (
+    Broken,
+    Ended,
+    Flushed,
+    GoneAway,
+    Output,
+    Received,
+    SendBytes,
+    SessionClosed,
+    StreamOpened,
+    YamuxSession,
+)
+from txconsul.yamux.stream import StreamReceiver, YamuxStream
 
 #: Seconds after which a connection is closed if no data could be sent, as in yamux (ConnectionWriteTimeout).
 WRITE_TIMEOUT = 10.0
@@ -38,7 +49,7 @@ _STEP_BYTES = 1 << 14
 _log = Logger("txconsul.rpc")
 
 
-def _release_if_over(stream: Stream) -> None:
+def _release_if_over(stream: YamuxStream) -> None:
     """End the reference cycle between a closed stream and its receiver."""
     if stream.over:
         stream.receiver = None
@@ -54,14 +65,14 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     """
 
     transport: IStreamTransport
-    session: Session
+    session: YamuxSession
 
     def __init__(
         self,
         clock: IReactorTime,
         client: bool,
         *,
-        accept: Callable[[Stream], Receiver | None] = lambda stream: None,
+        accept: Callable[[YamuxStream], StreamReceiver | None] = lambda stream: None,
         gone_away: Callable[[], object] = lambda: None,
         closed: Callable[[str], object] = lambda why: None,
     ) -> None:
@@ -91,7 +102,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
 
     # ---- streams ----
 
-    def open(self, receiver: Receiver) -> Stream:
+    def open(self, receiver: StreamReceiver) -> YamuxStream:
         """
         Open a stream.
 
@@ -102,23 +113,23 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self.schedule_drain()
         return stream
 
-    def write(self, stream: Stream, data: bytes) -> None:
-        """Send data on a stream; see L{Session.write}."""
+    def write(self, stream: YamuxStream, data: bytes) -> None:
+        """Send data on a stream; see L{YamuxSession.write}."""
         self.session.write(stream, data)
         self.schedule_drain()
 
-    def consumed(self, stream: Stream, size: int) -> None:
+    def consumed(self, stream: YamuxStream, size: int) -> None:
         """This many received bytes were handled, for flow control."""
         self.session.consumed(stream, size)
         self.schedule_drain()
 
-    def end(self, stream: Stream) -> None:
+    def end(self, stream: YamuxStream) -> None:
         """End this side's direction of a stream."""
         self.session.end(stream, self._clock.seconds())
         _release_if_over(stream)
         self.schedule_drain()
 
-    def reset(self, stream: Stream) -> None:
+    def reset(self, stream: YamuxStream) -> None:
         """Abort a stream. Its receiver gets no more calls."""
         stream.receiver = None
         self.session.reset(stream, self._clock.seconds())
@@ -142,7 +153,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        self.session = Session(self._client, self._clock.seconds())
+        self.session = YamuxSession(self._client, self._clock.seconds())
         self.transport.registerProducer(self, True)
         self._alarm.set(self.session.next_deadline())
 
@@ -230,9 +241,9 @@ class Multiplex(TimeoutMixin, BaseProtocol):
             receiver = output.stream.receiver
             if receiver is not None:
                 receiver.received(output.data)
-        elif type(output) is Send:
+        elif type(output) is SendBytes:
             self._send(output.data)
-        elif type(output) is Opened:
+        elif type(output) is StreamOpened:
             receiver = self._accept(output.stream)
             if receiver is None:
                 self.session.reset(output.stream, self._clock.seconds())
@@ -253,7 +264,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
                 receiver.broken(output.why)
         elif type(output) is GoneAway:
             self._gone_away()
-        elif type(output) is Closed:
+        elif type(output) is SessionClosed:
             self._close(output.why)
 
     def _send(self, data: bytes) -> None:

@@ -1,7 +1,7 @@
 """
 yamux: many streams on one connection, each with its own flow control. No I/O.
 
-The inputs are received bytes and the user's calls. L{Session.take_output} returns the outputs, bytes to send and
+The inputs are received bytes and the user's calls. L{YamuxSession.take_output} returns the outputs, bytes to send and
 events, once a turn, so that the frames of a turn are sent together.
 
 Source: docs/internals/wire/rpc.md, section 2; hashicorp/yamux, spec.md.
@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from struct import Struct
 from typing import NamedTuple
 
-from txconsul.yamux.stream import INITIAL_WINDOW, TRANSITIONS, Event, State, Stream
+from txconsul.yamux.stream import INITIAL_WINDOW, TRANSITIONS, StreamEvent, StreamState, YamuxStream
 
 #: Maximum number of streams that one side opened and the other has not acknowledged yet. Both sides use the same limit
 #: (yamux's AcceptBacklog), and refuse more with a reset.
@@ -40,41 +40,41 @@ _WINDOW_MAX = 0xFFFFFFFF
 _STREAM_ID_MAX = 0xFFFFFFFD
 
 
-class Send(NamedTuple):
+class SendBytes(NamedTuple):
     """Output: send bytes on the connection."""
 
     data: bytes
 
 
-class Opened(NamedTuple):
-    """Output: the other side opened a stream. The user calls L{Session.accept} or L{Session.reset}."""
+class StreamOpened(NamedTuple):
+    """Output: the other side opened a stream. The user calls L{YamuxSession.accept} or L{YamuxSession.reset}."""
 
-    stream: Stream
+    stream: YamuxStream
 
 
 class Received(NamedTuple):
-    """Output: a stream received data. The user calls L{Session.consumed} for it, to open the window again."""
+    """Output: a stream received data. The user calls L{YamuxSession.consumed} for it, to open the window again."""
 
-    stream: Stream
+    stream: YamuxStream
     data: bytes
 
 
 class Ended(NamedTuple):
     """Output: the other side ended its direction of a stream."""
 
-    stream: Stream
+    stream: YamuxStream
 
 
 class Flushed(NamedTuple):
     """Output: the unsent data of a stream has been sent."""
 
-    stream: Stream
+    stream: YamuxStream
 
 
 class Broken(NamedTuple):
     """Output: a stream was aborted."""
 
-    stream: Stream
+    stream: YamuxStream
     why: str
 
 
@@ -82,7 +82,7 @@ class GoneAway(NamedTuple):
     """Output: the other side accepts no new streams. Open ones continue."""
 
 
-class Closed(NamedTuple):
+class SessionClosed(NamedTuple):
     """
     Output: the session and all its streams have ended, and the connection must be closed. It is the last output.
 
@@ -92,7 +92,7 @@ class Closed(NamedTuple):
     why: str
 
 
-Output = Send | Opened | Received | Ended | Flushed | Broken | GoneAway | Closed
+Output = SendBytes | StreamOpened | Received | Ended | Flushed | Broken | GoneAway | SessionClosed
 
 
 class SessionOver(Exception):
@@ -103,7 +103,7 @@ class _Misbehaved(Exception):
     """The other side violated the protocol."""
 
 
-class Session:
+class YamuxSession:
     """
     One side of a yamux connection.
 
@@ -114,14 +114,14 @@ class Session:
 
     def __init__(self, client: bool, now: float) -> None:
         """@param client: this side opened the connection. Its streams have odd numbers."""
-        self.streams: dict[int, Stream] = {}
+        self.streams: dict[int, YamuxStream] = {}
         self.takes_streams = True
         self.over = False
         self._client = client
         self._next_id = 1 if client else 2
         self._buffer = b""
         #: Inside a data frame: its stream (None if it is closed) and the number of missing bytes.
-        self._frame_stream: Stream | None = None
+        self._frame_stream: YamuxStream | None = None
         self._frame_left = 0
         self._frame_ends = False
         self._output: list[Output] = []
@@ -131,19 +131,19 @@ class Session:
         self._pending = 0
         #: Streams that were opened here and are not acknowledged yet.
         self._unacknowledged = 0
-        self._waiting: deque[Stream] = deque()
+        self._waiting: deque[YamuxStream] = deque()
         #: In the order of their deadlines, since the timeout is the same for all. Outdated entries are skipped.
-        self._opening: deque[tuple[float, Stream]] = deque()
+        self._opening: deque[tuple[float, YamuxStream]] = deque()
         #: Streams that only this side has ended, in the order of their deadlines. Closed ones are removed immediately,
         #: since the other side determines their number.
-        self._closing: dict[Stream, float] = {}
+        self._closing: dict[YamuxStream, float] = {}
         self._ping_number = 0
         self._ping_due = now + KEEPALIVE_INTERVAL
         self._pong_due: float | None = None
 
     # ---- called by the user ----
 
-    def open(self, now: float) -> Stream:
+    def open(self, now: float) -> YamuxStream:
         """
         Open a stream. It can be written to immediately. While L{BACKLOG} streams are not acknowledged, it is announced
         later.
@@ -152,7 +152,7 @@ class Session:
         """
         if self.over or not self.takes_streams or self._next_id > _STREAM_ID_MAX:
             raise SessionOver("the session takes no new streams")
-        stream = Stream(self._next_id)
+        stream = YamuxStream(self._next_id)
         self._next_id += 2
         self.streams[stream.id] = stream
         if self._unacknowledged >= BACKLOG:
@@ -161,7 +161,7 @@ class Session:
             self._announce(stream, now)
         return stream
 
-    def accept(self, stream: Stream) -> None:
+    def accept(self, stream: YamuxStream) -> None:
         """Accept a stream that the other side opened."""
         if stream.acknowledged:
             return
@@ -170,7 +170,7 @@ class Session:
         if not stream.over and not self.over:
             self._frames.append(_HEADER.pack(0, _WINDOW_UPDATE, _ACK, stream.id, 0))
 
-    def write(self, stream: Stream, data: bytes) -> None:
+    def write(self, stream: YamuxStream, data: bytes) -> None:
         """
         Send data on a stream. The part that exceeds its window is sent later, followed by the output L{Flushed}. This
         has no effect on a stream that this side ended, or that is closed.
@@ -186,7 +186,7 @@ class Session:
         if stream.announced:
             self._send_unsent(stream)
 
-    def end(self, stream: Stream, now: float) -> None:
+    def end(self, stream: YamuxStream, now: float) -> None:
         """End this side's direction of a stream, after the unsent data. It may still receive data."""
         if stream.ending or stream.over or self.over:
             return
@@ -195,7 +195,7 @@ class Session:
         if stream.announced and not stream.unsent:
             self._send_fin(stream)
 
-    def reset(self, stream: Stream, now: float) -> None:
+    def reset(self, stream: YamuxStream, now: float) -> None:
         """Abort a stream, or refuse one that the other side opened."""
         if not stream.acknowledged and not self._is_own_stream(stream.id):
             self._pending -= 1
@@ -204,12 +204,17 @@ class Session:
             return
         if stream.announced:
             self._frames.append(_HEADER.pack(0, _WINDOW_UPDATE, _RST, stream.id, 0))
-        self._drop(stream, Event.SENT_RST, now)
+        self._drop(stream, StreamEvent.SENT_RST, now)
 
-    def consumed(self, stream: Stream, size: int) -> None:
+    def consumed(self, stream: YamuxStream, size: int) -> None:
         """This many received bytes were handled. A window update is sent when they reach half a window."""
         stream.consumed += size
-        if stream.consumed < INITIAL_WINDOW // 2 or stream.over or stream.state is State.REMOTE_ENDED or self.over:
+        if (
+            stream.consumed < INITIAL_WINDOW // 2
+            or stream.over
+            or stream.state is StreamState.REMOTE_ENDED
+            or self.over
+        ):
             return
         delta, stream.consumed = stream.consumed, 0
         stream.receive_window += delta
@@ -282,12 +287,12 @@ class Session:
         return deadline
 
     def take_output(self) -> list[Output]:
-        """Return all outputs since the last call: events, then the bytes to send, then L{Closed}."""
+        """Return all outputs since the last call: events, then the bytes to send, then L{SessionClosed}."""
         output, self._output = self._output, []
         if self._frames:
-            sent = Send(b"".join(self._frames))
+            sent = SendBytes(b"".join(self._frames))
             self._frames.clear()
-            if output and type(output[-1]) is Closed:
+            if output and type(output[-1]) is SessionClosed:
                 output.insert(-1, sent)
             else:
                 output.append(sent)
@@ -346,7 +351,7 @@ class Session:
         elif length:
             if length > stream.receive_window:
                 raise _Misbehaved(f"{length} bytes for a window of {stream.receive_window}")
-            if stream.state is State.REMOTE_ENDED:
+            if stream.state is StreamState.REMOTE_ENDED:
                 raise _Misbehaved("data after the end of a stream")
             stream.receive_window -= length
             self._frame_stream = stream
@@ -369,7 +374,7 @@ class Session:
         elif flags & _FIN and not stream.over:
             self._on_fin(stream)
 
-    def _apply_syn_or_ack(self, flags: int, id: int, now: float) -> Stream | None:
+    def _apply_syn_or_ack(self, flags: int, id: int, now: float) -> YamuxStream | None:
         """Open a frame's stream on SYN, or confirm it on ACK, and return it; None if the frame can be ignored."""
         if flags & _SYN:
             return self._on_syn(id)
@@ -380,30 +385,30 @@ class Session:
             self._on_ack(stream, now)
         return stream
 
-    def _on_syn(self, id: int) -> Stream | None:
+    def _on_syn(self, id: int) -> YamuxStream | None:
         if id in self.streams or not id or self._is_own_stream(id):
             raise _Misbehaved(f"an invalid stream number {id}")
         if self._leaving or self._pending >= BACKLOG or len(self.streams) >= SESSION_STREAMS_MAX:
             self._frames.append(_HEADER.pack(0, _WINDOW_UPDATE, _RST, id, 0))
             return None
-        stream = Stream(id)
+        stream = YamuxStream(id)
         stream.announced = True
         self.streams[id] = stream
         self._pending += 1
-        self._output.append(Opened(stream))
+        self._output.append(StreamOpened(stream))
         return stream
 
-    def _on_rst(self, stream: Stream, now: float) -> None:
-        self._drop(stream, Event.GOT_RST, now)
+    def _on_rst(self, stream: YamuxStream, now: float) -> None:
+        self._drop(stream, StreamEvent.GOT_RST, now)
         self._output.append(Broken(stream, "stream reset"))
 
-    def _on_fin(self, stream: Stream) -> None:
-        state = TRANSITIONS.get((stream.state, Event.GOT_FIN))
+    def _on_fin(self, stream: YamuxStream) -> None:
+        state = TRANSITIONS.get((stream.state, StreamEvent.GOT_FIN))
         if state is None:
             raise _Misbehaved(f"a second end of a stream ({stream.state.value})")
         stream.state = state
         self._output.append(Ended(stream))
-        if state is State.CLOSED:
+        if state is StreamState.CLOSED:
             self._forget(stream)
 
     def _on_ping(self, flags: int, number: int, now: float) -> None:
@@ -421,7 +426,7 @@ class Session:
                 while self._waiting:
                     stream = self._waiting.popleft()
                     if not stream.over:
-                        self._drop(stream, Event.GOT_RST, now)
+                        self._drop(stream, StreamEvent.GOT_RST, now)
                         self._output.append(Broken(stream, "the other side takes no new streams"))
             return
         self._close(_GO_AWAY_TEXTS.get(code, f"the other side closed the session for an unknown reason code={code}"))
@@ -431,7 +436,7 @@ class Session:
     def _is_own_stream(self, id: int) -> bool:
         return bool(id & 1) is self._client
 
-    def _announce(self, stream: Stream, now: float) -> None:
+    def _announce(self, stream: YamuxStream, now: float) -> None:
         stream.announced = True
         self._unacknowledged += 1
         self._opening.append((now + OPEN_TIMEOUT, stream))
@@ -439,7 +444,7 @@ class Session:
         if stream.unsent or stream.ending:
             self._send_unsent(stream)
 
-    def _on_ack(self, stream: Stream, now: float) -> None:
+    def _on_ack(self, stream: YamuxStream, now: float) -> None:
         stream.acknowledged = True
         self._unacknowledged -= 1
         self._announce_waiting(now)
@@ -450,7 +455,7 @@ class Session:
             if not waiting.over:
                 self._announce(waiting, now)
 
-    def _send_unsent(self, stream: Stream) -> None:
+    def _send_unsent(self, stream: YamuxStream) -> None:
         unsent, frames = stream.unsent, self._frames
         waited = bool(unsent)
         while unsent and stream.send_window:
@@ -467,17 +472,17 @@ class Session:
         if waited:
             self._output.append(Flushed(stream))
 
-    def _send_fin(self, stream: Stream) -> None:
+    def _send_fin(self, stream: YamuxStream) -> None:
         self._frames.append(_HEADER.pack(0, _WINDOW_UPDATE, _FIN, stream.id, 0))
-        stream.state = TRANSITIONS[stream.state, Event.SENT_FIN]
-        if stream.state is State.CLOSED:
+        stream.state = TRANSITIONS[stream.state, StreamEvent.SENT_FIN]
+        if stream.state is StreamState.CLOSED:
             self._forget(stream)
 
-    def _forget(self, stream: Stream) -> None:
+    def _forget(self, stream: YamuxStream) -> None:
         del self.streams[stream.id]
         self._closing.pop(stream, None)
 
-    def _drop(self, stream: Stream, event: Event, now: float) -> None:
+    def _drop(self, stream: YamuxStream, event: StreamEvent, now: float) -> None:
         stream.state = TRANSITIONS[stream.state, event]
         stream.unsent.clear()
         self._forget(stream)
@@ -490,7 +495,7 @@ class Session:
         self.over = True
         self.takes_streams = False
         for stream in self.streams.values():
-            stream.state = State.RESET
+            stream.state = StreamState.RESET
             stream.unsent.clear()
             self._output.append(Broken(stream, why or "session closed"))
         self.streams.clear()
@@ -498,7 +503,7 @@ class Session:
         self._opening.clear()
         self._closing.clear()
         self._buffer = b""
-        self._output.append(Closed(why))
+        self._output.append(SessionClosed(why))
 
 
 _GO_AWAY_TEXTS: Mapping[int, str] = {
@@ -507,5 +512,5 @@ _GO_AWAY_TEXTS: Mapping[int, str] = {
 }
 
 
-def _is_acknowledged_or_over(stream: Stream) -> bool:
+def _is_acknowledged_or_over(stream: YamuxStream) -> bool:
     return stream.acknowledged or stream.over

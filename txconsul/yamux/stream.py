@@ -15,7 +15,7 @@ import msgspec
 INITIAL_WINDOW = 256 * 1024
 
 
-class State(Enum):
+class StreamState(Enum):
     """The state of a stream."""
 
     OPEN = "open"
@@ -25,7 +25,7 @@ class State(Enum):
     RESET = "reset"
 
 
-class Event(Enum):
+class StreamEvent(Enum):
     """The events of a stream."""
 
     SENT_FIN = "sent FIN"
@@ -35,19 +35,19 @@ class Event(Enum):
 
 
 #: The valid transitions. Any other event is a protocol error, or an error of this side.
-TRANSITIONS: dict[tuple[State, Event], State] = {
-    (State.OPEN, Event.SENT_FIN): State.LOCAL_ENDED,
-    (State.OPEN, Event.GOT_FIN): State.REMOTE_ENDED,
-    (State.LOCAL_ENDED, Event.GOT_FIN): State.CLOSED,
-    (State.REMOTE_ENDED, Event.SENT_FIN): State.CLOSED,
+TRANSITIONS: dict[tuple[StreamState, StreamEvent], StreamState] = {
+    (StreamState.OPEN, StreamEvent.SENT_FIN): StreamState.LOCAL_ENDED,
+    (StreamState.OPEN, StreamEvent.GOT_FIN): StreamState.REMOTE_ENDED,
+    (StreamState.LOCAL_ENDED, StreamEvent.GOT_FIN): StreamState.CLOSED,
+    (StreamState.REMOTE_ENDED, StreamEvent.SENT_FIN): StreamState.CLOSED,
 } | {
-    (state, event): State.RESET
-    for state in (State.OPEN, State.LOCAL_ENDED, State.REMOTE_ENDED)
-    for event in (Event.SENT_RST, Event.GOT_RST)
+    (state, event): StreamState.RESET
+    for state in (StreamState.OPEN, StreamState.LOCAL_ENDED, StreamState.REMOTE_ENDED)
+    for event in (StreamEvent.SENT_RST, StreamEvent.GOT_RST)
 }
 
 
-class Receiver(Protocol):
+class StreamReceiver(Protocol):
     """Handles the events of a stream."""
 
     def received(self, data: bytes) -> None:
@@ -63,7 +63,7 @@ class Receiver(Protocol):
         """The stream was lost. No other method is called after this."""
 
 
-class Stream(msgspec.Struct, eq=False):
+class YamuxStream(msgspec.Struct, eq=False):
     """
     One stream.
 
@@ -81,8 +81,8 @@ class Stream(msgspec.Struct, eq=False):
     """
 
     id: int
-    state: State = State.OPEN
-    receiver: Receiver | None = None
+    state: StreamState = StreamState.OPEN
+    receiver: StreamReceiver | None = None
     send_window: int = INITIAL_WINDOW
     receive_window: int = INITIAL_WINDOW
     consumed: int = 0
@@ -94,7 +94,7 @@ class Stream(msgspec.Struct, eq=False):
     @property
     def over(self) -> bool:
         """Whether the stream is closed in both directions."""
-        return self.state is State.CLOSED or self.state is State.RESET
+        return self.state is StreamState.CLOSED or self.state is StreamState.RESET
 
     def __repr__(self) -> str:
         return f"<Stream {self.id}: {self.state.value}>"

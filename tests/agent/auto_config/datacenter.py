@@ -13,7 +13,7 @@ from twisted.logger import capturedLogs, formatEvent
 
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
 from tests.agent.certificates.issued import BEHIND, SERVER, VERIFIED, Files
-from txconsul.agent.configuration import Configuration
+from txconsul.agent.configuration import AgentConfiguration
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC, MemoryAgent
 
@@ -53,7 +53,7 @@ class DatacenterTestCase(Files):
         data_dir, load = os.path.abspath(self.mktemp()), self.client._load_configuration
         self.file = Path(data_dir, "auto-config.json")
 
-        def load_with_data_dir(received: Mapping[str, object] = {}) -> Configuration:
+        def load_with_data_dir(received: Mapping[str, object] = {}) -> AgentConfiguration:
             return replace(load(received), data_dir=data_dir)
 
         self.patch(self.client, "_load_configuration", load_with_data_dir)

@@ -16,7 +16,12 @@ from twisted.web.static import Data
 from tests.agent.auto_config.datacenter import ROOT, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import KEY, authorization, intro_token
 from tests.agent.certificates.issued import BEHIND
-from txconsul.agent.auto_config.messages import Request, Response, decode_response, encode_request
+from txconsul.agent.auto_config.messages import (
+    InitialConfigurationRequest,
+    InitialConfigurationResponse,
+    decode_response,
+    encode_request,
+)
 from txconsul.agent.auto_config.server import FORWARDED_MAX
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.connect import signing
@@ -38,13 +43,15 @@ class ServerTests(DatacenterTestCase):
         dialer = Dialer(self.cluster.client, InternalTLS(self.client._load_configuration()).outgoing)
         return one_shot_call(dialer, self.cluster.clock, Peer(host, f"{host}:8300", "dc1"), AUTO_CONFIG, body, 10)
 
-    def send(self, body: bytes) -> Response:
+    def send(self, body: bytes) -> InitialConfigurationResponse:
         """Call the first server."""
         return decode_response(self.cluster.result(self.start_call(self.server.address, body)))
 
-    def ask(self, node: str = "web", **fields: str) -> Response:
+    def ask(self, node: str = "web", **fields: str) -> InitialConfigurationResponse:
         """Request the configuration of a node, by default with a JWT for it."""
-        return self.send(encode_request(Request(**{"node": node, "jwt": intro_token(node), **fields})))
+        return self.send(
+            encode_request(InitialConfigurationRequest(**{"node": node, "jwt": intro_token(node), **fields}))
+        )
 
     def refusal(self, node: str = "web", **fields: str) -> str:
         """The error for such a request."""
@@ -151,7 +158,7 @@ class ServerTests(DatacenterTestCase):
         self.create(3)
         leader = self.start_servers()
         follower = next(server for server in self.cluster.servers if server is not leader)
-        body = encode_request(Request(node="web", jwt=intro_token("web")))
+        body = encode_request(InitialConfigurationRequest(node="web", jwt=intro_token("web")))
         for _ in range(2):
             calls = [self.start_call(follower.address, body) for _ in range(FORWARDED_MAX + 5)]
             results = self.cluster.result(DeferredList(calls, consumeErrors=True))

@@ -16,7 +16,7 @@ from zope.interface import implementer
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import STRANGER
 from txconsul.errors import RemoteError
-from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
+from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.tls.client import ClientTLS
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
@@ -95,7 +95,7 @@ class AutoEncryptTests(Files):
         client = self.start()
         assert client.agent is not None
         options = TLSOptions(OutgoingTLS(), None, verify=False, protocols=(b"h2",))
-        target = Target(client.address, 8503, options)
+        target = DialTarget(client.address, 8503, options)
         protocol = Protocol()
         factory: Any = Factory.forProtocol(lambda: protocol)  # type: ignore[arg-type]
         self.cluster.result(dial(self.cluster.client, target, factory, 5.0))

@@ -16,7 +16,7 @@ from tests.agent.certificates.issued import CA, CLIENT, FOREIGN_SERVER, MESH, PR
 from tests.agent.configuring import ConfigurationTestCase
 from tests.net.tls.issued import STRANGER, certificate_pem
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration import Configuration
+from txconsul.agent.configuration import AgentConfiguration
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.net.tls.errors import untrusted_reason
 from txconsul.testing import MemoryCluster
@@ -58,7 +58,7 @@ def shake(caller: InternalTLS, called: InternalTLS, datacenter: str = "dc1", *, 
 class SettingsTests(ConfigurationTestCase, Files):
     """The effects of a configuration."""
 
-    def settings(self, who: tuple[Any, Any] | None = None, **values: object) -> Configuration:
+    def settings(self, who: tuple[Any, Any] | None = None, **values: object) -> AgentConfiguration:
         """Return the configuration of a server in dc1, with this C{tls.internal_rpc}."""
         rpc = json.dumps({**self.files(who), **values})
         return self.load("-server", hcl=f'{{"tls": {{"internal_rpc": {rpc}}}}}')

@@ -16,7 +16,7 @@ import twisted.plugins
 from tests.agent.checks.peers import PeerCase, Redis
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.checks.check_types import CheckEnvironment, UnsupportedCheck, find_plugin, make_check
-from txconsul.agent.local.running_checks import Limits
+from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.interfaces import ICheck, ICheckKind
 from txconsul.net.dialing import OutgoingTLS
@@ -114,6 +114,6 @@ class RegistrationTests(SynchronousTestCase):
         self.patch(kind, "runs_programs", True)
         options = {"endpoint": "tcp:h:1"}
         self.assertRaises(InvalidRequest, self.register, plugin_options=options)
-        self.agent = LocalAgent(limits=Limits(scripts_remote=True))
+        self.agent = LocalAgent(limits=CheckLimits(scripts_remote=True))
         self.addCleanup(self.agent.running.stop_all)
         self.register(plugin_options=options)

@@ -19,7 +19,7 @@ from txconsul.agent.checks import programs
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, program_starter
 from txconsul.agent.checks.script import ScriptCheck
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
 
 
@@ -231,7 +231,7 @@ class ProgramTests(TestCase):
             ((os.path.abspath(os.curdir),), f"fork/exec {os.path.abspath(os.curdir)}: permission denied"),
             (("true", "a\0b"), "fork/exec true: invalid argument"),
         ):
-            error = self.assertRaises(CannotStart, self.start, *arguments)
+            error = self.assertRaises(CannotStartProgram, self.start, *arguments)
             self.assertEqual(str(error), text)
 
     async def test_check(self) -> None:

@@ -11,7 +11,7 @@ from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase
 from tests.xds.envoy import Envoy
 from txconsul.grpc.client import Call
 from txconsul.grpc.framing import CallFailed
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.testing import MemoryAgent
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, encode_message
 
@@ -75,7 +75,7 @@ class Stream:
     def __init__(self, case: GRPCTestCase, agent: MemoryAgent, id: str, secret: str = ROOT, node: str = "pods") -> None:
         self.agent = agent
         self.id = id
-        self.status: Status | None = None
+        self.status: StatusCode | None = None
         calling = Calling(id)
         first = encode_message(
             "DeltaDiscoveryRequest", type_url=CLUSTER, node={"id": id, "metadata": {"node_name": node}}
@@ -94,7 +94,7 @@ class Stream:
 
     def _on_end(self, reason: Failure) -> None:
         if isinstance(reason.value, CallFailed):
-            self.status = Status(reason.value.status)
+            self.status = StatusCode(reason.value.status)
 
     @property
     def is_served(self) -> bool:

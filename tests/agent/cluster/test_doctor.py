@@ -14,7 +14,7 @@ from tests.cli.invoking import Outcome, answer, invoke
 from tests.net.tls.issued import CA, SERVER, authority, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.cli.api_client import Client, Request
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -27,7 +27,7 @@ class Connected:
     def __init__(self, agent: MemoryAgent) -> None:
         self.agent = agent
 
-    def connect(self, settings: Settings) -> Client:
+    def connect(self, settings: ClientSettings) -> Client:
         """Return a client of the agent."""
         return Client(settings, self._exchange)
 

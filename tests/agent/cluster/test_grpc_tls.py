@@ -13,7 +13,7 @@ from twisted.logger import formatEvent, globalLogPublisher
 from tests.agent.certificates.issued import CA, CLIENT, SERVER, Files, shown
 from tests.agent.cluster.envoys import PATH, Calling
 from txconsul.grpc.client import Call
-from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
+from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.memory import MemoryNetwork
 from txconsul.net.tls.certificates import Identity
 from txconsul.testing import MemoryCluster
@@ -41,7 +41,7 @@ class GRPCTLSTests(Files):
         call = Call(PATH, "agent", calling.begin)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         options = TLSOptions(OutgoingTLS(identity), "server.dc1.consul", protocols=(b"h2",))
-        dial(cluster.client, Target(cluster[agent].address, 8503, options), factory, 5.0)
+        dial(cluster.client, DialTarget(cluster[agent].address, 8503, options), factory, 5.0)
         call.ended.addErrback(lambda _: None)  # refused
         cluster.advance(6)
         return [*calling.envoy.has.get(LISTENER, ())]

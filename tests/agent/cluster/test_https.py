@@ -8,7 +8,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.certificates.server_certificate import CHECK_SECONDS, RENEW_SECONDS
-from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
+from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.tls.certificates import Identity, certificates
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -23,7 +23,7 @@ class ServerCertificateTests(SynchronousTestCase):
         trusted = certificates("".join(root["RootCert"] for root in roots["Roots"] if root["Active"]).encode())
         verifying = OutgoingTLS(Identity(trusted=trusted), now=BEGAN_UTC + cluster.clock.now + server.wall_offset)
         options = TLSOptions(verifying, f"server.dc1.peering.{roots['TrustDomain']}")
-        connecting = dial(cluster.client, Target(server.address, 8501, options), Factory.forProtocol(Protocol), 5.0)
+        connecting = dial(cluster.client, DialTarget(server.address, 8501, options), Factory.forProtocol(Protocol), 5.0)
         transport: Any = cluster.result(connecting).transport
         number: int = transport.getPeerCertificate().get_serial_number()
         transport.abortConnection()

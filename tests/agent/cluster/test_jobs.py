@@ -9,7 +9,7 @@ from typing import Any, NoReturn
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.job_statuses import statuses
-from txconsul.agent.snapshots.schedule import Names
+from txconsul.agent.snapshots.schedule import ArchiveNames
 from txconsul.errors import ConfigurationError
 from txconsul.leader import replication
 from txconsul.leader.kv import tombstones
@@ -219,7 +219,7 @@ class BackupTests(JobsTestCase):
         self.path = os.path.abspath(self.mktemp())
         os.makedirs(self.path)
         self.begin(servers, snapshot_agent={"snapshot": {"interval": interval}, "local_storage": {"path": self.path}})
-        (self.first,) = Names("dc1").times(dict.fromkeys(os.listdir(self.path), 1))
+        (self.first,) = ArchiveNames("dc1").times(dict.fromkeys(os.listdir(self.path), 1))
 
     def backup(self) -> JobStatus:
         return statuses(self.leader())["backup", self.path]

@@ -16,7 +16,7 @@ from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from tests.api.route_samples import SAMPLES, Sample
 from txconsul.grpc.client import Call
-from txconsul.net.dialing import Target, dial
+from txconsul.net.dialing import DialTarget, dial
 from txconsul.net.throttled_log import LINES_MAX
 
 #: The lines of one kind that two agents, or two gossip pools, may log.
@@ -71,7 +71,9 @@ class StrangerTests(LoggingTestCase, Files):
 
     def connect(self, host, agent, port, protocol):
         """Connect a protocol to a port, which may be closed."""
-        dial(host, Target(agent.address, port), Factory.forProtocol(lambda: protocol), 5.0).addErrback(lambda _: None)
+        dial(host, DialTarget(agent.address, port), Factory.forProtocol(lambda: protocol), 5.0).addErrback(
+            lambda _: None
+        )
 
     def assertLimited(self, *expected):
         """No kind of line is above the limit, and lines with these texts were logged."""

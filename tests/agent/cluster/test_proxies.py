@@ -11,7 +11,7 @@ from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling, 
 from tests.xds.envoy import Envoy
 from txconsul.errors import CallLost, TxconsulError
 from txconsul.grpc.client import Call, CallFailed
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.testing import MemoryCluster
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.envoy_protobuf import SECRET as CERTIFICATE
@@ -193,7 +193,7 @@ class EnvoysTests(SynchronousTestCase):
             _, call = self.call(id)
             error = self.failureResultOf(call.ended, CallFailed).value
             assert isinstance(error, TxconsulError)
-            self.assertEqual(error.status, Status.INVALID_ARGUMENT)
+            self.assertEqual(error.status, StatusCode.INVALID_ARGUMENT)
             self.assertIn(reason, str(error))
 
     def test_nonsense(self) -> None:
@@ -243,7 +243,7 @@ class EnvoysTests(SynchronousTestCase):
         envoy, call = self.call("web-sidecar-proxy", "server1")
         error = self.failureResultOf(call.ended, CallFailed).value
         assert isinstance(error, CallFailed)
-        self.assertEqual((error.status, envoy.received), (Status.PERMISSION_DENIED, []))
+        self.assertEqual((error.status, envoy.received), (StatusCode.PERMISSION_DENIED, []))
 
     def test_ends(self) -> None:
         """After a disconnect there are no updates, and a stopping agent closes the connections of its Envoys."""

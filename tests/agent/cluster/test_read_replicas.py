@@ -183,7 +183,9 @@ class OlderServerTests(ReplicaTestCase):
         self.cluster.advance(3.0)
         self.transfer_to(older)
 
-        def promote_all(health: autopilot.Health, settings: autopilot.Settings, now: float) -> list[autopilot.Change]:
+        def promote_all(
+            health: autopilot.Health, settings: autopilot.AutopilotSettings, now: float
+        ) -> list[autopilot.ServerChange]:
             servers = {
                 id: server._replace(known=server.known._replace(read_replica=False))
                 for id, server in health.servers.items()

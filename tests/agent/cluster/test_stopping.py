@@ -23,7 +23,7 @@ from txconsul.door.dispatcher import Door
 from txconsul.door.method_registry import Endpoint
 from txconsul.errors import Cancelled
 from txconsul.grpc.client import Call
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.net.http.http1 import Response
 from txconsul.testing import MemoryAgent
 
@@ -149,7 +149,7 @@ class StoppingTests(GRPCTestCase):
         finally:
             globalLogPublisher.removeObserver(observe)
         self.flushLoggedErrors()
-        self.problems += [f"gRPC: {call.text}" for call in self.calls if call.status is Status.INTERNAL]
+        self.problems += [f"gRPC: {call.text}" for call in self.calls if call.status is StatusCode.INTERNAL]
         self.assertEqual(len(self.problems), 0, f"{role} after {seconds} s:\n" + "\n".join(sorted(set(self.problems))))
 
     def slow_disks(self, agent: MemoryAgent) -> None:

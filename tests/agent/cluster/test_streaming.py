@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.envoys import Calling
 from txconsul.grpc.client import Call, CallFailed
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.testing import MemoryCluster
 
@@ -29,7 +29,7 @@ class StreamingTests(SynchronousTestCase):
 
     def test_disabled(self) -> None:
         """The method is there by default, and refuses a request without a topic."""
-        for rpc, status in (({}, Status.INVALID_ARGUMENT), ({"enable_streaming": False}, Status.UNIMPLEMENTED)):
+        for rpc, status in (({}, StatusCode.INVALID_ARGUMENT), ({"enable_streaming": False}, StatusCode.UNIMPLEMENTED)):
             cluster = MemoryCluster(1, configuration={"rpc": rpc}).start()
             self.addCleanup(cluster.stop)
             cluster.advance(3)

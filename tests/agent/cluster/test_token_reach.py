@@ -15,7 +15,7 @@ from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import EXCHANGE, SIGN
 from tests.connect.making import request as signing_request
 from txconsul.connect.spiffe import AgentID, GatewayID, ServerID, ServiceID
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 
 PAGE = Path(__file__).parents[3] / "docs" / "internals" / "acl.md"
 OTHER_ID = "7d1c5a0e-0000-4c1e-8f43-0c6d4f1f2b6a"
@@ -86,9 +86,9 @@ def signed(id: Callable[[str], Any], *names: str) -> Attempt:
     def attempt(test: TokenTests, secret: str) -> bool:
         csr = signing_request(id(test.trust), *[name.replace("TRUST", test.trust) for name in names])
         result = test.finish(test.agent, SIGN, secret, csr=csr)
-        if result.status is not Status.OK:
+        if result.status is not StatusCode.OK:
             test.assertRegex(result.text, "Permission denied|the name of a server")
-        return result.status is Status.OK
+        return result.status is StatusCode.OK
 
     return attempt
 
@@ -410,7 +410,7 @@ class PeerTests(GRPCTestCase):
             for name in ("three", "four")
         )
         first = own["EstablishmentSecret"]
-        denied = Status.PERMISSION_DENIED
+        denied = StatusCode.PERMISSION_DENIED
         self.assertStatus(denied, self.leader, EXCHANGE, peer_id=other["PeerID"], establishment_secret=first)
         second = self.call(self.leader, EXCHANGE, peer_id=own["PeerID"], establishment_secret=first).stream_secret
         self.assertStatus(denied, self.leader, EXCHANGE, peer_id=other["PeerID"], establishment_secret=second)

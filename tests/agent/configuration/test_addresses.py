@@ -11,7 +11,7 @@ from twisted.internet.testing import MemoryReactor
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import INTERFACES, ConfigurationTestCase, host_info
-from txconsul.agent.configuration.addresses import Address
+from txconsul.agent.configuration.addresses import ListenAddress
 from txconsul.agent.configuration.host.network_interfaces import Interface, private_ipv4, public_ipv6, read_interfaces
 from txconsul.agent.configuration.host.sockaddr import expand
 from txconsul.language.template.functions import BadTemplate
@@ -28,19 +28,19 @@ class AddressTests(SynchronousTestCase):
     def test_texts(self) -> None:
         """An IPv6 address has brackets. A Unix socket is shown as its path."""
         for address, text in (
-            (Address("127.0.0.1", 8500), "127.0.0.1:8500"),
-            (Address("::1", 8500), "[::1]:8500"),
-            (Address(path="/run/x"), "/run/x"),
+            (ListenAddress("127.0.0.1", 8500), "127.0.0.1:8500"),
+            (ListenAddress("::1", 8500), "[::1]:8500"),
+            (ListenAddress(path="/run/x"), "/run/x"),
         ):
             self.assertEqual(str(address), text)
 
     def test_endpoints(self) -> None:
         """The endpoint strings are Twisted's, whatever signs are in the address."""
         reactor = MemoryReactor()
-        for address, host in ((Address("127.0.0.1", 80), "127.0.0.1"), (Address("::1", 81), "::1")):
+        for address, host in ((ListenAddress("127.0.0.1", 80), "127.0.0.1"), (ListenAddress("::1", 81), "::1")):
             serverFromString(reactor, address.endpoint()).listen(None)
             self.assertEqual(reactor.tcpServers[-1][0::3], (address.port, host))
-        serverFromString(reactor, Address(path="/run/a:b\\c=d").endpoint("0700")).listen(None)
+        serverFromString(reactor, ListenAddress(path="/run/a:b\\c=d").endpoint("0700")).listen(None)
         self.assertEqual(reactor.unixServers[0][0], "/run/a:b\\c=d")
         self.assertEqual(reactor.unixServers[0][3], 0o700)
 
@@ -209,8 +209,8 @@ class ConfiguredAddressTests(ConfigurationTestCase):
         """An agent that listens on all addresses advertises its only private one."""
         loaded = self.load()
         self.assertEqual((loaded.bind_address, loaded.advertise_address), ("0.0.0.0", "10.1.2.3"))
-        self.assertEqual(loaded.rpc_bind, Address("0.0.0.0", 8300))
-        self.assertEqual(loaded.serf_lan_advertise, Address("10.1.2.3", 8301))
+        self.assertEqual(loaded.rpc_bind, ListenAddress("0.0.0.0", 8300))
+        self.assertEqual(loaded.serf_lan_advertise, ListenAddress("10.1.2.3", 8301))
         self.assertEqual(
             loaded.tagged_addresses,
             {"lan": "10.1.2.3", "lan_ipv4": "10.1.2.3", "wan": "10.1.2.3", "wan_ipv4": "10.1.2.3"},
@@ -253,9 +253,9 @@ class ConfiguredAddressTests(ConfigurationTestCase):
             "-serf-lan-bind={{ GetPrivateIP }}",
             hcl='serf_wan = "127.0.0.1"\nadvertise_addr_ipv6 = "2001:db8::1"\ntagged_addresses { rack = "r" }',
         )
-        self.assertEqual(loaded.serf_lan_bind, Address("10.1.2.3", 8301))
-        self.assertEqual(loaded.serf_wan_bind, Address("127.0.0.1", 8302))
-        self.assertEqual(loaded.serf_wan_advertise, Address("8.8.4.4", 8302))
+        self.assertEqual(loaded.serf_lan_bind, ListenAddress("10.1.2.3", 8301))
+        self.assertEqual(loaded.serf_wan_bind, ListenAddress("127.0.0.1", 8302))
+        self.assertEqual(loaded.serf_wan_advertise, ListenAddress("8.8.4.4", 8302))
         self.assertEqual(loaded.tagged_addresses["lan_ipv6"], "2001:db8::1")
         self.assertEqual(loaded.tagged_addresses["wan"], "8.8.4.4")
         self.assertEqual(loaded.tagged_addresses["rack"], "r")
@@ -266,8 +266,8 @@ class ConfiguredAddressTests(ConfigurationTestCase):
             "-client=127.0.0.1 ::1",
             hcl='addresses { http = "unix:///run/http.sock 10.1.2.3" }\nports { https = 8501, dns = -1, grpc = 0 }',
         )
-        self.assertEqual(loaded.http_addresses, (Address(path="/run/http.sock"), Address("10.1.2.3", 8500)))
-        self.assertEqual(loaded.https_addresses, (Address("127.0.0.1", 8501), Address("::1", 8501)))
+        self.assertEqual(loaded.http_addresses, (ListenAddress(path="/run/http.sock"), ListenAddress("10.1.2.3", 8500)))
+        self.assertEqual(loaded.https_addresses, (ListenAddress("127.0.0.1", 8501), ListenAddress("::1", 8501)))
         self.assertEqual((loaded.dns_addresses, loaded.ports.dns, loaded.ports.grpc), ((), -1, -1))
 
     def test_grpcOfServers(self) -> None:

@@ -16,7 +16,7 @@ from txconsul.agent.configuration.deprecated import move_deprecated, move_user_i
 from txconsul.agent.configuration.schema import CONFIGURATION, DEPRECATED, keys
 from txconsul.agent.configuration.sections.cluster import CA_KEYS
 from txconsul.agent.configuration.sections.definitions import SERVICE
-from txconsul.agent.configuration.value_types import Block, BlockList, BlockMap, Kind, Scalar
+from txconsul.agent.configuration.value_types import BlockKind, BlockList, BlockMap, Scalar, ValueKind
 from txconsul.errors import ConfigurationError
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse as parse_hcl
@@ -29,11 +29,11 @@ _NO_KEYS = {"h", "m", "ms", "ns", "s", "us", "disabled", "enforcing", "permissiv
 _NO_KEYS |= {"reap", "acl_enforce_version_8", "auth_method", "mount_path", "params", *CA_KEYS}
 
 
-def _within(kind: Kind, depth: int = 0) -> set[str]:
+def _within(kind: ValueKind, depth: int = 0) -> set[str]:
     """All names of keys, also those of blocks in lists and maps."""
     if isinstance(kind, (BlockList, BlockMap)):
         kind = kind.of
-    if not isinstance(kind, Block) or depth > 8:
+    if not isinstance(kind, BlockKind) or depth > 8:
         return set()
     return set(kind.fields).union(*(_within(inner, depth + 1) for inner in kind.fields.values()))
 
@@ -62,7 +62,7 @@ class TableTests(SynchronousTestCase):
     def test_sidecarsContainServices(self) -> None:
         """A sidecar's definition is a service's."""
         connect = SERVICE.fields["connect"]
-        assert isinstance(connect, Block)
+        assert isinstance(connect, BlockKind)
         self.assertIs(connect.fields["sidecar_service"], SERVICE)
 
     def test_everyScalarIsDecodable(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.configuration import Configuration
+from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.monitoring.debug_config import debug_config
 
 
@@ -17,7 +17,7 @@ def addresses(**values: str) -> str:
 class EndpointStringTests(ConfigurationTestCase):
     """What a configuration makes of them."""
 
-    def configure(self, more: str = "", **values: str) -> Configuration:
+    def configure(self, more: str = "", **values: str) -> AgentConfiguration:
         """Load these addresses."""
         return self.load(hcl=addresses(**values) + more)
 

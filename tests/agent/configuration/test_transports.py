@@ -11,7 +11,7 @@ from twisted.logger import capturedLogs, formatEvent
 from zope.interface import implementer
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.configuration import Configuration, ConfigurationError, agent_flags
+from txconsul.agent.configuration import AgentConfiguration, ConfigurationError, agent_flags
 from txconsul.agent.reloading import Reloading
 from txconsul.agent.startup_validation import validate_configuration
 from txconsul.interfaces import ITransportProvider
@@ -99,7 +99,9 @@ def needing_certificate(options: Any, below: Any, context: Any) -> Any:
 class ValidationTests(ConfigurationTestCase):
     """What the start and C{txconsul validate} find."""
 
-    def validate(self, *arguments: str, network: Any = needing_certificate, here: bool, hcl: str = "") -> Configuration:
+    def validate(
+        self, *arguments: str, network: Any = needing_certificate, here: bool, hcl: str = ""
+    ) -> AgentConfiguration:
         self.data_dir = self.mktemp()
         loaded = self.load(f"-data-dir={self.data_dir}", *arguments, hcl=hcl, plugins=[Custom(network)])
         return validate_configuration(loaded, Clock(), here=here)

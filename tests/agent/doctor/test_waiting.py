@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.doctor.waiting import AllFailed, SharedResults, first_result
-from txconsul.errors import PermissionDenied, Unreachable
+from txconsul.errors import PermissionDenied, ServerUnreachable
 
 
 class FirstResultTests(SynchronousTestCase):
@@ -23,12 +23,12 @@ class FirstResultTests(SynchronousTestCase):
         """A refused token ends the attempts at once; other errors only when all have failed, or the time is over."""
         clock = Clock()
         self.failureResultOf(first_result([Deferred, lambda: fail(PermissionDenied())], 5, clock), PermissionDenied)
-        self.failureResultOf(first_result([lambda: fail(Unreachable())] * 2, 5, clock), AllFailed)
+        self.failureResultOf(first_result([lambda: fail(ServerUnreachable())] * 2, 5, clock), AllFailed)
         self.failureResultOf(first_result([], 5, clock), AllFailed)
-        waiting = first_result([Deferred, lambda: fail(Unreachable())], 5, clock)
+        waiting = first_result([Deferred, lambda: fail(ServerUnreachable())], 5, clock)
         self.assertNoResult(waiting)
         clock.advance(5)
-        self.assertEqual([type(error) for error in self.failureResultOf(waiting).value.errors], [Unreachable])
+        self.assertEqual([type(error) for error in self.failureResultOf(waiting).value.errors], [ServerUnreachable])
 
 
 class SharedResultsTests(SynchronousTestCase):
@@ -58,8 +58,8 @@ class SharedResultsTests(SynchronousTestCase):
     def test_failure(self) -> None:
         """A failure is not kept."""
         first = self.get()
-        self.started[0].errback(Unreachable())
-        self.failureResultOf(first, Unreachable)
+        self.started[0].errback(ServerUnreachable())
+        self.failureResultOf(first, ServerUnreachable)
         self.assertNoResult(self.get())
 
     def test_paused(self) -> None:

@@ -12,9 +12,9 @@ from txconsul.grpc.channel import Channel, StreamingCall
 from txconsul.grpc.framing import CallFailed
 from txconsul.grpc.http2 import encode_headers
 from txconsul.grpc.metrics import GRPCClientMetrics
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.dialing import Target, TLSOptions, dial
+from txconsul.net.dialing import DialTarget, TLSOptions, dial
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.testing import MemoryAgent, MemoryCluster
 
@@ -51,7 +51,7 @@ class Responses:
     def __init__(self, method: Method) -> None:
         self._method = method
         self.messages: list[Any] = []
-        self.status: Status | None = None
+        self.status: StatusCode | None = None
         self.text = ""
 
     def received(self, message: bytes) -> None:
@@ -61,7 +61,7 @@ class Responses:
     def ended(self, error: BaseException) -> None:
         """The call has ended."""
         if isinstance(error, CallFailed):
-            self.status, self.text = Status(error.status), str(error)
+            self.status, self.text = StatusCode(error.status), str(error)
 
 
 class GRPCTestCase(SynchronousTestCase):
@@ -119,7 +119,7 @@ class GRPCTestCase(SynchronousTestCase):
         responses = Responses(method)
         responses.call = channel.call(method.path, "agent", method.encode(**fields), responses)
         factory: Any = Factory.forProtocol(lambda: channel)  # type: ignore[arg-type]
-        dial(self.cluster.client, Target(agent.address, port, self.tls), factory, 5.0)
+        dial(self.cluster.client, DialTarget(agent.address, port, self.tls), factory, 5.0)
         return responses
 
     def finish(self, agent: MemoryAgent, method: Method, secret: str = "", **fields: Any) -> Responses:
@@ -131,11 +131,13 @@ class GRPCTestCase(SynchronousTestCase):
     def call(self, agent: MemoryAgent, method: Method, secret: str = "", **fields: Any) -> Any:
         """Return the only response of a call that must succeed."""
         responses = self.finish(agent, method, secret, **fields)
-        self.assertEqual(responses.status, Status.OK, responses.text)
+        self.assertEqual(responses.status, StatusCode.OK, responses.text)
         (message,) = responses.messages
         return message
 
-    def assertStatus(self, status: Status, agent: MemoryAgent, method: Method, secret: str = "", **fields: Any) -> str:
+    def assertStatus(
+        self, status: StatusCode, agent: MemoryAgent, method: Method, secret: str = "", **fields: Any
+    ) -> str:
         """Assert that a call ends with a status and without a response. Return the text of the status."""
         responses = self.finish(agent, method, secret, **fields)
         self.assertEqual((responses.status, responses.messages), (status, []), f"{agent.name}: {responses.text}")

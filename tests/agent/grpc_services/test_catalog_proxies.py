@@ -14,7 +14,7 @@ from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS, regis
 from txconsul.agent.grpc_services.broadcast import _Subscriber
 from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
 from txconsul.agent.grpc_services.leader_contact import CONTACT_SECONDS_MAX
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.testing import MemoryAgent
 from txconsul.xds.envoy_protobuf import LISTENER, ROUTE, SECRET
 
@@ -96,11 +96,11 @@ class ConfigurationTests(GRPCTestCase):
         secrets = ("", self.token_for("api")["SecretID"], token["SecretID"])
         *others, own = [Stream(self, self.follower, "web-1-proxy", secret) for secret in secrets]
         self.cluster.advance(3)
-        self.assertEqual([(one.status, one.envoy.received) for one in others], [(Status.PERMISSION_DENIED, [])] * 2)
+        self.assertEqual([(one.status, one.envoy.received) for one in others], [(StatusCode.PERMISSION_DENIED, [])] * 2)
         self.assertTrue(own.is_served)
         self.http("DELETE", f"acl/token/{token['AccessorID']}")
         self.cluster.advance(6)
-        self.assertEqual(own.status, Status.PERMISSION_DENIED)
+        self.assertEqual(own.status, StatusCode.PERMISSION_DENIED)
 
     def test_ownState(self) -> None:
         """A follower needs the leader only for the certificate, and no query outlasts the stream."""
@@ -178,7 +178,7 @@ class OutdatedServerTests(GRPCTestCase):
         self.cluster.advance(15)
         streams.append(Stream(self, server, "web-1-proxy"))
         self.cluster.advance(3)
-        self.assertEqual([stream.status for stream in streams], [Status.RESOURCE_EXHAUSTED] * 3)
+        self.assertEqual([stream.status for stream in streams], [StatusCode.RESOURCE_EXHAUSTED] * 3)
         self.assertEqual(streams[-1].envoy.received, [])
         self.cluster.mend()
         self.cluster.advance(60)
@@ -203,7 +203,7 @@ class OutdatedServerTests(GRPCTestCase):
         self.cluster.advance(3)
         stream = Stream(self, server, "web-1-proxy")
         self.cluster.advance(1)
-        self.assertEqual((stream.status, stream.envoy.received), (Status.RESOURCE_EXHAUSTED, []))
+        self.assertEqual((stream.status, stream.envoy.received), (StatusCode.RESOURCE_EXHAUSTED, []))
 
 
 class SpreadingTests(GRPCTestCase):
@@ -237,13 +237,13 @@ class SpreadingTests(GRPCTestCase):
         """A server refuses streams above its share. One that ends makes room."""
         self.begin()
         streams = self.connect(self.follower, self.ids)
-        self.assertEqual(self.outcomes(streams), {"served": 5, Status.RESOURCE_EXHAUSTED: 7})
+        self.assertEqual(self.outcomes(streams), {"served": 5, StatusCode.RESOURCE_EXHAUSTED: 7})
         self.assertEqual([stream.envoy.received for stream in streams if stream.status], [[]] * 7)
         self.assertEqual(self.metric(self.follower, "idealStreamsMax"), 5)
         next(stream for stream in streams if stream.is_served).call.ended.cancel()
         self.cluster.advance(1)
         streams = self.connect(self.follower, self.ids[-2:])
-        self.assertEqual(self.outcomes(streams), {"served": 1, Status.RESOURCE_EXHAUSTED: 1})
+        self.assertEqual(self.outcomes(streams), {"served": 1, StatusCode.RESOURCE_EXHAUSTED: 1})
 
     def test_notCounted(self) -> None:
         """Streams without permission or registration take no room."""
@@ -257,7 +257,7 @@ class SpreadingTests(GRPCTestCase):
             self.http("PUT", "catalog/deregister", {"Node": "pods", "ServiceID": id})
         self.cluster.advance(1)  # the share of ten proxies is four
         streams = self.connect(self.leader, self.ids[5:7])
-        self.assertEqual(self.outcomes(streams), {"served": 1, Status.RESOURCE_EXHAUSTED: 1})
+        self.assertEqual(self.outcomes(streams), {"served": 1, StatusCode.RESOURCE_EXHAUSTED: 1})
 
     def check_failure(self, *, silent: bool) -> None:
         """The proxies of a failed server are accepted before gossip has noticed the failure, and are not drained."""
@@ -297,7 +297,7 @@ class SpreadingTests(GRPCTestCase):
             self.cluster.advance(1)
             served.append(self.outcomes(streams)["served"])
         self.assertEqual(sorted(set(served) - {16}), [*range(5, 16)])
-        self.assertEqual(self.outcomes(streams), {"served": 5, Status.RESOURCE_EXHAUSTED: 11})
+        self.assertEqual(self.outcomes(streams), {"served": 5, StatusCode.RESOURCE_EXHAUSTED: 11})
         self.assertEqual(self.metric(server, "streamDrained"), 11)
 
     def test_disabled(self) -> None:

@@ -24,7 +24,7 @@ from tests.agent.grpc_services.messages import (
     registration,
     signing_request,
 )
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 
 
 class ACLTests(GRPCTestCase):
@@ -43,7 +43,7 @@ class ACLTests(GRPCTestCase):
             self.assertEqual(stored["Description"], 'token created via login: {"pod":"a"}')
             for _ in range(2):
                 self.call(agent, LOGOUT, token.secret_id, token=token.secret_id)
-            self.assertStatus(Status.UNAUTHENTICATED, self.leader, FEATURES, token.secret_id)
+            self.assertStatus(StatusCode.UNAUTHENTICATED, self.leader, FEATURES, token.secret_id)
 
     def test_refusals(self) -> None:
         """Each reason has its status, also if the call was forwarded."""
@@ -51,32 +51,32 @@ class ACLTests(GRPCTestCase):
         self.add_auth_method()
         valid, unbound = bearer_token("web"), bearer_token("nobody")
         for agent in (self.leader, self.follower, self.cluster["client1"]):
-            text = self.assertStatus(Status.INVALID_ARGUMENT, agent, LOGIN, auth_method="x", bearer_token=valid)
+            text = self.assertStatus(StatusCode.INVALID_ARGUMENT, agent, LOGIN, auth_method="x", bearer_token=valid)
             self.assertEqual(text, 'auth method "x" not found')
-            self.assertStatus(Status.UNAUTHENTICATED, agent, LOGIN, auth_method="pods", bearer_token=valid[:-9])
-            self.assertStatus(Status.PERMISSION_DENIED, agent, LOGIN, auth_method="pods", bearer_token=unbound)
-            self.assertStatus(Status.UNAVAILABLE, agent, LOGIN, auth_method="pods", datacenter="nowhere")
-            self.assertStatus(Status.INVALID_ARGUMENT, agent, LOGOUT)
-            self.assertStatus(Status.PERMISSION_DENIED, agent, LOGOUT, token=ROOT)
+            self.assertStatus(StatusCode.UNAUTHENTICATED, agent, LOGIN, auth_method="pods", bearer_token=valid[:-9])
+            self.assertStatus(StatusCode.PERMISSION_DENIED, agent, LOGIN, auth_method="pods", bearer_token=unbound)
+            self.assertStatus(StatusCode.UNAVAILABLE, agent, LOGIN, auth_method="pods", datacenter="nowhere")
+            self.assertStatus(StatusCode.INVALID_ARGUMENT, agent, LOGOUT)
+            self.assertStatus(StatusCode.PERMISSION_DENIED, agent, LOGOUT, token=ROOT)
 
     def test_otherDatacenter(self) -> None:
         """A call is forwarded to the datacenter that it names, which needs tokens of its own."""
         self.start(1, 0, ("dc1", "dc2"))
         self.add_auth_method()
         other, fields = self.cluster["dc2-server1"], {"auth_method": "pods", "bearer_token": bearer_token("web")}
-        self.assertStatus(Status.FAILED_PRECONDITION, other, LOGIN, **fields)
-        self.assertStatus(Status.FAILED_PRECONDITION, self.leader, LOGIN, datacenter="dc2", **fields)
+        self.assertStatus(StatusCode.FAILED_PRECONDITION, other, LOGIN, **fields)
+        self.assertStatus(StatusCode.FAILED_PRECONDITION, self.leader, LOGIN, datacenter="dc2", **fields)
         token = self.call(other, LOGIN, datacenter="dc1", **fields).token
         self.call(self.leader, FEATURES, token.secret_id)
         self.call(other, LOGOUT, token=token.secret_id, datacenter="dc1")
-        self.assertStatus(Status.UNAUTHENTICATED, self.leader, FEATURES, token.secret_id)
+        self.assertStatus(StatusCode.UNAUTHENTICATED, self.leader, FEATURES, token.secret_id)
 
     def test_disabled(self) -> None:
         """Without ACLs there is no login, and the other methods need no token."""
         self.start(1, acl={"enabled": False})
         for agent in self.cluster.agents.values():
-            self.assertStatus(Status.FAILED_PRECONDITION, agent, LOGIN, auth_method="pods")
-            self.assertStatus(Status.FAILED_PRECONDITION, agent, LOGOUT, token=ROOT)
+            self.assertStatus(StatusCode.FAILED_PRECONDITION, agent, LOGIN, auth_method="pods")
+            self.assertStatus(StatusCode.FAILED_PRECONDITION, agent, LOGOUT, token=ROOT)
         self.call(self.leader, FEATURES)
 
     def test_withoutLeader(self) -> None:
@@ -90,7 +90,7 @@ class ACLTests(GRPCTestCase):
         waiting = self.open(survivor, LOGIN, auth_method="pods")
         self.cluster.advance(1)
         waiting.call.cancel()
-        self.assertStatus(Status.UNAVAILABLE, survivor, LOGIN, auth_method="pods")
+        self.assertStatus(StatusCode.UNAVAILABLE, survivor, LOGIN, auth_method="pods")
 
     def test_serverPort(self) -> None:
         """Consul's agents forward logins to the server port. The methods for dataplanes are not there."""
@@ -100,7 +100,7 @@ class ACLTests(GRPCTestCase):
             self.leader, LOGIN, port=SERVER_PORT, auth_method="pods", bearer_token=bearer_token("a")
         ).token
         self.call(self.leader, FEATURES, token.secret_id)
-        self.assertStatus(Status.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=SERVER_PORT)
+        self.assertStatus(StatusCode.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=SERVER_PORT)
 
 
 class DataplaneTests(GRPCTestCase):
@@ -112,8 +112,8 @@ class DataplaneTests(GRPCTestCase):
         features = self.call(self.leader, FEATURES, self.http("PUT", "acl/token", {})["SecretID"]).features
         self.assertEqual({one.number: one.supported for one in features}, {1: True, 2: True, 3: True, 4: False})
         for secret in ("", "anonymous", UNKNOWN):
-            self.assertStatus(Status.UNAUTHENTICATED, self.leader, FEATURES, secret)
-        self.assertStatus(Status.UNIMPLEMENTED, self.cluster["client1"], FEATURES, ROOT)
+            self.assertStatus(StatusCode.UNAUTHENTICATED, self.leader, FEATURES, secret)
+        self.assertStatus(StatusCode.UNIMPLEMENTED, self.cluster["client1"], FEATURES, ROOT)
 
     def test_bootstrapParameters(self) -> None:
         """A follower describes a proxy that has just been registered, with the settings of C{proxy-defaults}."""
@@ -160,11 +160,11 @@ class DataplaneTests(GRPCTestCase):
         self.http("PUT", "catalog/register", registration("web"))
         for agent in (self.leader, self.follower):
             for status, secret, node, id in (
-                (Status.UNAUTHENTICATED, UNKNOWN, "pods", "web-1-proxy"),
-                (Status.PERMISSION_DENIED, "", "pods", "web-1-proxy"),
-                (Status.INVALID_ARGUMENT, ROOT, "", "web-1-proxy"),
-                (Status.NOT_FOUND, ROOT, "other", "web-1-proxy"),
-                (Status.NOT_FOUND, ROOT, "pods", "other"),
+                (StatusCode.UNAUTHENTICATED, UNKNOWN, "pods", "web-1-proxy"),
+                (StatusCode.PERMISSION_DENIED, "", "pods", "web-1-proxy"),
+                (StatusCode.INVALID_ARGUMENT, ROOT, "", "web-1-proxy"),
+                (StatusCode.NOT_FOUND, ROOT, "other", "web-1-proxy"),
+                (StatusCode.NOT_FOUND, ROOT, "pods", "other"),
             ):
                 self.assertStatus(status, agent, BOOTSTRAP, secret, node_name=node, proxy_id=id)
 
@@ -203,8 +203,8 @@ class DNSTests(GRPCTestCase):
         for protocol, count in ((UDP, 3), (TCP, 5)):
             response = self.call(self.leader, QUERY, ROOT, msg=query, protocol=protocol).msg
             self.assertEqual((response[:2], len(dns_addresses(response))), (query[:2], count))
-        self.assertStatus(Status.INVALID_ARGUMENT, self.leader, QUERY, ROOT, msg=query)
-        self.assertStatus(Status.INVALID_ARGUMENT, self.leader, QUERY, ROOT, msg=b"x", protocol=UDP)
+        self.assertStatus(StatusCode.INVALID_ARGUMENT, self.leader, QUERY, ROOT, msg=query)
+        self.assertStatus(StatusCode.INVALID_ARGUMENT, self.leader, QUERY, ROOT, msg=b"x", protocol=UDP)
 
 
 class SignTests(GRPCTestCase):
@@ -220,10 +220,10 @@ class SignTests(GRPCTestCase):
             leaf = x509.load_pem_x509_certificate(self.call(agent, SIGN, secret, csr=own).cert_pem.encode())
             leaf.verify_directly_issued_by(root)
             self.assertEqual(leaf.public_key(), x509.load_pem_x509_csr(own.encode()).public_key())
-            self.assertStatus(Status.PERMISSION_DENIED, agent, SIGN, secret, csr=other)
-            self.assertStatus(Status.UNAUTHENTICATED, agent, SIGN, UNKNOWN, csr=own)
-            self.assertStatus(Status.INVALID_ARGUMENT, agent, SIGN, secret, csr="text")
-            self.assertStatus(Status.INVALID_ARGUMENT, agent, SIGN, secret)
+            self.assertStatus(StatusCode.PERMISSION_DENIED, agent, SIGN, secret, csr=other)
+            self.assertStatus(StatusCode.UNAUTHENTICATED, agent, SIGN, UNKNOWN, csr=own)
+            self.assertStatus(StatusCode.INVALID_ARGUMENT, agent, SIGN, secret, csr="text")
+            self.assertStatus(StatusCode.INVALID_ARGUMENT, agent, SIGN, secret)
 
     def test_rateLimit(self) -> None:
         """Requests above C{csr_max_per_second} get their own status."""
@@ -231,13 +231,13 @@ class SignTests(GRPCTestCase):
         request = signing_request(self.http("GET", "connect/ca/roots")["TrustDomain"], "web")
         calls = [self.open(self.leader, SIGN, ROOT, csr=request) for _ in range(3)]
         self.cluster.advance(20)
-        self.assertEqual({call.status for call in calls}, {Status.OK, Status.RESOURCE_EXHAUSTED})
+        self.assertEqual({call.status for call in calls}, {StatusCode.OK, StatusCode.RESOURCE_EXHAUSTED})
 
     def test_disabled(self) -> None:
         """Nothing is signed without a mesh."""
         self.start(1, connect={"enabled": False})
         for agent in self.cluster.agents.values():
-            self.assertStatus(Status.FAILED_PRECONDITION, agent, SIGN, ROOT, csr="text")
+            self.assertStatus(StatusCode.FAILED_PRECONDITION, agent, SIGN, ROOT, csr="text")
 
 
 class OperatorTests(GRPCTestCase):
@@ -247,7 +247,7 @@ class OperatorTests(GRPCTestCase):
         """With C{operator:write}, the named server becomes the leader."""
         self.start(clients=0)
         follower = self.follower
-        self.assertStatus(Status.PERMISSION_DENIED, follower, TRANSFER, id=follower.node_id)
+        self.assertStatus(StatusCode.PERMISSION_DENIED, follower, TRANSFER, id=follower.node_id)
         self.assertTrue(self.call(follower, TRANSFER, ROOT, id=follower.node_id).success)
         self.cluster.until(lambda: follower.leads, 5)
 
@@ -259,4 +259,4 @@ class OperatorTests(GRPCTestCase):
         for agent in self.cluster.agents.values():
             (exported,) = self.call(agent, EXPORTS, ROOT).services
             self.assertEqual((exported.service, [*exported.consumers.peers]), ("web", ["two"]))
-            self.assertStatus(Status.PERMISSION_DENIED, agent, EXPORTS)
+            self.assertStatus(StatusCode.PERMISSION_DENIED, agent, EXPORTS)

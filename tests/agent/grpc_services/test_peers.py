@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.agent.grpc_services.calling import ROOT, TLS_PORT, GRPCTestCase
 from tests.agent.grpc_services.messages import EXCHANGE, FEATURES
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.net.tls.certificates import Identity, certificates
 
@@ -32,7 +32,7 @@ class PeerTests(GRPCTestCase):
         """As in Consul, the service for peers is also at the port without TLS."""
         token = self.peering_token()
         self.assertStatus(
-            Status.PERMISSION_DENIED, self.leader, EXCHANGE, peer_id=token["PeerID"], establishment_secret="x"
+            StatusCode.PERMISSION_DENIED, self.leader, EXCHANGE, peer_id=token["PeerID"], establishment_secret="x"
         )
         secret = token["EstablishmentSecret"]
         self.assertTrue(
@@ -43,7 +43,7 @@ class PeerTests(GRPCTestCase):
         """A client that asks for the peers' name gets no other service."""
         token = self.peering_token()
         self.use_tls(token, token["ServerName"])
-        self.assertStatus(Status.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=TLS_PORT)
+        self.assertStatus(StatusCode.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=TLS_PORT)
 
     def test_others(self) -> None:
         """Other clients get the public services."""
@@ -53,4 +53,4 @@ class PeerTests(GRPCTestCase):
     def test_othersWithDefaultAllow(self) -> None:
         """They do not if anybody could use them."""
         self.use_tls(self.peering_token(default_policy="allow"), None)
-        self.assertStatus(Status.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=TLS_PORT)
+        self.assertStatus(StatusCode.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=TLS_PORT)

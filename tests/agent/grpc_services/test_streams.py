@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.agent.grpc_services.calling import ROOT, UNKNOWN, GRPCTestCase, Responses
 from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS
 from txconsul.agent.grpc_services.broadcast import AUTHORIZE_SECONDS
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 
 #: Client agents keep for so many seconds what they know of a token (C{acl.token_ttl}).
 TOKEN_SECONDS = 30
@@ -95,7 +95,7 @@ class WatchRootsTests(GRPCTestCase):
         """There are no roots without a mesh."""
         self.start(1, connect={"enabled": False})
         for agent in [*self.cluster.agents.values()] * 2:
-            self.assertStatus(Status.FAILED_PRECONDITION, agent, WATCH_ROOTS, ROOT)
+            self.assertStatus(StatusCode.FAILED_PRECONDITION, agent, WATCH_ROOTS, ROOT)
 
 
 class TokenTests(GRPCTestCase):
@@ -105,9 +105,9 @@ class TokenTests(GRPCTestCase):
         """A stream with the anonymous token or an unknown one gets nothing."""
         self.start()
         for secret in ("", UNKNOWN):
-            self.assertStatus(Status.UNAUTHENTICATED, self.follower, WATCH_SERVERS, secret)
+            self.assertStatus(StatusCode.UNAUTHENTICATED, self.follower, WATCH_SERVERS, secret)
             for agent in (self.leader, self.follower, self.cluster["client1"]):
-                self.assertStatus(Status.UNAUTHENTICATED, agent, WATCH_ROOTS, secret)
+                self.assertStatus(StatusCode.UNAUTHENTICATED, agent, WATCH_ROOTS, secret)
 
     def test_deleted(self) -> None:
         """The streams of a deleted token end, and the others go on."""
@@ -121,9 +121,9 @@ class TokenTests(GRPCTestCase):
         self.cluster.advance(20)
         self.http("DELETE", f"acl/token/{token['AccessorID']}")
         self.cluster.advance(AUTHORIZE_SECONDS + 1)
-        self.assertEqual([call.status for call in ending[:3]], [Status.UNAUTHENTICATED] * 3)
+        self.assertEqual([call.status for call in ending[:3]], [StatusCode.UNAUTHENTICATED] * 3)
         self.cluster.advance(TOKEN_SECONDS)
-        self.assertEqual(ending[3].status, Status.UNAUTHENTICATED)
+        self.assertEqual(ending[3].status, StatusCode.UNAUTHENTICATED)
         self.assertEqual([(call.status, len(call.messages)) for call in lasting], [(None, 1)] * 4)
 
     def test_noMessageAfterDeletion(self) -> None:
@@ -135,7 +135,7 @@ class TokenTests(GRPCTestCase):
         self.http("DELETE", f"acl/token/{token['AccessorID']}")
         self.http("PUT", "connect/ca/configuration", {"Provider": "consul", "Config": {"PrivateKeyBits": 384}})
         self.cluster.advance(1)
-        self.assertEqual((call.status, len(call.messages)), (Status.UNAUTHENTICATED, 1))
+        self.assertEqual((call.status, len(call.messages)), (StatusCode.UNAUTHENTICATED, 1))
 
     def test_cancelled(self) -> None:
         """The query for the roots ends with the last stream, and starts again with the next one."""

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.joining.auto_join_settings import BadSettings, format_settings, parse
+from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, format_settings, parse
 
 
 class ParseTests(SynchronousTestCase):
@@ -45,8 +45,8 @@ class ParseTests(SynchronousTestCase):
             (r'a="\U00110000"', "a: invalid syntax"),
             ('a="b\nc"', "a: invalid syntax"),
         ):
-            self.assertEqual(str(self.assertRaises(BadSettings, parse, text)), why, text)
-        error = self.assertRaises(BadSettings, parse, "a=b=c")
+            self.assertEqual(str(self.assertRaises(BadAutoJoinSettings, parse, text)), why, text)
+        error = self.assertRaises(BadAutoJoinSettings, parse, "a=b=c")
         self.assertIn("in double quotes", str(error))
 
     @given(st.dictionaries(st.text(), st.text()))
@@ -57,5 +57,5 @@ class ParseTests(SynchronousTestCase):
     @given(st.text(alphabet='ab= "\\xu0') | st.text())
     def test_anything(self, text: str) -> None:
         """Any text is valid or refused."""
-        with contextlib.suppress(BadSettings):
+        with contextlib.suppress(BadAutoJoinSettings):
             parse(text)

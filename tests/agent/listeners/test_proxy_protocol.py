@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.protocols import Idle
 from txconsul.agent.configuration import agent_flags, load
-from txconsul.agent.listeners.proxy_protocol import HEADER_SECONDS_MAX, Header, parse_header
+from txconsul.agent.listeners.proxy_protocol import HEADER_SECONDS_MAX, ProxyProtocolHeader, parse_header
 from txconsul.net.connection_limit import connections_allowed
 from txconsul.testing import MemoryCluster, memory_agent
 from txconsul.testing.memory_cluster import CLIENT_ADDRESS
@@ -60,7 +60,7 @@ class ParserTests(SynchronousTestCase):
         """A header is complete with its last byte, and what follows is not part of it."""
         for header, client in VALID.items():
             self.assertEqual({parse_header(header[:size]) for size in range(len(header))}, {None})
-            self.assertEqual(parse_header(header + WRITE), Header(len(header), client))
+            self.assertEqual(parse_header(header + WRITE), ProxyProtocolHeader(len(header), client))
 
     def test_invalid(self) -> None:
         """Anything else is refused as soon as that is certain."""

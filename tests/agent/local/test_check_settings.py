@@ -10,9 +10,9 @@ from twisted.internet.task import Clock
 from tests.agent.configuring import ConfigurationTestCase
 from tests.agent.local_agent import NoNetwork
 from tests.net.tls.issued import CA, CLIENT, certificate_pem, key_pem
-from txconsul.agent.configuration import Configuration
+from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.local.check_settings import check_environment, check_identity, check_limits
-from txconsul.agent.local.running_checks import Limits
+from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.net.dialing import TLSOptions
 from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable
 
@@ -20,7 +20,7 @@ from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable
 class SettingsTests(ConfigurationTestCase):
     """Limits and client certificates."""
 
-    def configured(self, hcl: str) -> Configuration:
+    def configured(self, hcl: str) -> AgentConfiguration:
         """Return the configuration of a server with a certificate."""
         directory = self.directory()
         contents = {"ca": certificate_pem(CA[0]), "cert": certificate_pem(CLIENT[0]), "key": key_pem(CLIENT[1])}
@@ -32,9 +32,11 @@ class SettingsTests(ConfigurationTestCase):
 
     def test_limits(self) -> None:
         """Scripts are disabled, enabled for files, or enabled; the output has a limit."""
-        self.assertEqual(check_limits(self.load()), Limits(4096, False, False))
-        self.assertEqual(check_limits(self.load(hcl="enable_local_script_checks = true")), Limits(4096, False, True))
-        self.assertEqual(check_limits(self.load(hcl="enable_script_checks = true")), Limits(4096, True, True))
+        self.assertEqual(check_limits(self.load()), CheckLimits(4096, False, False))
+        self.assertEqual(
+            check_limits(self.load(hcl="enable_local_script_checks = true")), CheckLimits(4096, False, True)
+        )
+        self.assertEqual(check_limits(self.load(hcl="enable_script_checks = true")), CheckLimits(4096, True, True))
         self.assertEqual(check_limits(self.load(hcl="check_output_max_size = 9")).output_size_max, 9)
 
     def test_stranger(self) -> None:

@@ -6,17 +6,17 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.local_state import Entries, LocalCheck
+from txconsul.agent.local_state import LocalCheck, LocalEntries
 from txconsul.records.health import HealthCheck
 
 
 class EntriesTests(SynchronousTestCase):
-    """L{Entries}."""
+    """L{LocalEntries}."""
 
     def test_likeSearch(self) -> None:
         """After random changes, the indexes find what a search finds. Nothing remains of deleted entries."""
         rng = Random(1)
-        entries: Entries[LocalCheck] = Entries(lambda entry: entry.check.service_id)
+        entries: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         for _ in range(300):
             id, owner = rng.choice("aAbB"), rng.choice(("", "web", "db"))
             if rng.random() < 0.3:

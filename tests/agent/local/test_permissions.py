@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
-from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.agent.local.permissions import Permissions
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
@@ -24,7 +24,9 @@ def token(names: str) -> Authorizer:
         'node "a" { policy = "write" }' if name == "node" else f'service "{name}" {{ policy = "write" }}'
         for name in names.split()
     ]
-    return TokenAuthorizer("accessor", Decision((read_rules("\n".join(rules)),), default=False), secret="secret")
+    return TokenAuthorizer(
+        "accessor", PolicyAuthorizer((read_rules("\n".join(rules)),), default=False), secret="secret"
+    )
 
 
 def with_sidecar(name: str = "web", **sidecar: Any) -> ServiceDefinition:

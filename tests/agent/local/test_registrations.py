@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.definitions.conversion import from_configuration, to_configuration
-from txconsul.agent.local.running_checks import Limits
+from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.codec.json import encode
 from txconsul.endpoints.agent.services import to_agent_service
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
@@ -289,7 +289,7 @@ class CheckTests(RegistrationTestCase):
 
     def test_outputLimits(self) -> None:
         """The stored output is limited by the agent or the check; it is empty if it is discarded."""
-        self.agent = LocalAgent(limits=Limits(output_size_max=8))
+        self.agent = LocalAgent(limits=CheckLimits(output_size_max=8))
         self.register_check("a", ttl=SECOND)
         self.register_check("b", ttl=SECOND, output_max_size=2)
         for id in "ab":
@@ -495,7 +495,7 @@ class ConfiguredTests(RegistrationTestCase):
         }
         checks = [{"id": kind, "name": kind, **every, **more} for kind, more in kinds.items()]
         checks += [{"id": "ttl", "ttl": "1m"}, {"id": "alias", "alias_service": "web", "alias_node": ""}]
-        self.agent = self.started([{"name": "web", "checks": checks}], [], limits=Limits(scripts_local=True))
+        self.agent = self.started([{"name": "web", "checks": checks}], [], limits=CheckLimits(scripts_local=True))
         found = self.agent.registrations.checks()
         self.assertEqual({id: one.type for id, one in found.items()}, {id: id for id in (*kinds, "ttl", "alias")})
         read = {one["id"]: from_configuration(CheckType, one) for one in checks}

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.definitions.conversion import from_configuration
-from txconsul.agent.local.running_checks import Limits
+from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING
 
@@ -20,7 +20,7 @@ class RunningState(ABC):
     def setUp(self: Any) -> None:
         """Start an agent."""
         self.directory = self.mktemp()
-        self.agent = LocalAgent(self.directory, limits=Limits(scripts_local=True, scripts_remote=True))
+        self.agent = LocalAgent(self.directory, limits=CheckLimits(scripts_local=True, scripts_remote=True))
         self.own = self.agent.registrations
         self.own.load((), ())
         self.own.startService()

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.introspection.agent_self import xds
 from txconsul.agent.monitoring.debug_config import debug_config, without_secrets
 
@@ -69,6 +69,6 @@ class IdentityTests(ConfigurationTestCase):
             {"Tokens": 5, "ApiKey": "hidden", "Token": [{"a": "b"}, "hidden"]},
         )
 
-    def configuration(self, values: dict[str, Any]) -> Configuration:
+    def configuration(self, values: dict[str, Any]) -> AgentConfiguration:
         """Return an agent's configuration in development mode."""
         return self.load("-dev", f"-config-file={self.write('a.json', json.dumps(values))}")

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.checks.peers import PeerCase
 from txconsul.agent.pools.dns_over_tcp import first_nameserver, resolve_over_tcp, system_nameserver
 from txconsul.agent.pools.join_addresses import CannotJoin, CannotResolve, join_all, resolve
-from txconsul.dns.message import AAAA, ANY, CNAME, NXDOMAIN, A, Message, Record, decode, encode, make_name
+from txconsul.dns.message import AAAA, ANY, CNAME, NXDOMAIN, A, Message, ResourceRecord, decode, encode, make_name
 from txconsul.gossip.addresses import BadAddress
 
 
@@ -122,7 +122,7 @@ class JoinTests(SynchronousTestCase):
 class Nameserver(Protocol):
     """A DNS server over TCP with the test's responses."""
 
-    records: tuple[Record, ...] = ()
+    records: tuple[ResourceRecord, ...] = ()
     rcode = 0
 
     def dataReceived(self, data: bytes) -> None:
@@ -150,9 +150,9 @@ class NameserverTests(PeerCase):
     async def test_all(self) -> None:
         """All IPv4 and IPv6 addresses are returned without duplicates; other and malformed records are ignored."""
         name = make_name("db.example.com")
-        v4 = [Record(name, A, 1, (bytes([10, 0, 0, host]),)) for host in (1, 2, 3, 4, 5, 1)]
-        v6 = Record(name, AAAA, 1, (b"\xfd" + bytes(14) + b"\1",))
-        odd = [Record(name, CNAME, 1, (make_name("x."),)), Record(name, A, 1, (b"abc",))]
+        v4 = [ResourceRecord(name, A, 1, (bytes([10, 0, 0, host]),)) for host in (1, 2, 3, 4, 5, 1)]
+        v6 = ResourceRecord(name, AAAA, 1, (b"\xfd" + bytes(14) + b"\1",))
+        odd = [ResourceRecord(name, CNAME, 1, (make_name("x."),)), ResourceRecord(name, A, 1, (b"abc",))]
         self.patch(Nameserver, "records", (*odd, *v4, v6))
         found = await self.ask()
         self.assertEqual(found, [*(f"10.0.0.{host}" for host in range(1, 6)), "fd00::1"])

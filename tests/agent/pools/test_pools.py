@@ -33,7 +33,7 @@ from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.keyring_file import read_keyring
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, UserEventReceived
 
 KEY, OTHER_KEY = (b64encode(bytes([number]) * 32).decode() for number in (1, 2))
@@ -91,7 +91,7 @@ class PoolsTestCase(TestCase):
         return path
 
 
-def known(pool: GossipPool | None) -> dict[str, Status]:
+def known(pool: GossipPool | None) -> dict[str, MemberStatus]:
     """Return all members by name."""
     assert pool is not None
     return {one.name: one.status for one in pool.core.members}
@@ -109,7 +109,7 @@ class PoolsTests(PoolsTestCase):
         self.assertIsNone(three.wan)
         for pools in (two, three):
             yield pools.lan.join(*one.lan.address)
-        alive = Status.ALIVE
+        alive = MemberStatus.ALIVE
         for pools in self.all:
             yield eventually(lambda pools=pools: known(pools.lan) == {"one": alive, "two": alive, "three": alive})  # type: ignore[misc]
         for pools in (one, two):
@@ -125,10 +125,10 @@ class PoolsTests(PoolsTestCase):
         error = yield self.assertFailure(two.lan.join(*one.lan.address), JoinFailed)
         self.assertIn("Member 'one' part of wrong datacenter 'dc1'", str(error))
         yield two.wan.join(*one.wan.address)
-        names = {"one.dc1": Status.ALIVE, "two.dc2": Status.ALIVE}
+        names = {"one.dc1": MemberStatus.ALIVE, "two.dc2": MemberStatus.ALIVE}
         for pools in (one, two):
             yield eventually(lambda pools=pools: known(pools.wan) == names)  # type: ignore[misc]
-        self.assertEqual([known(one.lan), known(two.lan)], [{"one": Status.ALIVE}, {"two": Status.ALIVE}])
+        self.assertEqual([known(one.lan), known(two.lan)], [{"one": MemberStatus.ALIVE}, {"two": MemberStatus.ALIVE}])
 
     @inlineCallbacks
     def test_listeners(self) -> Any:
@@ -182,7 +182,7 @@ class PoolsTests(PoolsTestCase):
         one = yield self.open("one", serf_lan_allowed_cidrs=["10.0.0.0/8"])
         two = yield self.open("two")
         yield two.lan.join(*one.lan.address)
-        self.assertEqual(known(one.lan), {"one": Status.ALIVE})
+        self.assertEqual(known(one.lan), {"one": MemberStatus.ALIVE})
 
     @inlineCallbacks
     def test_rejoins(self) -> Any:
@@ -244,15 +244,17 @@ class JoiningTests(PoolsTestCase):
         yield two.join([one.lan.address[0]])
         yield eventually(lambda: len(known(one.wan)) == len(known(one.lan)) == 2)
         yield two.stopService()
-        failed = Status.FAILED
+        failed = MemberStatus.FAILED
         yield eventually(lambda: known(one.wan).get("two.dc1") is known(one.lan).get("two") is failed)
         self.assertEqual(one.stats()["serf_lan"]["failed"], "1")
         yield one.force_leave("two.dc1", wan=True)
-        self.assertEqual((known(one.wan)["two.dc1"], known(one.lan)["two"]), (Status.LEFT, failed))
+        self.assertEqual((known(one.wan)["two.dc1"], known(one.lan)["two"]), (MemberStatus.LEFT, failed))
         removal = one.force_leave("two", prune=True)
         self.assertIs(type(removal), Deferred)  # so that the door waits for it
         yield removal
-        self.assertEqual((known(one.wan), known(one.lan)), ({"one.dc1": Status.ALIVE}, {"one": Status.ALIVE}))
+        self.assertEqual(
+            (known(one.wan), known(one.lan)), ({"one.dc1": MemberStatus.ALIVE}, {"one": MemberStatus.ALIVE})
+        )
         for name, wan, shown in (("two", False, "two"), ("TWO", False, "TWO"), ("two.dc1", True, ""), ("", False, "")):
             error = self.assertRaises(InvalidRequest, one.force_leave, name, wan=wan)
             self.assertEqual(str(error), f"agent: No node found with name '{shown}'")
@@ -322,7 +324,7 @@ class MetricsTests(PoolsTestCase):
         """A member that fails and soon returns is flapping; after a minute, or after a leave, it is not."""
         clock, pools, metrics = Clock(), self.make("one"), Metrics()
         PoolMetrics(pools, metrics, "dc1", clock)
-        member = Member("two", bytes(4), 1, {}, Status.ALIVE, bytes(6))
+        member = Member("two", bytes(4), 1, {}, MemberStatus.ALIVE, bytes(6))
         flaps = []
         for kind, seconds in ((EventKind.FAILED, 59), (EventKind.FAILED, 61), (EventKind.LEAVE, 1)):
             pools.lan.on_event(MemberEvent(kind, member))
@@ -382,7 +384,7 @@ class LeavingTests(PoolsTestCase):
         leaving, done = self.leaving(two, clock)
         first, second = leaving.leave(), leaving.leave()
         yield eventually(lambda: bool(clock.getDelayedCalls()))
-        yield eventually(lambda: known(one.wan)["two.dc1"] is known(one.lan)["two"] is Status.LEFT)
+        yield eventually(lambda: known(one.wan)["two.dc1"] is known(one.lan)["two"] is MemberStatus.LEFT)
         clock.advance(4.9)
         self.assertEqual(done, ["handed over"])
         clock.advance(0.1)

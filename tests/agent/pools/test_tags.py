@@ -12,10 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul import __version__
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.pools.tags import FEATURES, LANRules, WANRules, client_tags, server_tags
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of
 
 ID = "11111111-2222-3333-4444-555555555555"
@@ -31,7 +31,9 @@ SERVER = {
 CLIENT = {"role": "node", "dc": "dc1", "id": ID, "build": "1.21.4:", "segment": ""}
 
 
-def member(name: str = "a", status: Status = Status.ALIVE, host: str = "10.0.0.1", **tags: str | None) -> Member:
+def member(
+    name: str = "a", status: MemberStatus = MemberStatus.ALIVE, host: str = "10.0.0.1", **tags: str | None
+) -> Member:
     """Return a server with additional tags; None removes one."""
     found = {name: value for name, value in {**SERVER, **tags}.items() if value is not None}
     return Member(name, ip_address(host).packed, 8301, found, status, bytes([1, 5, 2, 2, 5, 4]))
@@ -39,13 +41,13 @@ def member(name: str = "a", status: Status = Status.ALIVE, host: str = "10.0.0.1
 
 def client(name: str = "a", **tags: str) -> Member:
     """Return a client agent."""
-    return Member(name, b"\x0a\0\0\2", 8301, {**CLIENT, **tags}, Status.ALIVE, bytes([1, 5, 2, 2, 5, 4]))
+    return Member(name, b"\x0a\0\0\2", 8301, {**CLIENT, **tags}, MemberStatus.ALIVE, bytes([1, 5, 2, 2, 5, 4]))
 
 
 class OwnTagsTests(ConfigurationTestCase):
     """The tags of this agent."""
 
-    def configuration(self, **values: Any) -> Configuration:
+    def configuration(self, **values: Any) -> AgentConfiguration:
         """Return a configuration, by default of a server."""
         return self.load(f"-config-file={self.write('a.json', json.dumps({'server': True, **values}))}")
 
@@ -133,7 +135,7 @@ class ServerPartsTests(SynchronousTestCase):
         found = server_of(
             member(
                 "a.dc1",
-                Status.FAILED,
+                MemberStatus.FAILED,
                 "fd00::1",
                 bootstrap="1",
                 expect="3",
@@ -154,7 +156,7 @@ class ServerPartsTests(SynchronousTestCase):
         self.assertEqual((found.grpc_port, found.grpc_tls_port), (0, 8503))
         self.assertEqual((found.bootstrap, found.expect, found.use_tls, found.read_replica), (True, 3, True, True))
         self.assertEqual((found.build, found.version, found.raft_version), ((1, 21, 4), 2, 3))
-        self.assertEqual((found.status, found.flags, found.segment), (Status.FAILED, {"si": 1}, ""))
+        self.assertEqual((found.status, found.flags, found.segment), (MemberStatus.FAILED, {"si": 1}, ""))
 
     def test_notOne(self) -> None:
         """A member with another role, or with an invalid tag, is not a server."""
@@ -199,9 +201,9 @@ class RulesTests(SynchronousTestCase):
             ([member(), client("b", id="other")], ""),
             ([member(id="own")], "Member 'a' has conflicting node ID 'own' with this agent's ID"),
             ([member("ME", id="own")], ""),
-            ([member("b", Status.LEFT, id="own")], ""),
+            ([member("b", MemberStatus.LEFT, id="own")], ""),
             ([member("b"), member("c")], f"Member 'c' has conflicting node ID '{ID}' with member 'b'"),
-            ([member("b", Status.LEFT), member("c")], ""),
+            ([member("b", MemberStatus.LEFT), member("c")], ""),
             ([member("b", build="0.8.4"), member("c")], ""),
             ([member("b", id=""), member("c", id="")], ""),
             ([member(dc="dc2")], "Member 'a' part of wrong datacenter 'dc2'"),

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
 from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.errors import CallLost, NoLeader
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import ServiceSpecificRequest
@@ -55,7 +55,7 @@ class Elsewhere:
         self.calls: list[tuple[Any, Deferred[Any]]] = []
         self.cancelled = 0
 
-    def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
+    def send(self, where: NextHop, method: str, request: Any, context: Context) -> Deferred[Any]:
         """Take a call."""
         answer: Deferred[Any] = Deferred(self._cancelled)
         self.calls.append((request, answer))
@@ -79,7 +79,7 @@ class SharedWaitsTests(SynchronousTestCase):
     ) -> Deferred[ReadResponse]:
         """Wait for a service."""
         request = ServiceSpecificRequest(service_name=service, options=QueryOptions(min_query_index=index, **options))
-        return self.waits.send(Destination.SERVER, HEALTH, request, context)
+        return self.waits.send(NextHop.SERVER, HEALTH, request, context)
 
     def test_one(self) -> None:
         """They have one call and one value, which is rendered once."""

@@ -13,8 +13,8 @@ from tests.agent.configuring import host_info
 from tests.endpoints.serving import Served
 from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.requests.routing import Routing
-from txconsul.door.request_routing import Destination
-from txconsul.errors import NoKnownServers, NoPathToDatacenter, Unreachable
+from txconsul.door.request_routing import NextHop
+from txconsul.errors import NoKnownServers, NoPathToDatacenter, ServerUnreachable
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Wire
 from txconsul.raft.stats import Stats
@@ -26,7 +26,7 @@ from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.server_port_protocols import ServerPort
 from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, UserEventReceived
 from txconsul.serf.server_members import server_of
 from txconsul.sized_cache import Budget
@@ -35,7 +35,9 @@ from txconsul.storage.disk_thread import Inline
 AT = Context()
 
 
-def member(name: str, number: int, datacenter: str = "dc1", status: Status = Status.ALIVE, **tags: str) -> Member:
+def member(
+    name: str, number: int, datacenter: str = "dc1", status: MemberStatus = MemberStatus.ALIVE, **tags: str
+) -> Member:
     """A server, unless the tags say otherwise."""
     labels = {"role": "consul", "dc": datacenter, "port": "8300", "vsn": "2", "id": name, "build": "1.21.4:", **tags}
     return Member(name, bytes([10, 0, 0, number]), 8301, labels, status, b"\1\5\2\2\5\4")
@@ -96,11 +98,11 @@ class RoutingTests(SynchronousTestCase):
 
     def test_asks(self) -> None:
         """A request is sent to a server of the gossip pool, and its answer returns."""
-        self.assertRaises(NoKnownServers, self.routing.forwarder.send, Destination.SERVER, "KVS.Get", KeyRequest(), AT)
+        self.assertRaises(NoKnownServers, self.routing.forwarder.send, NextHop.SERVER, "KVS.Get", KeyRequest(), AT)
         self.pools.say(EventKind.JOIN, member("server1", 1))
         put = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"v"))
-        self.assertIsNone(self.result(self.routing.forwarder.send(Destination.SERVER, "KVS.Apply", put, AT)))
-        answer = self.result(self.routing.forwarder.send(Destination.SERVER, "KVS.Get", KeyRequest(key=b"a"), AT))
+        self.assertIsNone(self.result(self.routing.forwarder.send(NextHop.SERVER, "KVS.Apply", put, AT)))
+        answer = self.result(self.routing.forwarder.send(NextHop.SERVER, "KVS.Get", KeyRequest(key=b"a"), AT))
         self.assertEqual(answer, self.served[1].call("KVS.Get", KeyRequest(key=b"a")))
 
     def test_leader(self) -> None:
@@ -109,7 +111,7 @@ class RoutingTests(SynchronousTestCase):
             self.pools.say(EventKind.JOIN, member(f"server{number}", number))
         self.leader = "10.0.0.2:8300"
         put = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"v"))
-        self.result(self.routing.forwarder.send(Destination.LEADER, "KVS.Apply", put, AT))
+        self.result(self.routing.forwarder.send(NextHop.LEADER, "KVS.Apply", put, AT))
         self.assertIsNotNone(self.served[2].call("KVS.Get", KeyRequest(key=b"a")).value)
         self.assertIsNone(self.served[1].call("KVS.Get", KeyRequest(key=b"a")).value)
 
@@ -137,9 +139,7 @@ class RoutingTests(SynchronousTestCase):
         there = self.served[1].context
         there.status = there.status._replace(datacenter="dc2")
         request = KeyRequest(datacenter="dc2")
-        self.assertIsNone(
-            self.result(self.routing.forwarder.send(Destination.DATACENTER, "KVS.Get", request, AT)).value
-        )
+        self.assertIsNone(self.result(self.routing.forwarder.send(NextHop.DATACENTER, "KVS.Get", request, AT)).value)
         self.pools.say(EventKind.REAP, wide, wan=True)
         self.assertRaises(NoPathToDatacenter, router.remote_server, "dc2")
 
@@ -150,7 +150,7 @@ class RoutingTests(SynchronousTestCase):
             member("a.dc1", 1),
             member("b.dc2", 2, "dc2"),
             member("c.dc3", 3, "dc3"),
-            member("d.dc4", 4, "dc4", Status.LEFT),
+            member("d.dc4", 4, "dc4", MemberStatus.LEFT),
             member("e.dc0", 5, "dc0"),
         ]
         at = {"b.dc2": Position(vec=(0.3, 0.0)), "c.dc3": Position(vec=(0.1, 0.0))}
@@ -168,7 +168,7 @@ class RoutingTests(SynchronousTestCase):
         assert gone is not None
         asked = self.routing.stats(gone)
         self.pass_time(40)
-        self.failureResultOf(asked, Unreachable)
+        self.failureResultOf(asked, ServerUnreachable)
 
     def test_rebalances(self) -> None:
         """After some minutes the order is drawn anew, and a first server that is not there is passed by."""
@@ -180,7 +180,7 @@ class RoutingTests(SynchronousTestCase):
     def test_stops(self) -> None:
         """After the stop, requests fail at once."""
         self.pools.say(EventKind.JOIN, member("server1", 1))
-        self.result(self.routing.forwarder.send(Destination.SERVER, "KVS.Get", KeyRequest(), AT))
+        self.result(self.routing.forwarder.send(NextHop.SERVER, "KVS.Get", KeyRequest(), AT))
         self.result(self.routing.stopService())
-        asked = self.routing.forwarder.send(Destination.SERVER, "KVS.Get", KeyRequest(), AT)
-        self.failureResultOf(asked, Unreachable)
+        asked = self.routing.forwarder.send(NextHop.SERVER, "KVS.Get", KeyRequest(), AT)
+        self.failureResultOf(asked, ServerUnreachable)

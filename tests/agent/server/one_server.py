@@ -10,7 +10,7 @@ from twisted.python.failure import Failure
 
 from tests.endpoints.serving import NoIntrospection
 from txconsul.agent.environment import Environment
-from txconsul.agent.server.server import Server
+from txconsul.agent.server.server import ServerService
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.stores import Stores
 from txconsul.leader.catalog.member_registration import own_registration
@@ -37,7 +37,7 @@ class OneServer:
 
     def start(self) -> None:
         """Run on what the disk has."""
-        self.server = Server(
+        self.server = ServerService(
             ServerSettings(
                 id=ID,
                 name="a",

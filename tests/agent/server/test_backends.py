@@ -15,7 +15,7 @@ from zope.interface import implementer
 
 from tests.agent.configuring import host_info
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.configuration import Configuration, agent_flags, load
+from txconsul.agent.configuration import AgentConfiguration, agent_flags, load
 from txconsul.agent.server.backends import OpenBackend, configured_backend, find_backend
 from txconsul.agent.startup_validation import validate_configuration
 from txconsul.errors import ConfigurationError, DiskFailed
@@ -259,7 +259,7 @@ class PluginTests(DirectoryTestCase):
 
 
 class ConfigurationTests(SynchronousTestCase):
-    def validate(self, block: str, *flags: str) -> Configuration:
+    def validate(self, block: str, *flags: str) -> AgentConfiguration:
         flags = flags or ("-server", "-data-dir=data")
         arguments = agent_flags([*flags, "-hcl", f"raft_logstore {{ {block} }}"])
         configuration = load(arguments, host=host_info(), plugins=[Plugin("one")])

@@ -11,11 +11,11 @@ from txconsul.agent.server.bootstrap_expect import ATTEMPTS, RETRY, BootstrapExp
 from txconsul.errors import NoKnownServers
 from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
 
 
-def server(name: str, status: Status = Status.ALIVE, **tags: str) -> ServerParts:
+def server(name: str, status: MemberStatus = MemberStatus.ALIVE, **tags: str) -> ServerParts:
     """A server that expects three."""
     tags = {"role": "consul", "dc": "dc1", "id": f"id-{name}", "port": "8300", "build": "1.21.4:", "vsn": "2"} | tags
     member = Member(name, bytes([10, 0, 0, ord(name)]), 8301, {"expect": "3"} | tags, status, bytes(6))
@@ -29,7 +29,7 @@ class JudgeTests(SynchronousTestCase):
 
     def test_waits(self) -> None:
         """The group starts only with all expected servers. Those that left or are in other datacenters do not count."""
-        found = [server("a"), server("b"), server("c", dc="dc2"), server("d", Status.LEFT)]
+        found = [server("a"), server("b"), server("c", dc="dc2"), server("d", MemberStatus.LEFT)]
         self.assertEqual(check_servers(3, "dc1", found), Verdict())
 
     def test_begins(self) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from twisted.internet.task import Clock
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.server.last_seen import WRITE_SECONDS, AwayTooLong, LastSeen, check_last_seen, last_seen_file
 from txconsul.storage.disk_thread import Inline
 
@@ -22,7 +22,7 @@ class LastSeenTests(ConfigurationTestCase):
     def setUp(self) -> None:
         self.data = self.directory()
 
-    def configuration(self, *flags: str, hcl: str = "") -> Configuration:
+    def configuration(self, *flags: str, hcl: str = "") -> AgentConfiguration:
         """A server's."""
         return self.load("-server", f"-data-dir={self.data}", *flags, hcl=hcl)
 

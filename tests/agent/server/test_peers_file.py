@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.server.peers_file import BadPeers, Peer, PeersFile, find_peers_file
+from txconsul.agent.server.peers_file import BadPeers, PeersFile, PeersFileServer, find_peers_file
 from txconsul.records.raft.log import Configuration, Server, Suffrage
 
 #: What the server knew before.
@@ -61,7 +61,7 @@ class PeersFileTests(SynchronousTestCase):
     def test_once(self) -> None:
         """The file is used once. A note that explains it remains."""
         self.assertIsNone(find_peers_file(self.raft))
-        self.file.write([Peer("x", "h:1")])
+        self.file.write([PeersFileServer("x", "h:1")])
         found = find_peers_file(self.raft)
         assert found is not None
         self.assertEqual(found.configuration(LATEST).servers, (Server(id="x", address="h:1"),))

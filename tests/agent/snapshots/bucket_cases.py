@@ -20,11 +20,11 @@ from tests.agent.snapshots.configuring import settings
 from tests.isolation import require_isolation
 from tests.waiting import eventually
 from txconsul.agent.snapshots.bucket import Bucket
-from txconsul.agent.snapshots.schedule import Archiving, Names
+from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving
 from txconsul.agent.snapshots.storage import StorageFailed
 from txconsul.testing import TestServer
 
-NAMES = Names("dc1")
+NAMES = ArchiveNames("dc1")
 ADDRESS = "127.31.0.1"
 KEYS = {"access_key_id": "an-id", "secret_access_key": "a-secret"}
 

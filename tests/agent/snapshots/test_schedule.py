@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul.agent.server import stores
 from txconsul.agent.snapshots.archive_verification import Restored, VerificationFailed
-from txconsul.agent.snapshots.schedule import ABANDONED_SECONDS, RETRY, Names
+from txconsul.agent.snapshots.schedule import ABANDONED_SECONDS, RETRY, ArchiveNames
 from txconsul.agent.snapshots.storage import Directory
 from txconsul.testing import MemoryAgent, MemoryCluster, TestServer
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -27,13 +27,13 @@ class NamesTests(SynchronousTestCase):
 
     def test_sorted(self) -> None:
         """Names are sorted by time. Those of other programs and datacenters are not known."""
-        names = Names("dc1")
+        names = ArchiveNames("dc1")
         own = [names.name(taken) for taken in (0, 9, 1_800_000_000)]
         self.assertEqual(own[0], "consul-dc1-19700101T000000Z.snap")
         self.assertEqual(sorted(own), own)
         others = (
-            Names("dc").name(5),
-            Names("dc1-19700101T000000Z").name(5),
+            ArchiveNames("dc").name(5),
+            ArchiveNames("dc1-19700101T000000Z").name(5),
             names.name(5, ".unproven"),
             "consul-1479360073448728784.snap",
             "consul-dc1-20260231T000000Z.snap",
@@ -67,7 +67,7 @@ class ScheduleTests(SynchronousTestCase):
 
     def times(self) -> list[int]:
         """When the stored snapshots were taken."""
-        return list(Names("dc1").times(dict.fromkeys(os.listdir(self.path), 1)))
+        return list(ArchiveNames("dc1").times(dict.fromkeys(os.listdir(self.path), 1)))
 
     def leader(self) -> MemoryAgent:
         """The server that leads."""
@@ -88,8 +88,8 @@ class ScheduleTests(SynchronousTestCase):
         """The newest are kept, and files of others stay. Each can be restored."""
         self.begin()
         others = ["consul-1479360073448728784.snap", "consul-dc2-20200101T000000Z.snap", "notes"]
-        recent = Names("dc1").name(int(BEGAN_UTC + self.cluster.clock.now), ".unproven")
-        for name in (*others, recent, Names("dc1").name(5, ".unproven")):
+        recent = ArchiveNames("dc1").name(int(BEGAN_UTC + self.cluster.clock.now), ".unproven")
+        for name in (*others, recent, ArchiveNames("dc1").name(5, ".unproven")):
             with open(os.path.join(self.path, name), "w"):
                 pass
         self.assertTrue(self.leader().ask("PUT", "/v1/kv/a", "1").json())
@@ -97,7 +97,7 @@ class ScheduleTests(SynchronousTestCase):
         self.cluster.advance(4 * INTERVAL)
         kept = self.times()
         self.assertEqual(kept, [first + count * INTERVAL for count in (2, 3, 4)])
-        names = [Names("dc1").name(taken) for taken in kept]
+        names = [ArchiveNames("dc1").name(taken) for taken in kept]
         self.assertEqual(sorted(os.listdir(self.path)), sorted([*others, recent, *names]))
         self.assertEqual(self.metric("last_success"), kept[-1])
         self.assertEqual(self.metric("size"), os.path.getsize(os.path.join(self.path, names[-1])))
@@ -107,7 +107,7 @@ class ScheduleTests(SynchronousTestCase):
         self.cluster.advance(INTERVAL)
         self.assertNotIn(recent, os.listdir(self.path))
         self.leader().ask("DELETE", "/v1/kv/a")
-        with open(os.path.join(self.path, Names("dc1").name(self.times()[0])), "rb") as file:
+        with open(os.path.join(self.path, ArchiveNames("dc1").name(self.times()[0])), "rb") as file:
             self.assertEqual(self.leader().ask("PUT", "/v1/snapshot", file.read()).status, 200)
         self.assertEqual(self.leader().ask("GET", "/v1/kv/a?raw").text, "1")
 
@@ -159,7 +159,7 @@ class ScheduleTests(SynchronousTestCase):
         errors = [event for event in events if "seconds" in event]
         self.assertEqual((errors[0]["error"], errors[0]["seconds"]), ("snapshot archive: truncated", RETRY.first))
         self.assertEqual(self.metric("failures"), len(errors))
-        self.assertEqual(sorted(os.listdir(self.path)), [Names("dc1").name(taken) for taken in before])
+        self.assertEqual(sorted(os.listdir(self.path)), [ArchiveNames("dc1").name(taken) for taken in before])
         self.patch(Directory, "put", put)
         self.cluster.advance(INTERVAL / 2)
         self.assertEqual(self.times()[:2], before[1:])

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.streaming import connections, health_streams, selection, subscription
 from txconsul.agent.streaming.health_streams import IDLE_SECONDS, HealthStreams
 from txconsul.grpc.channel import Channel, StreamingCall
-from txconsul.grpc.server import Stream, _Connection
+from txconsul.grpc.server import ServerCall, _Connection
 from txconsul.rpc_api import service_versions, subscribe_events
 from txconsul.rpc_api.service_versions import Version
 from txconsul.testing import MemoryAgent, MemoryCluster, Response
@@ -231,7 +231,15 @@ class LifetimeTests(StreamsTestCase):
     def test_noCycles(self) -> None:
         """Ended subscriptions are freed without the garbage collector, which skips old objects."""
         self.start()
-        kinds = (subscription.Subscription, selection.Selection, Version, Channel, StreamingCall, Stream, _Connection)
+        kinds = (
+            subscription.Subscription,
+            selection.Selection,
+            Version,
+            Channel,
+            StreamingCall,
+            ServerCall,
+            _Connection,
+        )
         gc.collect()
         gc.freeze()  # hides the objects of other tests
         self.addCleanup(gc.unfreeze)

@@ -17,9 +17,9 @@ from tests.waiting import eventually
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.watch_definitions import configured_watches
-from txconsul.watches.change_detection import Change, Cursor
+from txconsul.watches.change_detection import Cursor, WatchUpdate
 
-CHANGE = Change(7, {"a": ["<"]}, Cursor("d"))
+CHANGE = WatchUpdate(7, {"a": ["<"]}, Cursor("d"))
 
 
 class Received(Resource):

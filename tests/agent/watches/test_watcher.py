@@ -15,16 +15,16 @@ from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
 from txconsul.http.request import Request
-from txconsul.http.response import Response
-from txconsul.watches.change_detection import Change, Cursor
+from txconsul.http.response import HTTPResponse
+from txconsul.watches.change_detection import Cursor, WatchUpdate
 
 KEY = {"type": "key", "key": "a b", "token": "t", "datacenter": "dc2", "args": ["x"]}
 SERVICES = {"type": "services", "args": ["x"]}
 
 
-def says(body: Any, index: int = 5, status: int = 200) -> Response:
+def says(body: Any, index: int = 5, status: int = 200) -> HTTPResponse:
     """Return a response."""
-    return Response(status, b"X-Consul-Index: %d\r\n" % index, json.dumps(body).encode())
+    return HTTPResponse(status, b"X-Consul-Index: %d\r\n" % index, json.dumps(body).encode())
 
 
 class WatchingCase(SynchronousTestCase):
@@ -36,8 +36,8 @@ class WatchingCase(SynchronousTestCase):
     def setUp(self) -> None:
         """Start without watches."""
         self.clock = Clock()
-        self.asked: list[tuple[Request, Deferred[Response]]] = []
-        self.changes: list[tuple[Change, Deferred[bool]]] = []
+        self.asked: list[tuple[Request, Deferred[HTTPResponse]]] = []
+        self.changes: list[tuple[WatchUpdate, Deferred[bool]]] = []
         self.directory = Path(self.mktemp())
         self.directory.mkdir()
         self.begin()
@@ -51,12 +51,12 @@ class WatchingCase(SynchronousTestCase):
         """Return one watch."""
         return Watcher(watch, self.ask, self.handle, self.cursors, self.clock)  # type: ignore[arg-type]
 
-    def ask(self, request: Request, /) -> Deferred[Response]:
+    def ask(self, request: Request, /) -> Deferred[HTTPResponse]:
         """Receive an API request."""
         self.asked.append((request, Deferred()))
         return self.asked[-1][1]
 
-    def handle(self, change: Change) -> Awaitable[bool]:
+    def handle(self, change: WatchUpdate) -> Awaitable[bool]:
         """Receive a call of the handler."""
         self.changes.append((change, Deferred()))
         return self.changes[-1][1]

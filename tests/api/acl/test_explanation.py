@@ -8,7 +8,7 @@ from typing import Any
 from tests.api.acl.guarded_api import ACLTestCase
 from tests.door.guarded import an_id
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS, NAMED
-from txconsul.acl.rule_explanation import PERMISSIONS_MAX, Source, explain
+from txconsul.acl.rule_explanation import PERMISSIONS_MAX, RuleSource, explain
 from txconsul.api.acl.queries import AUTHORIZATIONS_MAX
 from txconsul.endpoints.acl import object_writes
 from txconsul.endpoints.acl.explanation import CHARACTERS_MAX, LINKS_MAX
@@ -225,7 +225,7 @@ class ExplanationTests(ACLTestCase):
 
     def test_invalidStoredPolicy(self) -> None:
         """The authorizer uses none of a token's policies if it cannot parse one."""
-        explanation = explain([Source("policy a", 'acl = "write"'), Source("policy b", "key {")], "dc1")
+        explanation = explain([RuleSource("policy a", 'acl = "write"'), RuleSource("policy b", "key {")], "dc1")
         self.assertEqual((explanation.permissions, len(explanation.problems)), ((), 1))
 
     def test_permission(self) -> None:
@@ -242,5 +242,5 @@ class ExplanationTests(ACLTestCase):
         refusal = f"Cannot explain more than {LINKS_MAX} policies, roles and identities"
         self.refused(400, refusal, "POST", PATH, {"Token": {"Roles": [{"ID": an_id(1)}] * (LINKS_MAX + 1)}})
         rules = "".join(f'key "{number}" {{ policy = "read" }}' for number in range(PERMISSIONS_MAX + 3))
-        explanation = explain([Source("", rules)], "dc1")
+        explanation = explain([RuleSource("", rules)], "dc1")
         self.assertEqual((len(explanation.permissions), explanation.omitted), (PERMISSIONS_MAX, 3))

@@ -11,7 +11,7 @@ from tests.agent.local_agent import LocalAgent
 from tests.api.asking import Asking, settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 
 
 class AgentTestCase(SynchronousTestCase):
@@ -33,7 +33,7 @@ class AgentTestCase(SynchronousTestCase):
         self.assertEqual(answer.status, status, answer.body)
         return answer.body.decode()
 
-    def get(self, path: str, status: int = 200) -> Response:
+    def get(self, path: str, status: int = 200) -> HTTPResponse:
         """Ask the agent something."""
         answer = self.asking.ask("GET", f"/v1/agent/{path}")
         self.assertEqual(answer.status, status, answer.body)

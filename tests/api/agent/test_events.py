@@ -14,9 +14,9 @@ from tests.api.asking import Asking
 from tests.http.controlled import Controlled
 from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.door.agent_context import AgentContext
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.serf.keyring_queries import KeyResults
-from txconsul.serf.settings import TooLarge
+from txconsul.serf.settings import MessageTooLarge
 
 ID = "00000000-0000-0003-0000-000000000005"
 
@@ -37,7 +37,7 @@ class FakePool:
     def fire(self, name: str, payload: bytes, coalesce: bool) -> None:
         """Deliver the event immediately."""
         if len(payload) > 400:
-            raise TooLarge("it is too long")
+            raise MessageTooLarge("it is too long")
         self.on_event(name, payload, 7)
 
     def change_keys(self, operation: str, key: bytes, relay_factor: int) -> Deferred[KeyResults]:
@@ -115,7 +115,7 @@ class KeyringTests(SynchronousTestCase):
         server = self.asking.served.context
         server.agent = replace(server.agent, pools=SimpleNamespace(lan=self.pool, wan=self.pool))
 
-    def ask(self, method: str, query: str = "", body: bytes = b"") -> Response:
+    def ask(self, method: str, query: str = "", body: bytes = b"") -> HTTPResponse:
         """The answer."""
         return self.asking.ask(method, "/v1/operator/keyring" + query, body)
 

@@ -14,7 +14,7 @@ from tests.api.agent.agent_api import AgentTestCase
 from tests.api.asking import settings
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 
 
 class DottedIDTests(AgentTestCase):
@@ -232,7 +232,7 @@ class BlockingTests(AgentTestCase):
         self.put("service/register", {"Name": "web", "Port": 1})
         self.hash = self.asking.get("/v1/agent/service/web")["ContentHash"]
 
-    def wait(self, query: str = "") -> tuple[Deferred[Response], list[Any]]:
+    def wait(self, query: str = "") -> tuple[Deferred[HTTPResponse], list[Any]]:
         """Ask with the hash; the answer, and where it will be."""
         answer = self.asking.raw("GET", f"/v1/agent/service/web?hash={self.hash}{query}")
         found: list[Any] = []

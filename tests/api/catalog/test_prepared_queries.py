@@ -15,7 +15,7 @@ from txconsul.api.catalog.prepared_queries import _instance_json
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
 from txconsul.api.service_instance_cache import RenderedInstances
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
@@ -158,7 +158,7 @@ class CachedTests(SynchronousTestCase):
         answer = self.asking.ask("POST", "/v1/query", b'{"Name": "q", "Service": {"Service": "web"}}')
         self.assertEqual(answer.status, 200)
 
-    def answer(self, target: str, **headers: str) -> Response:
+    def answer(self, target: str, **headers: str) -> HTTPResponse:
         """Return the answer, which needs a turn of the reactor if it is not cached."""
         answer = self.asking.raw("GET", target, **headers)
         self.served.turn()

@@ -15,7 +15,7 @@ from tests.providers.sample_plugins import Believing
 from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.dispatch import dispatch
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 
 
 class ACLCommandTests(SynchronousTestCase):
@@ -24,7 +24,7 @@ class ACLCommandTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.it = Controlled()
 
-    def connect(self, settings: Settings) -> Client:
+    def connect(self, settings: ClientSettings) -> Client:
         """Make a request to the agent."""
 
         def exchange(request: Request) -> Response:

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome, invoke
 from txconsul.cli.api_client import Client, Request, Response
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 
 DIRECTORY = "_rexec/s-1/"
 
@@ -31,7 +31,7 @@ class ExecAgent:
         self.acquired = True
         self.servers: list[Any] = [{"Node": {"Node": "far"}}]
 
-    def connect(self, settings: Settings) -> Client:
+    def connect(self, settings: ClientSettings) -> Client:
         """See C{FakeAgent}."""
         return Client(settings, self._exchange)
 

@@ -13,7 +13,7 @@ from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.lock_session import Renewal, create_session, watch_lock
 from txconsul.cli.locks import Clock, LockError, Mutex, Semaphore
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 
 MUTEX = 3304740253564472344
@@ -51,7 +51,7 @@ class LockCase(SynchronousTestCase):
             (asked, one if isinstance(one, Response | Exception) else answer(json.dumps(one), X_Consul_Index="9"))
             for asked, one in script
         ]
-        return Client(Settings(), self._exchange)
+        return Client(ClientSettings(), self._exchange)
 
     def _exchange(self, request: Request) -> Response:
         self.now += 4
@@ -236,7 +236,7 @@ class KeepingTests(LockCase):
             asked.append(request.body)
             return answer('{"ID": "abc"}')
 
-        self.assertEqual(create_session(Client(Settings(), exchange), "n", Semaphore.session_settings), "abc")
+        self.assertEqual(create_session(Client(ClientSettings(), exchange), "n", Semaphore.session_settings), "abc")
         self.assertEqual(json.loads(asked[0]), {"Name": "n", "TTL": "15s", "Behavior": "delete", "NodeChecks": []})
         client = self.client(("PUT /v1/session/create", {}))
         self.assertRaises(LockError, create_session, client, "n", {})

@@ -21,7 +21,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.vectors import load
-from txconsul.cli.commands.snapshot.inspect import Group, KeyGrouping, survey
+from txconsul.cli.commands.snapshot.inspect import KeyGrouping, RecordTotals, survey
 from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.records.command import Command
 
@@ -83,7 +83,7 @@ class SurveyTests(SynchronousTestCase):
             {name: group.count for name, group in found.keys.items()}, {"app/one": 2, "app/two": 1, "solo": 1}
         )
         found = survey(io.BytesIO(STATE).read, KeyGrouping(1, b"app/"))
-        self.assertEqual(found.keys, {"app": Group("app", found.keys_size, 3)})
+        self.assertEqual(found.keys, {"app": RecordTotals("app", found.keys_size, 3)})
 
     def test_unknownType(self) -> None:
         """An unknown type is counted under its number."""

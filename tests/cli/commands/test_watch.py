@@ -13,15 +13,15 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.children import CannotStart, start_program
+from txconsul.children import CannotStartProgram, start_program
 from txconsul.cli.api_client import Request, Response
 from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.watch import CursorFile, follow
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
-from txconsul.watches.change_detection import Change, Cursor, Progress
+from txconsul.watches.change_detection import ChangeDetector, Cursor, WatchUpdate
 from txconsul.watches.plan import parse
 
 LEADER = {f"GET /v1/status/leader{dc}": answer('"127.0.0.1:8300"') for dc in ("", "?dc=dc2")}
@@ -166,16 +166,16 @@ class FollowTests(SynchronousTestCase):
         plan = parse({"type": "services"})
         waits: list[float] = []
         errors: list[str] = []
-        changes: list[Change] = []
+        changes: list[WatchUpdate] = []
 
-        def handle(change: Change) -> bool:
+        def handle(change: WatchUpdate) -> bool:
             changes.append(change)
             return len(changes) < 2
 
         follow(
-            FakeAgent({**everything}).connect(Settings()),
+            FakeAgent({**everything}).connect(ClientSettings()),
             plan,
-            Progress(plan),
+            ChangeDetector(plan),
             handle,
             lambda error, seconds: errors.append(str(error)),
             waits.append,
@@ -238,7 +238,7 @@ class ChildTests(SynchronousTestCase):
 
     def test_nul(self) -> None:
         """An argument with a NUL byte is an error."""
-        self.assertRaises(CannotStart, run_child, ["echo", "a\0"], {}, b"", Interruptions())
+        self.assertRaises(CannotStartProgram, run_child, ["echo", "a\0"], {}, b"", Interruptions())
 
     def test_signalWhileStarting(self) -> None:
         """A signal during the start of the program is passed on to it."""

@@ -22,9 +22,9 @@ from twisted.trial.unittest import TestCase
 from tests.clients.consul.beside_consul import consul
 from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, ProcessTestCase, environment
 from txconsul.door.method_registry import Read
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
-from txconsul.errors import InvalidRequest, NoLeader, NotFound, PermissionDenied, Unreachable
+from txconsul.errors import InvalidRequest, NoLeader, NotFound, PermissionDenied, ServerUnreachable
 from txconsul.net.direct import DirectNetwork
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLRole, ACLServiceIdentity, ACLToken
@@ -57,7 +57,7 @@ from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import CALLED
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
 
 #: Loopback addresses of their own, where the usual ports are free; other runs have others.
@@ -236,7 +236,7 @@ class ServerTests(TestCase):
         router = Router("dc1", Random(1))
         tags = {"role": "consul", "dc": "dc1", "port": "8300", "vsn": "2", "id": "x", "build": "1.21.4:"}
         octets = bytes(map(int, address.split(".")))
-        server = server_of(Member("theirs", octets, 8301, tags, Status.ALIVE, bytes(6)))
+        server = server_of(Member("theirs", octets, 8301, tags, MemberStatus.ALIVE, bytes(6)))
         assert server is not None
         router.lan_changed(server, True, 0.0)
 
@@ -248,7 +248,7 @@ class ServerTests(TestCase):
 
     def ask(self, method: str, request: Any) -> Deferred[Any]:
         """Ask as a client agent does."""
-        return self.forwarder.send(Destination.SERVER, method, request, _MANAGER)
+        return self.forwarder.send(NextHop.SERVER, method, request, _MANAGER)
 
     async def _leads(self) -> None:
         begun: float = reactor.seconds()  # type: ignore[attr-defined]
@@ -256,7 +256,7 @@ class ServerTests(TestCase):
             try:
                 if (await self.ask("Catalog.ListNodes", DCSpecificRequest(datacenter="dc1"))).value:
                     return
-            except (Unreachable, NoLeader, PermissionDenied):
+            except (ServerUnreachable, NoLeader, PermissionDenied):
                 if reactor.seconds() - begun > DEADLINE_SECONDS:  # type: ignore[attr-defined]
                     raise
             await deferLater(reactor, 0.1)  # type: ignore[arg-type]

@@ -20,7 +20,7 @@ from twisted.trial.unittest import TestCase
 
 from tests.real.process import DEADLINE_SECONDS, environment
 from txconsul.codec.gomsgpack import pack, unpack
-from txconsul.errors import CallTimedOut, RemoteError, Unreachable
+from txconsul.errors import CallTimedOut, RemoteError, ServerUnreachable
 from txconsul.net.direct import DirectNetwork
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer, Peer
@@ -64,7 +64,7 @@ class ConsulTests(TestCase):
             try:
                 if await self.call("KVS.Get", Key="none"):
                     return
-            except (Unreachable, RemoteError):
+            except (ServerUnreachable, RemoteError):
                 if reactor.seconds() - begun > DEADLINE_SECONDS:  # type: ignore[attr-defined]
                     raise
             await deferLater(reactor, 0.1)  # type: ignore[arg-type]

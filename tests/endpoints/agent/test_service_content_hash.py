@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec import json
 from txconsul.endpoints.agent.service_content_hash import content_hash
-from txconsul.records.agent import AgentService
+from txconsul.records.agent import AgentServiceResponse
 
 KNOWN = {
     "390238f0890e763e": b"""{"ID": "web", "Service": "web", "Port": 8181, "Weights": {"Passing": 1, "Warning": 1},
@@ -30,10 +30,10 @@ class ContentHashTests(SynchronousTestCase):
     def test_known(self) -> None:
         """The datacenter does not count, all else does."""
         for wanted, text in KNOWN.items():
-            self.assertEqual(content_hash(json.decode(AgentService, text)), wanted)
+            self.assertEqual(content_hash(json.decode(AgentServiceResponse, text)), wanted)
 
     def test_ports(self) -> None:
         """Named ports count."""
-        one = json.decode(AgentService, b'{"ID": "web", "Port": 80, "Ports": [{"Name": "a", "Port": 80}]}')
-        other = json.decode(AgentService, b'{"ID": "web", "Port": 80, "Ports": [{"Name": "b", "Port": 80}]}')
+        one = json.decode(AgentServiceResponse, b'{"ID": "web", "Port": 80, "Ports": [{"Name": "a", "Port": 80}]}')
+        other = json.decode(AgentServiceResponse, b'{"ID": "web", "Port": 80, "Ports": [{"Name": "b", "Port": 80}]}')
         self.assertEqual(len({content_hash(service) for service in (one, other, replace(one, ports=()))}), 3)

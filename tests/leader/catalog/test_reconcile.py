@@ -23,7 +23,7 @@ from txconsul.records.catalog.services import Locality
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT
 from txconsul.records.raft.log import Suffrage
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 
 VSN = bytes([1, 5, 2, 2, 5, 4])
 
@@ -33,13 +33,13 @@ def node_id(name: str) -> str:
     return str(uuid5(NAMESPACE_DNS, name))
 
 
-def client(name: str, status: Status = Status.ALIVE, **tags: str) -> Member:
+def client(name: str, status: MemberStatus = MemberStatus.ALIVE, **tags: str) -> Member:
     """Return a client agent at 10.0.0.9."""
     tags = {"role": "node", "dc": "dc1", "id": node_id(name), "build": "1.21.4:", "vsn": "2"} | tags
     return Member(name, bytes([10, 0, 0, 9]), 8301, tags, status, VSN)
 
 
-def server(name: str, status: Status = Status.ALIVE, **tags: str) -> Member:
+def server(name: str, status: MemberStatus = MemberStatus.ALIVE, **tags: str) -> Member:
     """Return a server. The last byte of its address is the position of its name's first letter."""
     tags = {"role": "consul", "dc": "dc1", "id": node_id(name), "port": "8300", "build": "1.21.4:", "vsn": "2"} | tags
     return Member(name, bytes([10, 0, 0, ord(name[0]) - 96]), 8301, {"raft_vsn": "3"} | tags, status, VSN)
@@ -170,7 +170,7 @@ class ReconcileTests(SynchronousTestCase):
         self.assertEqual((node.id, node.address, node.meta), (node_id("c"), "10.0.0.9", {"consul-version": "1.21.4"}))
         updated = RegisterRequest(node="c", id=node_id("c"), address="10.0.0.9", node_meta={"rack": "7"})
         self.successResultOf(self.served.call("Catalog.Register", updated))
-        self.hear(client("c", Status.FAILED))
+        self.hear(client("c", MemberStatus.FAILED))
         self.hear(replace(client("c"), addr=bytes([10, 0, 0, 10])))
         _, node = self.served.store.catalog.node("c")
         assert node is not None
@@ -179,15 +179,15 @@ class ReconcileTests(SynchronousTestCase):
     def test_failed(self) -> None:
         """A failed member's check is critical; a node that was never registered gets none."""
         self.lead(client("c"))
-        self.hear(client("c", Status.FAILED))
+        self.hear(client("c", MemberStatus.FAILED))
         self.assertEqual(self.health("c"), "critical")
-        self.assertEqual(self.changes(lambda: self.hear(client("d", Status.FAILED))), 0)
+        self.assertEqual(self.changes(lambda: self.hear(client("d", MemberStatus.FAILED))), 0)
 
     def test_left(self) -> None:
         """A member that left or was reaped is removed from the catalog with all its data."""
         self.lead(client("c"), client("d"))
-        self.hear(client("c", Status.LEFT))
-        self.hear(client("d", Status.FAILED), reaped=True)
+        self.hear(client("c", MemberStatus.LEFT))
+        self.hear(client("d", MemberStatus.FAILED), reaped=True)
         self.assertEqual([one.node for one in self.served.store.catalog.nodes()[1]], ["a"])
 
     def test_forgottenWhileAway(self) -> None:
@@ -213,7 +213,7 @@ class ReconcileTests(SynchronousTestCase):
     def test_ownFarewell(self) -> None:
         """A leader that leaves does not remove itself: the next one does."""
         self.lead()
-        self.hear(server("a", Status.LEFT))
+        self.hear(server("a", MemberStatus.LEFT))
         self.assertEqual(self.health("a"), "passing")
 
     def test_strangers(self) -> None:
@@ -234,7 +234,7 @@ class ReconcileTests(SynchronousTestCase):
     def test_serverLeaves(self) -> None:
         """A server that left is also removed from the group."""
         self.lead(server("b"))
-        self.hear(server("b", Status.LEFT))
+        self.hear(server("b", MemberStatus.LEFT))
         self.assertEqual(list(self.raft.servers), ["a"])
 
     def test_twoBootstrap(self) -> None:

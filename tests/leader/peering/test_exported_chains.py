@@ -19,7 +19,7 @@ from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry as Resolver
 from txconsul.records.config_entry.router import ServiceRouterConfigEntry
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
-from txconsul.records.peer_stream import ExportedService
+from txconsul.records.peer_stream import ExportedInstances
 from txconsul.state.mesh.exported_chains import exported_to, peers_reaching
 
 CLUSTER = "11111111-2222-3333-4444-555555555555"
@@ -53,7 +53,7 @@ class ExportedChainTests(SynchronousTestCase):
 
     def sent(self) -> tuple[CheckServiceNode, ...]:
         state = present_state(self.here.store, "east", WAY, "dc1")
-        assert isinstance(state, ExportedService)
+        assert isinstance(state, ExportedInstances)
         return state.nodes
 
     def meta(self) -> PeeringServiceMeta:

@@ -18,7 +18,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.trial.unittest import TestCase
 
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
@@ -98,7 +98,7 @@ class ConversationTests(Files, TestCase):
     def ask(self, client: Any, **options: Any) -> Any:
         """Send one request for a large answer, and return the received data."""
         network = DirectNetwork(reactor)
-        factory = HTTPFactory(lambda request: Response(200, b"", b"a" * 1_000_000), network.clock)
+        factory = HTTPFactory(lambda request: HTTPResponse(200, b"", b"a" * 1_000_000), network.clock)
         wrapped = wrap(self.made(**options), factory, network.clock)
         port = yield network.listen("tcp:0:interface=127.0.0.1", wrapped)
         self.addCleanup(port.stopListening)
@@ -142,7 +142,7 @@ class ConversationTests(Files, TestCase):
     def test_handshakeTimeout(self) -> None:
         """A client that does not get to its first request is cut off."""
         clock = Clock()
-        factory = HTTPFactory(lambda request: Response(200), clock, handshake_seconds_max=5.0)
+        factory = HTTPFactory(lambda request: HTTPResponse(200), clock, handshake_seconds_max=5.0)
         wrapped = wrap(self.made(), factory, clock)
         protocol: Any = wrapped.buildProtocol(None)
         transport = StringTransport()

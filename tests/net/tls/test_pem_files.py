@@ -12,7 +12,7 @@ from tests.net.tls.issued import authority, certificate_pem, key_pem
 from txconsul.cli.commands.mesh.envoy_addresses import _read_authority
 from txconsul.cli.commands.tls.certificates import read_authority
 from txconsul.language.pem import certificate_blocks
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.socket_tls import tls_context
 from txconsul.net.tls.certificates import identity
 
@@ -64,7 +64,7 @@ class ReaderTests(SynchronousTestCase):
         plain = Path(self.mktemp())
         plain.write_bytes(certificate_pem(LEAF[0]) + certificate_pem(INTERMEDIATE[0]) + key_pem(LEAF[1]))
         for form, chain, key, ca in self.saved():
-            client = tls_context(Settings()._replace(ca_file=ca, client_cert=chain, client_key=key))
+            client = tls_context(ClientSettings()._replace(ca_file=ca, client_cert=chain, client_key=key))
             server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             server.load_cert_chain(plain)
             server.load_verify_locations(cadata=certificate_pem(ROOT[0]).decode())

@@ -32,15 +32,15 @@ from txconsul.rpc.raft import decoding as raft_decoding
 from txconsul.rpc.raft.decoding import (
     NOBODY,
     BadRaft,
-    Header,
-    Request,
+    RaftHeader,
+    RaftRequest,
+    RaftResponse,
     Requests,
-    Response,
     Responses,
 )
 from txconsul.rpc.raft.encoding import RequestEncoder, encode_error, encode_reply
 
-A = Header("id-a", "10.0.0.1:8300")
+A = RaftHeader("id-a", "10.0.0.1:8300")
 QUESTIONS: dict[str, Message] = {
     "AppendEntries": AppendEntries(term=1),
     "RequestVote": RequestVote(term=1),
@@ -50,7 +50,7 @@ QUESTIONS: dict[str, Message] = {
 }
 
 
-def read_requests(data: bytes, *cuts: int) -> list[Request | bytes]:
+def read_requests(data: bytes, *cuts: int) -> list[RaftRequest | bytes]:
     """Decode C{data}, split at C{cuts}; the pieces of a snapshot are joined."""
     reader, found = Requests(), []
     borders = [0, *sorted(cuts), len(data)]
@@ -63,7 +63,7 @@ def read_requests(data: bytes, *cuts: int) -> list[Request | bytes]:
     return found
 
 
-def read_answers(data: bytes, *cuts: int) -> list[Response]:
+def read_answers(data: bytes, *cuts: int) -> list[RaftResponse]:
     """Decode all responses in C{data}."""
     reader = Responses()
     borders = [0, *sorted(cuts), len(data)]
@@ -96,7 +96,7 @@ class VectorTests(SynchronousTestCase):
                 continue
             data = vectors.data(vector)
             request, *pieces = read_requests(data)
-            assert isinstance(request, Request)
+            assert isinstance(request, RaftRequest)
             body = plain(vector["decoded"]["body"])
             self.assertEqual(request.header.id.encode(), body[b"ID"], vector["name"])
             self.assertEqual(request.header.address.encode(), body[b"Addr"])
@@ -148,7 +148,7 @@ class VectorTests(SynchronousTestCase):
             for place, vector in enumerate(self.each("log_captured", "log_commands"))
         )
         message = AppendEntries(3, A.address, 0, 0, 1, entries)
-        self.assertEqual(read_requests(RequestEncoder(A).encode(message)), [Request(message, A)])
+        self.assertEqual(read_requests(RequestEncoder(A).encode(message)), [RaftRequest(message, A)])
 
     def test_noSpace(self) -> None:
         """A follower with a full disk reports it; otherwise the field is missing."""
@@ -165,7 +165,7 @@ class VectorTests(SynchronousTestCase):
         for committed in (0, 9, 1 << 40):
             message = AppendEntries(3, A.address, 4, 2, 4, (), committed=committed)
             written = RequestEncoder(A).encode(message)
-            self.assertEqual(read_requests(written), [Request(message, A)])
+            self.assertEqual(read_requests(written), [RaftRequest(message, A)])
             self.assertEqual(b"Committed" in written, committed > 0)
 
 
@@ -184,7 +184,7 @@ entries = st.lists(
     ),
     max_size=5,
 )
-headers = st.builds(Header, texts, texts.filter(bool), st.integers(-(1 << 40), 1 << 40))
+headers = st.builds(RaftHeader, texts, texts.filter(bool), st.integers(-(1 << 40), 1 << 40))
 servers = st.lists(st.builds(Server, suffrage=st.sampled_from(Suffrage), id=texts, address=texts), max_size=4)
 messages = st.one_of(
     st.builds(AppendEntries, uints, texts, uints, uints, uints, entries.map(tuple)),
@@ -204,7 +204,7 @@ messages = st.one_of(
 )
 
 
-def spoken_by(message: Message, header: Header) -> Message:
+def spoken_by(message: Message, header: RaftHeader) -> Message:
     """Return C{message} with the address from the header, as its reader does."""
     if isinstance(message, AppendEntries):
         return AppendEntries(
@@ -236,12 +236,12 @@ class RoundTripTests(SynchronousTestCase):
     """Encoded messages are decoded again, however they are split."""
 
     @given(st.lists(st.tuples(messages, headers), max_size=4), st.randoms(use_true_random=False))
-    def test_requests(self, sent: list[tuple[Message, Header]], rng: Random) -> None:
+    def test_requests(self, sent: list[tuple[Message, RaftHeader]], rng: Random) -> None:
         """Several requests on a connection, with the data of snapshots, in any pieces."""
         data, expected = b"", []
         for message, header in sent:
             data += RequestEncoder(header).encode(message)
-            expected.append(Request(spoken_by(message, header), header))
+            expected.append(RaftRequest(spoken_by(message, header), header))
             if isinstance(message, InstallSnapshot) and message.size:
                 state = rng.randbytes(message.size)
                 data += state
@@ -252,7 +252,7 @@ class RoundTripTests(SynchronousTestCase):
 
     @given(uints, uints, st.booleans(), st.booleans(), headers, texts, st.randoms(use_true_random=False))
     def test_answers(
-        self, term: int, last: int, success: bool, back_off: bool, header: Header, error: str, rng: Random
+        self, term: int, last: int, success: bool, back_off: bool, header: RaftHeader, error: str, rng: Random
     ) -> None:
         """A response gets missing fields from its request."""
         append = AppendEntries(1, "a", 7, 1, 0, (Entry(index=8), Entry(index=9)), round=5)
@@ -278,7 +278,7 @@ class RoundTripTests(SynchronousTestCase):
         held = [Entry(index=n, term=1, data=b"%d" % n) for n in range(1, 9)]
         for low, high in ((0, 4), (0, 4), (0, 3), (1, 4), (4, 8), (0, 8), (2, 3)):
             message = AppendEntries(1, A.address, low, 1, 1, tuple(held[low:high]))
-            self.assertEqual(read_requests(encoder.encode(message)), [Request(message, A)])
+            self.assertEqual(read_requests(encoder.encode(message)), [RaftRequest(message, A)])
 
     def test_whatIsNoRequest(self) -> None:
         """A response cannot be encoded as a request, and vice versa."""
@@ -296,30 +296,30 @@ class ReadingTests(SynchronousTestCase):
     def test_missingFieldsAreZero(self) -> None:
         """As in Go, missing or nil fields are zero, and unknown keys are ignored."""
         (request,) = read_requests(self.request(0, Term=3, Entries=None, Later={"x": [1]}))
-        self.assertEqual(request, Request(AppendEntries(3), Header(version=0)))
+        self.assertEqual(request, RaftRequest(AppendEntries(3), RaftHeader(version=0)))
 
     def test_olderServers(self) -> None:
         """If the header has no address, it is taken from the older field."""
         (append, vote) = read_requests(self.request(0, Leader=b"a:1") + self.request(1, Candidate=b"b:1"))
-        assert isinstance(append, Request) and isinstance(vote, Request)
+        assert isinstance(append, RaftRequest) and isinstance(vote, RaftRequest)
         self.assertEqual((append.message, vote.message), (AppendEntries(0, "a:1"), RequestVote(0, "b:1")))
 
     def test_timesOfMsgpack(self) -> None:
         """A time may have msgpack's own type; it is stored as Go's bytes."""
         entry = {"Index": 1, "AppendedAt": msgpack.Timestamp(1767323045, 6000)}
         (request,) = read_requests(self.request(0, Entries=[entry]))
-        assert isinstance(request, Request) and isinstance(request.message, AppendEntries)
+        assert isinstance(request, RaftRequest) and isinstance(request.message, AppendEntries)
         self.assertEqual(request.message.entries[0].appended_at.hex(), "010000000ee0e92ca500001770ffff")
 
     def test_snapshotVersion(self) -> None:
         """Only version 1 of a snapshot request is supported."""
         events = read_requests(self.request(2, SnapshotVersion=0, Size=3) + b"abc")
-        self.assertEqual(events, [Request(InstallSnapshot(0, size=3), Header(version=0), 0), b"abc"])
+        self.assertEqual(events, [RaftRequest(InstallSnapshot(0, size=3), RaftHeader(version=0), 0), b"abc"])
 
     def test_errors(self) -> None:
         """An error may have no body."""
         (answer,) = read_answers(encode_error("unexpected command"))
-        self.assertEqual(answer, Response("unexpected command", None))
+        self.assertEqual(answer, RaftResponse("unexpected command", None))
         self.assertRaises(BadRaft, answer.reply, RequestVote(1))
 
     def test_nonsense(self) -> None:

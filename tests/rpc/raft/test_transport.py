@@ -33,10 +33,10 @@ from txconsul.rpc.raft.decoding import (
     CONFIGURATION_BYTES_MAX,
     NOBODY,
     SNAPSHOT_BYTES_MAX,
-    Header,
-    Request,
+    RaftHeader,
+    RaftRequest,
+    RaftResponse,
     Requests,
-    Response,
     Responses,
 )
 from txconsul.rpc.raft.encoding import RequestEncoder, encode_error, encode_reply
@@ -44,7 +44,7 @@ from txconsul.rpc.raft.responder import PENDING_MAX, SILENCE_SECONDS, UNSUPPORTE
 from txconsul.rpc.raft.transport import TIMEOUT_SECONDS, RaftTransport
 from txconsul.testing.clock import SimulatedClock
 
-A, B = Header("id-a", "10.0.0.1:8300"), Header("id-b", "10.0.0.2:8300")
+A, B = RaftHeader("id-a", "10.0.0.1:8300"), RaftHeader("id-b", "10.0.0.2:8300")
 HEARTBEAT = AppendEntries(7, A.address, round=1)
 
 
@@ -58,13 +58,13 @@ def asked(wire: Wire) -> list[Message]:
     """Return the written requests, without their rounds."""
     found = []
     for event in Requests().feed(wire.take()):
-        assert isinstance(event, Request)
+        assert isinstance(event, RaftRequest)
         assert event.header == A
         found.append(event.message)
     return found
 
 
-def answers(wire: Wire) -> list[Response]:
+def answers(wire: Wire) -> list[RaftResponse]:
     """Return the written responses."""
     return list(Responses().feed(wire.take()))
 
@@ -320,15 +320,15 @@ class ServingTests(TransportTestCase):
     def test_otherProtocols(self) -> None:
         """An unsupported protocol version is refused with hashicorp/raft's text."""
         for version in (0, 1, 4):
-            self.wire.give(RequestEncoder(Header("x", "y:1", version)).encode(RequestVote(9)))
-            self.assertEqual(answers(self.wire), [Response(UNSUPPORTED_PROTOCOL, None)])
-        self.wire.give(RequestEncoder(Header("", "y:1", 2)).encode(RequestVote(9)))
+            self.wire.give(RequestEncoder(RaftHeader("x", "y:1", version)).encode(RequestVote(9)))
+            self.assertEqual(answers(self.wire), [RaftResponse(UNSUPPORTED_PROTOCOL, None)])
+        self.wire.give(RequestEncoder(RaftHeader("", "y:1", 2)).encode(RequestVote(9)))
         self.assertEqual([sender for sender, _ in self.heard.messages], ["y:1"])
 
     def test_strangers(self) -> None:
         """A request without a sender or from this server itself, and malformed bytes, end the connection."""
         for data in (
-            RequestEncoder(Header()).encode(RequestVote(9)),
+            RequestEncoder(RaftHeader()).encode(RequestVote(9)),
             RequestEncoder(A).encode(RequestVote(9)),
             b"\x07\x80",
             b"\x00\x01",
@@ -448,7 +448,7 @@ class SnapshotTests(TransportTestCase):
         self.successResultOf(done)
         self.assertTrue(stream.closed)
         request, *pieces = Requests().feed(wire.take())
-        assert isinstance(request, Request)
+        assert isinstance(request, RaftRequest)
         self.assertEqual(
             (request.message, b"".join(pieces)),
             (InstallSnapshot(7, A.address, 40, 6, size=200_000), bytes(range(250)) * 800),

@@ -15,7 +15,7 @@ from tests.rpc.snapshot.fake_door import PIECE, Door
 from tests.rpc.wire import PEER, WireCase
 from txconsul.codec import gomsgpack
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.errors import CallLost, RemoteError, Unreachable
+from txconsul.errors import CallLost, RemoteError, ServerUnreachable
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.pieces import INCOMING_BYTES_MAX, STUCK_SECONDS, TURN_BYTES_MAX
@@ -124,7 +124,7 @@ class SnapshotTests(WireCase):
     def test_unreachable(self) -> None:
         """If the port is closed, no request was sent."""
         self.listening.stopListening()
-        self.failureResultOf(self.save(), Unreachable)
+        self.failureResultOf(self.save(), ServerUnreachable)
 
     def test_lost(self) -> None:
         """Without a response, the result is unknown."""

@@ -15,8 +15,8 @@ from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
 from txconsul.state.kv_events import changes as kv_events
-from txconsul.state.kv_events.history import READ_ENTRIES_MAX, SIZE_UNIT, History, HistoryLimits
-from txconsul.state.kv_events.publisher import WOKEN_AT_ONCE, Feed, Group
+from txconsul.state.kv_events.history import READ_ENTRIES_MAX, SIZE_UNIT, EventHistory, HistoryLimits
+from txconsul.state.kv_events.publisher import WOKEN_AT_ONCE, Feed, PrefixReaders
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 
 SESSION = "11111111-0000-0000-0000-000000000001"
@@ -39,7 +39,7 @@ class Following(Driven):
         self.later: list[Any] = []
         self.disk = disk or MemoryDisk()
         log = MemoryLogStore(self.disk)
-        self.history = History(log, limits or HistoryLimits(), lambda: self.now)
+        self.history = EventHistory(log, limits or HistoryLimits(), lambda: self.now)
         self.feed = self.machine.observer = Feed(
             self.store, self.history, lambda: self.applied_index, self.later.append, index
         )
@@ -300,7 +300,7 @@ class WaitingTests(SynchronousTestCase):
         """A callback that notes its name and the index of the first event."""
         return lambda group: self.called.append((name, group.first))
 
-    def wait(self, name: str, prefix: bytes) -> tuple[Group, Any]:
+    def wait(self, name: str, prefix: bytes) -> tuple[PrefixReaders, Any]:
         reader = self.reader(name)
         return self.following.feed.wait(prefix, reader), reader
 

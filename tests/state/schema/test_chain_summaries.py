@@ -15,7 +15,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.records.command import Command
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.state.mesh.config_entry_validation import Change
+from txconsul.state.mesh.config_entry_validation import EntriesAfterChange
 from txconsul.state.schema.chain_summaries import export_problem, exported_names, has_permissions
 
 BY_PATH = [{"Name": "web", "Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/api"}}]}]
@@ -58,7 +58,7 @@ def random_entry(rng: Random) -> Any:
     return entry_from({"Kind": kind, "Name": name, **fields}).normalize()
 
 
-def is_accepted(change: Change) -> bool:
+def is_accepted(change: EntriesAfterChange) -> bool:
     """Consul's rules, which compile the chains of all intentions for most kinds."""
     after: Any = change.after
     chained = {entry.name for kind in CHAIN_KINDS for entry in change.present(KINDS[kind])}
@@ -120,7 +120,7 @@ class ChainSummariesTests(EntriesTestCase):
                 entry, deleted = random_entry(rng), rng.random() < 0.2
                 if deleted and self.entries.get(entry.KIND, entry.entry_name) is None:
                     continue
-                expected = is_accepted(Change(tables, entry, deleted=deleted))
+                expected = is_accepted(EntriesAfterChange(tables, entry, deleted=deleted))
                 request = ConfigEntryRequest(op="delete" if deleted else "upsert", entry=entry)
                 result = self.it.apply(Command.CONFIG_ENTRY, request)
                 self.assertEqual(not isinstance(result, InvalidRequest), expected, (seed, step, request, result))

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from txconsul.net.dialing import Target, factory_for
+from txconsul.net.dialing import DialTarget, factory_for
 
 #: Returns the host and the port for a server name; None if there is no route.
 Route = Callable[[str], tuple[str, int] | None]
@@ -73,7 +73,7 @@ class _Incoming(_Side):
         if target is None:
             self.transport.loseConnection()
             return
-        connecting = self._gateway.network.connect(f"{Target(*target).description()}:timeout=5", factory_for(_Side))
+        connecting = self._gateway.network.connect(f"{DialTarget(*target).description()}:timeout=5", factory_for(_Side))
         connecting.addCallbacks(self._on_connected, lambda _: self.transport.loseConnection())
 
     def _on_connected(self, other: _Side) -> None:

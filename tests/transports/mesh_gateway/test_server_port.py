@@ -11,7 +11,7 @@ from tests.agent.certificates.issued import CA, MESH, shown
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from tests.transports.tls.hosts import issue
 from txconsul.grpc.client import Call, CallFailed
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS
@@ -84,7 +84,7 @@ class ServerPortTests(FederationTestCase):
         """Consul's servers send gRPC to other datacenters."""
         call = Call("/unknown.Service/Method", "server", lambda call: None)
         self.connect(b"consul/rpc-grpc", protocol=call)
-        self.assertEqual(self.failureResultOf(call.ended, CallFailed).value.status, Status.UNIMPLEMENTED)
+        self.assertEqual(self.failureResultOf(call.ended, CallFailed).value.status, StatusCode.UNIMPLEMENTED)
 
     def test_connectionLimit(self) -> None:
         """Each server has its own limit, although all come from one address."""

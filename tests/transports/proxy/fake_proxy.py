@@ -8,7 +8,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import Target, factory_for
+from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.memory import Wire
 
@@ -73,5 +73,5 @@ class _Client(_Relay):
 
         self.proxy.destinations.append((host, port))
         factory = factory_for(lambda: _Relay(self.proxy, self))
-        connecting = self.proxy.network.connect(Target(host, port).description(), factory)
+        connecting = self.proxy.network.connect(DialTarget(host, port).description(), factory)
         connecting.addCallbacks(respond, lambda _: self.transport.loseConnection())

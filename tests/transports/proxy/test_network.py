@@ -21,7 +21,7 @@ from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Wire
-from txconsul.net.tunnels import Proxy, ProxyError
+from txconsul.net.tunnels import ProxyError, TunnelProxy
 from txconsul.testing import MemoryCluster
 from txconsul.testing.clock import SimulatedClock
 from txconsul.testing.memory_agent import MemoryAgent
@@ -41,7 +41,7 @@ class ProxiedNetworkTests(SynchronousTestCase):
         self.below = wire.host("agent", "10.1.0.1")
         self.accepted = Sides()
         wire.host("peer", "10.2.0.1", "10.1.0.2", "fd00::2").listen("tcp:8300", self.accepted)
-        self.network = ProxiedNetwork(self.below, Proxy("http", "proxy", 3128), [ip_network("10.1.0.0/16")])
+        self.network = ProxiedNetwork(self.below, TunnelProxy("http", "proxy", 3128), [ip_network("10.1.0.0/16")])
 
     def connect(self, description: str) -> Deferred[IProtocol]:
         """Connect, and let a second pass."""

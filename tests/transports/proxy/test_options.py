@@ -7,7 +7,7 @@ from traceback import format_exception
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.net.tunnels import Proxy
+from txconsul.net.tunnels import TunnelProxy
 from txconsul.transports.proxy.options import parse_direct_networks, read_proxy
 
 
@@ -23,9 +23,9 @@ class OptionsTests(SynchronousTestCase):
     def test_urls(self) -> None:
         """Both schemes, IPv6, and percent-encoded credentials."""
         for url, proxy in (
-            ("http://proxy.test:3128", Proxy("http", "proxy.test", 3128)),
-            ("HTTP://me@proxy:80/", Proxy("http", "proxy", 80, b"me")),
-            ("socks5://a%40b:p%2F:@%ff@[fd00::1]:1080", Proxy("socks5", "fd00::1", 1080, b"a@b", b"p/:@\xff")),
+            ("http://proxy.test:3128", TunnelProxy("http", "proxy.test", 3128)),
+            ("HTTP://me@proxy:80/", TunnelProxy("http", "proxy", 80, b"me")),
+            ("socks5://a%40b:p%2F:@%ff@[fd00::1]:1080", TunnelProxy("socks5", "fd00::1", 1080, b"a@b", b"p/:@\xff")),
         ):
             self.assertEqual(read_proxy({"url": url}), proxy)
 

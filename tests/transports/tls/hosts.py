@@ -14,7 +14,7 @@ from twisted.logger import formatEvent, globalLogPublisher
 
 from tests.agent.certificates.issued import CA, CLIENT, VERIFIED, Files
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration import Configuration, HostInfo, agent_flags, load
+from txconsul.agent.configuration import AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.connect import signing
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Wire
@@ -88,7 +88,7 @@ class HostsTestCase(LoggingTestCase):
         self.clock = SimulatedClock(1000.0)
         self.wire = Wire(self.clock, Random(1))
 
-    def configuration(self, files: dict[str, str], **settings: bool) -> Configuration:
+    def configuration(self, files: dict[str, str], **settings: bool) -> AgentConfiguration:
         """Return the configuration of an agent with these files and settings of TLS."""
         keys = {"bind_addr": "10.0.0.1", "data_dir": "/memory", "tls": {"internal_rpc": {**files, **settings}}}
         host = HostInfo(hostname=lambda: "n", interfaces=lambda: (), descriptors=lambda: 4096, environment={})

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 
 from txconsul.agent.configuration.sections.auto_config import AutoConfigAuthorization
-from txconsul.door.acl_context import Identity
+from txconsul.door.acl_context import LoginIdentity
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
@@ -72,7 +72,7 @@ class StaticAuthorizer:
                 raise PermissionDenied("Permission denied: Failed JWT claim assertion")
 
 
-def _compile(assertion: str, node: str, identity: Identity) -> Filter:
+def _compile(assertion: str, node: str, identity: LoginIdentity) -> Filter:
     """Fill in the variables, in lower case as in binding rules. Segments and partitions are Consul Enterprise's."""
     expression = interpolate(assertion, {"node": node.lower(), "segment": "", "partition": ""})
     return compile_filter(expression, type(identity.fields))

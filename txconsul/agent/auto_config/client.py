@@ -10,10 +10,10 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.auto_config import messages
-from txconsul.agent.auto_config.messages import Request, Response
+from txconsul.agent.auto_config.messages import InitialConfigurationRequest, InitialConfigurationResponse
 from txconsul.agent.certificates.automatic import RESPONSE_SECONDS, read_identity
 from txconsul.agent.checks.programs import program_starter
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.tokens import AgentTokens
 from txconsul.codec.gomsgpack import BadMessage
@@ -50,7 +50,7 @@ class ReceivedConfiguration:
         self.path = Path(data_dir) / FILE if data_dir else None
         self._worker = worker
         self._writer = FileWriter(worker)
-        self.response: Response | None = None
+        self.response: InitialConfigurationResponse | None = None
 
     @property
     def settings(self) -> Mapping[str, object]:
@@ -94,7 +94,7 @@ class ReceivedConfiguration:
         return self._writer.flush()
 
 
-def validate_response(response: Response) -> Response:
+def validate_response(response: InitialConfigurationResponse) -> InitialConfigurationResponse:
     """@raise TxconsulError: an agent cannot use the response."""
     if not response.signed.issued_cert.cert_pem:
         raise BadMessage("the response has no certificate; servers need connect.enabled")
@@ -117,13 +117,13 @@ class AutoConfigRequest:
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         received: ReceivedConfiguration,
         network: INetwork,
         dialer: Dialer,
         worker: Worker,
         *,
-        current: Callable[[], Configuration] | None = None,
+        current: Callable[[], AgentConfiguration] | None = None,
         known_servers: Callable[[], list[str]] = list,
         tokens: AgentTokens | None = None,
     ) -> None:
@@ -154,7 +154,7 @@ class AutoConfigRequest:
     async def send(self, address: str, csr: str, key: str) -> SignedResponse:
         settings, datacenter = self._current().auto_config, self._configuration.datacenter
         jwt = settings.intro_token or await self._worker.run(_read_token, settings.intro_token_file)
-        request = Request(datacenter, self._configuration.node_name, jwt, self._received.token, csr)
+        request = InitialConfigurationRequest(datacenter, self._configuration.node_name, jwt, self._received.token, csr)
         peer, body = Peer(address, address, datacenter), messages.encode_request(request)
         reply = await one_shot_call(self._dialer, self._network.clock, peer, AUTO_CONFIG, body, RESPONSE_SECONDS)
         response = messages.decode_response(reply)

@@ -79,7 +79,7 @@ _VERSIONS = {old: version for version, old in _OLD_VERSIONS.items()}
 Settings = Mapping[str, str | bool | list[str]]
 
 
-class Request(NamedTuple):
+class InitialConfigurationRequest(NamedTuple):
     """
     @ivar jwt: the intro token.
     @ivar token: the secret of the ACL token that an earlier response had; empty for none.
@@ -95,44 +95,44 @@ class Request(NamedTuple):
     partition: str = ""
 
 
-#: The fields of the message, in the order of L{Request}.
+#: The fields of the message, in the order of L{InitialConfigurationRequest}.
 _REQUEST_FIELDS = ("Datacenter", "Node", "JWT", "ConsulToken", "CSR", "Segment", "Partition")
 
 
-class Response(NamedTuple):
+class InitialConfigurationResponse(NamedTuple):
     """@ivar signed: the agent's certificate and the CAs. In the file, it includes the private key."""
 
     settings: Settings
     signed: SignedResponse
 
 
-def encode_request(request: Request) -> bytes:
+def encode_request(request: InitialConfigurationRequest) -> bytes:
     """The body of a call."""
     return pack(_REQUEST(**dict(zip(_REQUEST_FIELDS, request, strict=True))).SerializeToString())
 
 
-def decode_request(body: bytes) -> Request:
+def decode_request(body: bytes) -> InitialConfigurationRequest:
     """@raise BadMessage: the body is invalid."""
     message = _parse_body(_REQUEST, body)
-    return Request(*(getattr(message, name) for name in _REQUEST_FIELDS))
+    return InitialConfigurationRequest(*(getattr(message, name) for name in _REQUEST_FIELDS))
 
 
-def encode_response(response: Response) -> bytes:
+def encode_response(response: InitialConfigurationResponse) -> bytes:
     """The body of a reply."""
     return pack(_to_message(response).SerializeToString())
 
 
-def decode_response(body: bytes) -> Response:
+def decode_response(body: bytes) -> InitialConfigurationResponse:
     """@raise BadMessage: the body is invalid."""
     return _from_message(_parse_body(_RESPONSE, body))
 
 
-def encode_file(response: Response) -> bytes:
+def encode_file(response: InitialConfigurationResponse) -> bytes:
     """The content of C{auto-config.json}."""
     return json_format.MessageToJson(_to_message(response), preserving_proto_field_name=True, indent=3).encode()
 
 
-def decode_file(data: bytes) -> Response:
+def decode_file(data: bytes) -> InitialConfigurationResponse:
     """@raise BadMessage: the content is invalid. The text does not quote it, since it has secrets."""
     try:
         message = json_format.Parse(data, _RESPONSE(), ignore_unknown_fields=True)
@@ -163,7 +163,7 @@ def _parse_body(message: type[Message], body: bytes) -> Message:
     return parsed
 
 
-def _to_message(response: Response) -> Message:
+def _to_message(response: InitialConfigurationResponse) -> Message:
     settings, signed = dict(response.settings), response.signed
     if isinstance(version := settings.get(_VERSION_KEY), str):
         settings[_VERSION_KEY] = _OLD_VERSIONS.get(version, version)
@@ -182,7 +182,7 @@ def _to_message(response: Response) -> Message:
     )
 
 
-def _from_message(message: Any) -> Response:
+def _from_message(message: Any) -> InitialConfigurationResponse:
     settings = {key: value for key, path in _SETTINGS.items() if (value := _value_at(message.Config, path)) != ""}
     if isinstance(version := settings.get(_VERSION_KEY), str):
         settings[_VERSION_KEY] = _VERSIONS.get(version, version)
@@ -201,7 +201,7 @@ def _from_message(message: Any) -> Response:
         )
     except (OverflowError, ValueError) as error:  # of a time
         raise BadMessage(f"invalid protobuf message: {error}") from None
-    return Response(settings, signed)
+    return InitialConfigurationResponse(settings, signed)
 
 
 def _value_at(message: Message, path: str) -> str | bool | list[str]:

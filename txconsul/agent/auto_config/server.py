@@ -15,10 +15,16 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.auto_config.authorizer import StaticAuthorizer
-from txconsul.agent.auto_config.messages import Request, Response, Settings, decode_request, encode_response
+from txconsul.agent.auto_config.messages import (
+    InitialConfigurationRequest,
+    InitialConfigurationResponse,
+    Settings,
+    decode_request,
+    encode_response,
+)
 from txconsul.agent.certificates.automatic import RESPONSE_SECONDS
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.pools.pools import Pools
 from txconsul.connect.spiffe import AgentID
@@ -58,7 +64,7 @@ class AutoConfigServer:
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         server: ServerContext,
         network: INetwork,
         environment: Environment,
@@ -116,7 +122,7 @@ class AutoConfigServer:
         finally:
             self._forwarded -= 1
 
-    async def _respond(self, request: Request, source: str) -> Body:
+    async def _respond(self, request: InitialConfigurationRequest, source: str) -> Body:
         try:
             response = await self._configure(request)
         except TxconsulError as error:
@@ -131,7 +137,7 @@ class AutoConfigServer:
         self._log.info("auto_config: configured an agent node={node} from={source}", node=request.node, source=source)
         return encode_response(response)
 
-    async def _configure(self, request: Request) -> Response:
+    async def _configure(self, request: InitialConfigurationRequest) -> InitialConfigurationResponse:
         await self._authorizer.authorize(request.jwt, request.node)
         if request.segment or request.partition not in ("", "default"):
             raise InvalidRequest("Network segments and admin partitions are features of Consul Enterprise")
@@ -146,7 +152,7 @@ class AutoConfigServer:
         signed = await self._sign(request)
         if has_acls:  # this comes last, so that a request that fails leaves no token
             settings["acl.tokens.agent"] = await self._token_for(request)
-        return Response(settings, signed)
+        return InitialConfigurationResponse(settings, signed)
 
     def _datacenter_settings(self) -> Settings:
         configuration, tls = self._configuration, self._tls.settings
@@ -181,7 +187,7 @@ class AutoConfigServer:
             "encrypt_verify_outgoing": configuration.encrypt_verify_outgoing,
         }
 
-    async def _sign(self, request: Request) -> SignedResponse:
+    async def _sign(self, request: InitialConfigurationRequest) -> SignedResponse:
         """The certificate for the node, if the request has a CSR, and the CAs."""
         server = self._server
         if not self._configuration.connect.enabled:
@@ -204,7 +210,7 @@ class AutoConfigServer:
             manual_ca_roots=self._tls.introduction().authorities,
         )
 
-    async def _token_for(self, request: Request) -> str:
+    async def _token_for(self, request: InitialConfigurationRequest) -> str:
         """
         The secret of a local token with the node's identity. An agent that still has such a token keeps it, so that
         tokens do not pile up. Unlike the HTTP API, this accepts names with dots and capitals, as host names have them.

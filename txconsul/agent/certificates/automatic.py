@@ -20,7 +20,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext, Subject
 from txconsul.agent.timers import ReportingMultiService, cancel, in_background
 from txconsul.backoff import Backoff
@@ -78,7 +78,7 @@ class InitialRequest(Protocol):
         """Keep a new certificate or new CAs for the next start."""
 
 
-def own_subject(configuration: Configuration) -> Subject:
+def own_subject(configuration: AgentConfiguration) -> Subject:
     """The subject of this agent's certificate."""
     encrypt, config = configuration.auto_encrypt, configuration.auto_config
     names, addresses = (config.dns_sans, config.ip_sans) if config.enabled else (encrypt.dns_san, encrypt.ip_san)
@@ -91,7 +91,7 @@ def own_subject(configuration: Configuration) -> Subject:
 
 async def request_until_issued(
     request: InitialRequest,
-    configuration: Configuration,
+    configuration: AgentConfiguration,
     context: SigningContext,
     use: Callable[[SignedResponse], object],
     is_needed: Callable[[], bool],
@@ -170,7 +170,7 @@ class AutomaticCertificate(ReportingMultiService):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         tls: InternalTLS,
         request: InitialRequest,
         cache: ICaller,

@@ -20,7 +20,7 @@ from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.mutual_tls import MutualConnections, MutualSettings, identity_problem
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.cluster import TLSProtocol
 from txconsul.door.agent_context import Introduction
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
@@ -43,7 +43,7 @@ class InternalTLS:
     incoming: CertificateOptions | None
     insecure: CertificateOptions | None
 
-    def __init__(self, configuration: Configuration) -> None:
+    def __init__(self, configuration: AgentConfiguration) -> None:
         """@raise TLSUnusable: a file or a setting is invalid."""
         self._issued = ANONYMOUS
         self._received_server_cas: tuple[crypto.X509, ...] = ()
@@ -55,7 +55,7 @@ class InternalTLS:
 
     # ---- changes ----
 
-    def prepare(self, configuration: Configuration) -> Callable[[], None]:
+    def prepare(self, configuration: AgentConfiguration) -> Callable[[], None]:
         """
         Read the files of a configuration.
 

@@ -21,7 +21,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import certificates
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 
 #: Seconds between two queries. Until the first response, gossip with some agents fails, so it is short.
@@ -103,4 +103,4 @@ class MeshRoots(Service):
 
 def _is_alive(pool: GossipPool, name: str) -> bool:
     member = pool.core.members.get(name)
-    return member is not None and member.status is Status.ALIVE
+    return member is not None and member.status is MemberStatus.ALIVE

@@ -25,7 +25,7 @@ from txconsul.errors import InvalidRequest, PeerMisbehaved, TxconsulError
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import CannotDial, Target, as_go_error, dial
+from txconsul.net.dialing import CannotDial, DialTarget, as_go_error, dial
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.records.health import CRITICAL, CheckResult
 
@@ -48,7 +48,7 @@ class Daemon(NamedTuple):
     @ivar base: prefix of all paths.
     """
 
-    target: Target
+    target: DialTarget
     host: str
     base: str
 
@@ -65,14 +65,14 @@ def daemon_of(host: str) -> Daemon:
     """
     kind, separator, rest = host.partition("://")
     if separator and kind == "unix" and rest:
-        return Daemon(Target("", 0, None, rest), "docker", "")
+        return Daemon(DialTarget("", 0, None, rest), "docker", "")
     if separator and kind in ("tcp", "http"):
         url = urlsplit(f"http://{rest}")
         try:
             name, port = split_address(url.netloc, PORT)
         except ValueError as error:
             raise InvalidRequest(f"unable to parse docker host `{host}`: {error}") from None
-        return Daemon(Target(name, port), url.netloc, url.path.rstrip("/"))
+        return Daemon(DialTarget(name, port), url.netloc, url.path.rstrip("/"))
     raise InvalidRequest(f"unable to parse docker host `{host}`")
 
 

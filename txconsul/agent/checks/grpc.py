@@ -18,10 +18,10 @@ from zope.interface import implementer
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.errors import PeerMisbehaved, TxconsulError
 from txconsul.grpc.framing import PREFIX_BYTES, frame_message, status_and_message
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import LOOPBACK, CannotDial, Target, TLSOptions, dial
+from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial
 from txconsul.net.http.http2 import HTTP2Client, Response
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
@@ -133,7 +133,7 @@ class GRPCCheck:
     async def _connect(self) -> HTTP2Client:
         try:
             host, port = split_address(self._address)
-            target = Target(host or LOOPBACK, port, self._tls)
+            target = DialTarget(host or LOOPBACK, port, self._tls)
             factory = Factory.forProtocol(HTTP2Client)
             client: HTTP2Client = await dial(self._network, target, factory, self._timeout)
         except (CannotDial, ValueError) as error:
@@ -168,7 +168,7 @@ def _status_of(response: Response) -> str:
         code = _BY_HTTP_STATUS.get(status, "Unknown")
         raise RPCFailed(code, f"unexpected HTTP status code received from server: {status.decode('ascii', 'replace')}")
     number, text = status_and_message(response.headers)
-    if number != Status.OK:
+    if number != StatusCode.OK:
         raise RPCFailed(CODES[number] if number < len(CODES) else f"Code({number})", text)
     try:
         return serving_status(response.body)

@@ -19,7 +19,7 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import LOOPBACK, CannotDial, Target, TLSOptions, dial
+from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
 
@@ -60,7 +60,7 @@ class TCPCheck(_PortCheck):
             host, port = split_address(self._address)
         except ValueError as error:
             return CheckResult(status=CRITICAL, output=f"dial tcp: {error}")
-        target = Target(host or LOOPBACK, port, self._tls)
+        target = DialTarget(host or LOOPBACK, port, self._tls)
         protocol = await dial(self._network, target, Factory.forProtocol(Protocol), self._timeout)
         assert protocol.transport is not None
         protocol.transport.loseConnection()
@@ -77,7 +77,7 @@ class H2PingCheck(_PortCheck):
         factory = Factory.forProtocol(HTTP2Client)
         try:
             host, port = split_address(self._address)
-            client = await dial(self._network, Target(host or LOOPBACK, port, self._tls), factory, self._timeout)
+            client = await dial(self._network, DialTarget(host or LOOPBACK, port, self._tls), factory, self._timeout)
         except (CannotDial, PeerMisbehaved, ValueError) as error:
             return CheckResult(status=CRITICAL, output=f"Failed to dial to {self._address}: {error}")
         try:

@@ -15,7 +15,7 @@ from zope.interface import implementer
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, Start
 from txconsul.agent.timers import cancel
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.interfaces import ICheck
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
@@ -52,7 +52,7 @@ class ScriptCheck:
         output = OutputTail(self._output_size_max)
         try:
             program = self._start(self._arguments, output)
-        except CannotStart as error:
+        except CannotStartProgram as error:
             return succeed(CheckResult(status=CRITICAL, output=str(error), certain=True))
         self._program = program
         timed_out = False

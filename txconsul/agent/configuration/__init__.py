@@ -1,5 +1,5 @@
 """
-The agent's configuration: defaults, files (HCL and JSON) and flags in one frozen L{Configuration}.
+The agent's configuration: defaults, files (HCL and JSON) and flags in one frozen L{AgentConfiguration}.
 
 C{agent_flags} reads the command line, L{load} everything else::
 
@@ -13,8 +13,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import Address
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.addresses import ListenAddress
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.build import build
 from txconsul.agent.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.agent.configuration.host.info import HostInfo
@@ -25,11 +25,11 @@ from txconsul.errors import ConfigurationError
 
 __all__ = [
     "AGENT_FLAGS",
-    "Address",
+    "AgentConfiguration",
     "AgentFlags",
-    "Configuration",
     "ConfigurationError",
     "HostInfo",
+    "ListenAddress",
     "agent_flags",
     "load",
 ]
@@ -44,7 +44,7 @@ def load(
     received: Mapping[str, object] = {},
     for_start: bool = False,
     plugins: Iterable[object] = (),
-) -> Configuration:
+) -> AgentConfiguration:
     """
     Read, merge, resolve and validate a configuration.
 

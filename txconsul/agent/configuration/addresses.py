@@ -18,7 +18,7 @@ from txconsul.agent.configuration.host.network_interfaces import Interface
 _SECRET_ARGUMENT = re.compile(r"(:\w*(?:pass|secret|token|key)\w*=)(?:[^:\\]|\\.)*", re.IGNORECASE)
 
 
-class Address(msgspec.Struct, frozen=True):
+class ListenAddress(msgspec.Struct, frozen=True):
     """
     Where something listens: a host and port, the path of a Unix socket, or an endpoint string. The latter also has
     host and port, or a path, if it names them.
@@ -75,7 +75,7 @@ def escape_endpoint(text: str) -> str:
     return re.sub(r"([\\:=])", r"\\\1", text)
 
 
-def wildcard_last(addresses: Sequence[Address]) -> list[Address]:
+def wildcard_last(addresses: Sequence[ListenAddress]) -> list[ListenAddress]:
     """Sort C{0.0.0.0} to the end: bound first, it would take the port from an IPv6 address."""
     return sorted(addresses, key=lambda address: address.host == "0.0.0.0")
 
@@ -96,7 +96,7 @@ class Expander:
         self._interfaces = interfaces
         self.errors: list[str] = []
 
-    def addresses(self, key: str, text: str | None) -> list[Address]:
+    def addresses(self, key: str, text: str | None) -> list[ListenAddress]:
         """Expand and parse a setting with IP addresses (without ports) and Unix sockets, separated by spaces."""
         addresses = []
         for word in self.words(key, text):
@@ -152,12 +152,12 @@ class Expander:
             return []
 
 
-def parse_address(word: str) -> Address | None:
+def parse_address(word: str) -> ListenAddress | None:
     """Parse an IP address without a port, or C{unix://PATH}; None for anything else."""
     if word.startswith("unix://"):
-        return Address(path=word.removeprefix("unix://"))
+        return ListenAddress(path=word.removeprefix("unix://"))
     host = _normalize_ip(word)
-    return None if host is None else Address(host)
+    return None if host is None else ListenAddress(host)
 
 
 def _normalize_ip(word: str) -> str | None:

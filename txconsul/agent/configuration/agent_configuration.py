@@ -10,17 +10,17 @@ from typing import Annotated
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import Address, is_wildcard
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.addresses import ListenAddress, is_wildcard
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.agent import (
     DNS,
     HTTP,
     UI,
     CacheLimits,
-    Limits,
-    Log,
-    Ports,
-    Telemetry,
+    LimitsSection,
+    LogSection,
+    PortsSection,
+    TelemetrySection,
     UnixSockets,
 )
 from txconsul.agent.configuration.sections.audit import Audit
@@ -29,10 +29,10 @@ from txconsul.agent.configuration.sections.cluster import (
     ACL,
     TLS,
     AutoEncrypt,
-    Autopilot,
+    AutopilotSection,
     Connect,
     Gossip,
-    KVEvents,
+    KVEventsSection,
     Performance,
     RaftSettings,
 )
@@ -56,10 +56,10 @@ _Spaced = Annotated[tuple[str, ...], Type(STRING)]
 _Locality = Annotated[Locality | None, Type(LOCALITY)]
 _Services = Annotated[tuple[Mapping[str, object], ...], Type(BlockList(SERVICE))]
 _Checks = Annotated[tuple[Mapping[str, object], ...], Type(BlockList(CHECK))]
-_KVReplication = Annotated[tuple[ReplicationBlock, ...], Type(ROWS, Values.strings)]
+_KVReplication = Annotated[tuple[ReplicationBlock, ...], Type(ROWS, MergedValues.strings)]
 
 
-class Configuration(msgspec.Struct, frozen=True, kw_only=True):
+class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     """
     All settings of an agent.
 
@@ -135,29 +135,29 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         key="client_addr",
         flag="client",
     )
-    ports: Ports = section("ports.")
-    http_addresses: tuple[Address, ...] = setting(
+    ports: PortsSection = section("ports.")
+    http_addresses: tuple[ListenAddress, ...] = setting(
         "Addresses or [endpoint strings](transports.md#endpoint-strings) for HTTP.",
         "HTTPAddrs",
         key="addresses.http",
         otherwise="`client_addr`",
     )
-    https_addresses: tuple[Address, ...] = setting(
+    https_addresses: tuple[ListenAddress, ...] = setting(
         "Addresses or endpoint strings for HTTPS.", "HTTPSAddrs", key="addresses.https", otherwise="`client_addr`"
     )
-    dns_addresses: tuple[Address, ...] = setting(
+    dns_addresses: tuple[ListenAddress, ...] = setting(
         "Addresses for DNS, or endpoint strings for its TCP.",
         "DNSAddrs",
         key="addresses.dns",
         otherwise="`client_addr`",
     )
-    grpc_addresses: tuple[Address, ...] = setting(
+    grpc_addresses: tuple[ListenAddress, ...] = setting(
         "Addresses or endpoint strings for gRPC without TLS.",
         "GRPCAddrs",
         key="addresses.grpc",
         otherwise="`client_addr`",
     )
-    grpc_tls_addresses: tuple[Address, ...] = setting(
+    grpc_tls_addresses: tuple[ListenAddress, ...] = setting(
         "Addresses or endpoint strings for gRPC with TLS.",
         "GRPCTLSAddrs",
         key="addresses.grpc_tls",
@@ -167,24 +167,24 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         "Networks (CIDR) of the load balancers that may connect to `haproxy:` addresses, and name the client.",
         otherwise="`127.0.0.1/32`, `::1/128`",
     )
-    rpc_bind: Address = computed_field("RPCBindAddr")
-    rpc_advertise: Address = computed_field("RPCAdvertiseAddr")
-    serf_lan_bind: Address = setting(
+    rpc_bind: ListenAddress = computed_field("RPCBindAddr")
+    rpc_advertise: ListenAddress = computed_field("RPCAdvertiseAddr")
+    serf_lan_bind: ListenAddress = setting(
         "Address for the gossip of this datacenter.",
         "SerfBindAddrLAN",
         key="serf_lan",
         flag="serf-lan-bind",
         otherwise="`bind_addr`",
     )
-    serf_lan_advertise: Address = computed_field("SerfAdvertiseAddrLAN")
-    serf_wan_bind: Address | None = setting(
+    serf_lan_advertise: ListenAddress = computed_field("SerfAdvertiseAddrLAN")
+    serf_wan_bind: ListenAddress | None = setting(
         "Address for the gossip between datacenters.",
         "SerfBindAddrWAN",
         key="serf_wan",
         flag="serf-wan-bind",
         otherwise="`bind_addr`",
     )
-    serf_wan_advertise: Address | None = computed_field("SerfAdvertiseAddrWAN")
+    serf_wan_advertise: ListenAddress | None = computed_field("SerfAdvertiseAddrWAN")
     unix_sockets: UnixSockets = section("unix_sockets.", "UnixSocket")
 
     retry_join: tuple[str, ...] = setting(
@@ -335,20 +335,20 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         flag="serf-wan-allowed-cidrs",
     )
 
-    log: Log = section("log_", "Logging.")
+    log: LogSection = section("log_", "Logging.")
     audit: Audit = section("audit.")
     http: HTTP = section("http_config.")
     cache: CacheLimits = section("cache.", reload=True)
-    limits: Limits = section("limits.")
+    limits: LimitsSection = section("limits.")
     performance: Performance = section("performance.")
     raft: RaftSettings = section("raft_")
-    kv_events: KVEvents = section("kv_events.")
+    kv_events: KVEventsSection = section("kv_events.")
     transports: Transports = section("transports.")
     kv_replication: _KVReplication = setting("Keys that the servers replicate from other datacenters.")
     snapshot_agent: SnapshotAgent = section("snapshot_agent.")
     tls: TLS = section()
-    telemetry: Telemetry = section("telemetry.", "Telemetry.")
-    autopilot: Autopilot = section("autopilot.", "Autopilot")
+    telemetry: TelemetrySection = section("telemetry.", "Telemetry.")
+    autopilot: AutopilotSection = section("autopilot.", "Autopilot")
     gossip_lan: Gossip = section("gossip_lan.", "GossipLAN")
     gossip_wan: Gossip = section(
         "gossip_wan.",

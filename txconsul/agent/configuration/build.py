@@ -1,5 +1,5 @@
 """
-Builds the L{Configuration} from merged values: resolves addresses, and decides what depends on several keys.
+Builds the L{AgentConfiguration} from merged values: resolves addresses, and decides what depends on several keys.
 
 The order of steps is the order in which Consul finds errors, so that the same one is reported first.
 
@@ -13,17 +13,17 @@ from typing import Any
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import Address, Expander, is_wildcard
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.addresses import Expander, ListenAddress, is_wildcard
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.definition_validation import collect_definition_errors
 from txconsul.agent.configuration.deprecated import move_user_interface
 from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.host.network_interfaces import private_ipv4, public_ipv6
 from txconsul.agent.configuration.listen_addresses import build_listen_addresses
 from txconsul.agent.configuration.merge import leaves
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.schema import SETTINGS
-from txconsul.agent.configuration.sections.agent import Ports
+from txconsul.agent.configuration.sections.agent import PortsSection
 from txconsul.agent.configuration.sections.auto_config import INTRO_TOKEN_VARIABLE, AutoConfig
 from txconsul.agent.configuration.setting_declaration import Section, Setting, sections_of
 from txconsul.agent.configuration.sources import MergedSources
@@ -36,7 +36,7 @@ _JOIN_KEYS = ("retry_join", "retry_join_wan", "primary_gateways")
 _GRPC_TLS_PORT = 8503
 
 #: Sections that depend only on merged values.
-_SECTIONS = {name: section for name, section in sections_of(Configuration) if name not in ("ports", "tls")}
+_SECTIONS = {name: section for name, section in sections_of(AgentConfiguration) if name not in ("ports", "tls")}
 
 
 def _settings_by_section() -> dict[str, dict[str, Setting]]:
@@ -52,13 +52,13 @@ def _settings_by_section() -> dict[str, dict[str, Setting]]:
 _SETTINGS = _settings_by_section()
 
 
-def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Configuration, Values]:
+def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[AgentConfiguration, MergedValues]:
     """
-    Build the configuration. Errors in single values are collected in the L{Values}, not raised.
+    Build the configuration. Errors in single values are collected in the L{MergedValues}, not raised.
 
     @raise ConfigurationError: an error that prevents further steps.
     """
-    values = Values(sources.values, sources.origins)
+    values = MergedValues(sources.values, sources.origins)
     values.warnings.extend(sources.warnings)
     server = values.flag("server")
     for key, text in values.mapping("dns_config.service_ttl").items():
@@ -109,19 +109,19 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Confi
         derived["allow_proxy_protocol_from"] = ("127.0.0.1/32", "::1/128")
     fields = _read_fields("", values, derived | network | retry_join | sections)
     dns = msgspec.structs.replace(sections["dns"], recursors=recursors)
-    configuration = Configuration(**fields | {"dns": dns, "auto_config": auto_config, "tls": build_tls(values)})
+    configuration = AgentConfiguration(**fields | {"dns": dns, "auto_config": auto_config, "tls": build_tls(values)})
     values.warn_if(expect == 1, "BootstrapExpect is set to 1; this is the same as Bootstrap mode.")
     return configuration, values
 
 
-def _read_fields(section: str, values: Values, derived: dict[str, object]) -> dict[str, Any]:
+def _read_fields(section: str, values: MergedValues, derived: dict[str, object]) -> dict[str, Any]:
     """The fields of a section, or of the configuration itself: C{derived} ones, and the values of the other keys."""
     settings = _SETTINGS[section].items()
     return {name: setting.type.read(values, setting.key) for name, setting in settings if name not in derived} | derived
 
 
-def _build_ports(values: Values, server: bool) -> Ports:
-    ports = Ports(**_read_fields("ports", values, {}))
+def _build_ports(values: MergedValues, server: bool) -> PortsSection:
+    ports = PortsSection(**_read_fields("ports", values, {}))
     if values.get("ports.grpc_tls") is None and server:
         ports = msgspec.structs.replace(ports, grpc_tls=_GRPC_TLS_PORT)
     for name, flag in (("server", "server-port"), ("serf_lan", "serf-lan-port")):
@@ -136,7 +136,9 @@ def _build_ports(values: Values, server: bool) -> Ports:
     return ports
 
 
-def _build_addresses(values: Values, ports: Ports, expander: Expander, host: HostInfo) -> dict[str, object]:
+def _build_addresses(
+    values: MergedValues, ports: PortsSection, expander: Expander, host: HostInfo
+) -> dict[str, object]:
     """Return the fields of the configuration for the ports, and the addresses to bind, listen on and advertise."""
     bind = _bind_address(values, expander)
     for key, word in (("advertise_addr", "Advertise"), ("advertise_addr_wan", "Advertise WAN")):
@@ -174,16 +176,16 @@ def _build_addresses(values: Values, ports: Ports, expander: Expander, host: Hos
         "client_addresses": tuple(clients),
         "ports": ports,
         **listen_addresses,
-        "rpc_bind": Address(bind, ports.server),
-        "rpc_advertise": Address(advertise, ports.server),
-        "serf_lan_bind": Address(serf_lan, ports.serf_lan),
-        "serf_lan_advertise": Address(advertise, ports.serf_lan),
-        "serf_wan_bind": Address(serf_wan, ports.serf_wan) if wan_on else None,
-        "serf_wan_advertise": Address(wan, ports.serf_wan) if wan_on else None,
+        "rpc_bind": ListenAddress(bind, ports.server),
+        "rpc_advertise": ListenAddress(advertise, ports.server),
+        "serf_lan_bind": ListenAddress(serf_lan, ports.serf_lan),
+        "serf_lan_advertise": ListenAddress(advertise, ports.serf_lan),
+        "serf_wan_bind": ListenAddress(serf_wan, ports.serf_wan) if wan_on else None,
+        "serf_wan_advertise": ListenAddress(wan, ports.serf_wan) if wan_on else None,
     }
 
 
-def _bind_address(values: Values, expander: Expander) -> str:
+def _bind_address(values: MergedValues, expander: Expander) -> str:
     addresses = expander.addresses("bind_addr", values.get("bind_addr"))
     reason = f": {expander.errors[0]}" if expander.errors else ""
     values.refuse_if(not addresses, f"bind_addr cannot be empty{reason}", "bind_addr")
@@ -196,7 +198,7 @@ def _bind_address(values: Values, expander: Expander) -> str:
     return addresses[0].host
 
 
-def _detect_address(values: Values, bind_address: str, host: HostInfo) -> str:
+def _detect_address(values: MergedValues, bind_address: str, host: HostInfo) -> str:
     """The address to advertise if the agent listens on all addresses."""
     family, find = ("private IPv4", private_ipv4) if bind_address == "0.0.0.0" else ("public IPv6", public_ipv6)
     interfaces = host.interfaces()
@@ -220,13 +222,13 @@ def _detect_address(values: Values, bind_address: str, host: HostInfo) -> str:
     return addresses[0]
 
 
-def _runs_alone(values: Values) -> bool:
+def _runs_alone(values: MergedValues) -> bool:
     """Whether this server works without others, so that a wrong address does no harm."""
     joins_others = any(values.strings(key) for key in _JOIN_KEYS)
     return values.flag("server") and values.number("bootstrap_expect") <= 1 and not joins_others
 
 
-def _recursors(values: Values, expander: Expander) -> tuple[str, ...]:
+def _recursors(values: MergedValues, expander: Expander) -> tuple[str, ...]:
     recursors: dict[str, None] = {}
     for text in values.strings("recursors"):
         for word in expander.strings("recursors", [text]):
@@ -238,7 +240,7 @@ def _recursors(values: Values, expander: Expander) -> tuple[str, ...]:
     return tuple(recursors)
 
 
-def _validate_connect(values: Values) -> None:
+def _validate_connect(values: MergedValues) -> None:
     implied = values.flag("auto_encrypt.allow_tls") or values.flag("auto_config.enabled")
     federation = "connect.enable_mesh_gateway_wan_federation"
     values.refuse_if(
@@ -255,7 +257,7 @@ def _validate_connect(values: Values) -> None:
                 values.warnings.append(f"Cannot parse ip {quote(text)} from {section}")
 
 
-def _complete_auto_config(section: Section, values: Values, expander: Expander, host: HostInfo) -> AutoConfig:
+def _complete_auto_config(section: Section, values: MergedValues, expander: Expander, host: HostInfo) -> AutoConfig:
     """Add what depends on the host: the environment variable, and address templates."""
     assert isinstance(section, AutoConfig)
     token = host.environment.get(INTRO_TOKEN_VARIABLE, "")
@@ -268,7 +270,7 @@ def _complete_auto_config(section: Section, values: Values, expander: Expander, 
     return msgspec.structs.replace(section, intro_token=token or section.intro_token, server_addresses=addresses)
 
 
-def _node_name(values: Values, host: HostInfo) -> str:
+def _node_name(values: MergedValues, host: HostInfo) -> str:
     name = values.string("node_name")
     if not name:
         try:

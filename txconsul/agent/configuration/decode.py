@@ -14,15 +14,15 @@ from dataclasses import dataclass, field
 from txconsul.agent.configuration.schema import CONFIGURATION
 from txconsul.agent.configuration.value_types import (
     STRING,
-    Block,
+    BlockKind,
     BlockList,
     BlockMap,
-    Kind,
     Map,
     Opaque,
     Opaques,
     Scalar,
     Strings,
+    ValueKind,
 )
 from txconsul.errors import ConfigurationError
 from txconsul.records.weak_decode import brief, opaque
@@ -49,7 +49,7 @@ class Decoded:
 
 
 def decode(
-    raw: dict[str, object], json: bool, block: Block = CONFIGURATION, place: Callable[[str], str] = lambda key: ""
+    raw: dict[str, object], json: bool, block: BlockKind = CONFIGURATION, place: Callable[[str], str] = lambda key: ""
 ) -> Decoded:
     """
     Validate and convert the values of one file.
@@ -83,7 +83,7 @@ class _Decoder:
         self.errors.append(message + self._place(name))
         return _OMIT
 
-    def decode_block(self, block: Block, raw: object, name: str) -> object:
+    def decode_block(self, block: BlockKind, raw: object, name: str) -> object:
         raw = _unwrap_single(raw)
         if raw is None:
             return _OMIT
@@ -93,7 +93,7 @@ class _Decoder:
             return self._add_error(name, f"'{name}' expected a map, got '{self._go_kind(raw)}'{hint}")
         return self.decode_fields(block, raw, name)
 
-    def decode_fields(self, block: Block, raw: dict[str, object], name: str) -> dict[str, object]:
+    def decode_fields(self, block: BlockKind, raw: dict[str, object], name: str) -> dict[str, object]:
         folded = {key.casefold(): key for key in block.fields}
         values: dict[str, object] = {}
         raw = self._resolve_aliases(block, raw)
@@ -108,7 +108,7 @@ class _Decoder:
                     values[known] = decoded
         return values
 
-    def _resolve_aliases(self, block: Block, raw: dict[str, object]) -> dict[str, object]:
+    def _resolve_aliases(self, block: BlockKind, raw: dict[str, object]) -> dict[str, object]:
         """The block with aliases replaced by their keys. A key wins over its aliases."""
         if not block.aliases:
             return raw
@@ -119,10 +119,10 @@ class _Decoder:
                 resolved[known] = value
         return resolved
 
-    def decode_value(self, kind: Kind, raw: object, name: str) -> object:
+    def decode_value(self, kind: ValueKind, raw: object, name: str) -> object:
         if isinstance(kind, Scalar):
             return self._decode_scalar(kind, _unwrap_single(raw), name)
-        if isinstance(kind, Block):
+        if isinstance(kind, BlockKind):
             return self.decode_block(kind, raw, name)
         if isinstance(kind, (Strings, BlockList, Opaques)):
             return self._decode_list(kind, raw, name)

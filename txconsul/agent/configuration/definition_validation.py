@@ -14,7 +14,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.definitions.conversion import from_configuration
 from txconsul.agent.definitions.sidecar import as_service
 from txconsul.endpoints.mesh.service_validation import service_problem
@@ -55,7 +55,7 @@ def metadata_problem(meta: Mapping[str, str], kind: str = "") -> str:
     return ""
 
 
-def collect_definition_errors(values: Values, services: list[_Definition], checks: list[_Definition]) -> None:
+def collect_definition_errors(values: MergedValues, services: list[_Definition], checks: list[_Definition]) -> None:
     """Add the errors in single fields of check and service definitions to C{values}."""
     for check in checks:
         _validate_check(values, check, "checks")
@@ -63,13 +63,13 @@ def collect_definition_errors(values: Values, services: list[_Definition], check
         _validate_service(values, service)
 
 
-def _validate_check(values: Values, check: _Definition, key: str, suffix: str = "") -> None:
+def _validate_check(values: MergedValues, check: _Definition, key: str, suffix: str = "") -> None:
     for name in _CHECK_DURATIONS:
         if name in check:
             values.seconds(check[name], f"check[{check.get('id', '')}].{name}{suffix}", key)
 
 
-def _validate_service(values: Values, service: _Definition) -> None:
+def _validate_service(values: MergedValues, service: _Definition) -> None:
     name = service.get("name", "")
     for check in _checks_of(service):
         _validate_check(values, check, "services", f" of service {quote(name)}")
@@ -95,7 +95,7 @@ def _validate_service(values: Values, service: _Definition) -> None:
         )
 
 
-def _validate_proxy(values: Values, proxy: _Definition) -> None:
+def _validate_proxy(values: MergedValues, proxy: _Definition) -> None:
     for upstream in proxy.get("upstreams", ()):
         mode = upstream.get("local_bind_socket_mode", "0")
         values.add_error_if(
@@ -107,7 +107,7 @@ def _validate_proxy(values: Values, proxy: _Definition) -> None:
     values.add_error_if(mode not in ("", "direct", "transparent"), "services", f"Invalid Proxy Mode: {quote(mode)}")
 
 
-def _validate_mesh_gateway(values: Values, block: _Definition) -> None:
+def _validate_mesh_gateway(values: MergedValues, block: _Definition) -> None:
     mode = block.get("mesh_gateway", {}).get("mode", "")
     values.add_error_if(
         mode not in ("", "none", "local", "remote"), "services", f"Invalid Mesh Gateway Mode: {quote(mode)}"

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import Address, Expander, escape_endpoint, parse_address
-from txconsul.agent.configuration.merged_values import Values
-from txconsul.agent.configuration.sections.agent import Ports
+from txconsul.agent.configuration.addresses import Expander, ListenAddress, escape_endpoint, parse_address
+from txconsul.agent.configuration.merged_values import MergedValues
+from txconsul.agent.configuration.sections.agent import PortsSection
 from txconsul.language.host_port import PORT_MAX
 
 _LISTENERS = ("dns", "http", "https", "grpc", "grpc_tls")
@@ -34,8 +34,8 @@ _PATTERNS = {
 
 
 def build_listen_addresses(
-    values: Values, expander: Expander, ports: Ports, clients: Sequence[str]
-) -> tuple[Ports, dict[str, tuple[Address, ...]]]:
+    values: MergedValues, expander: Expander, ports: PortsSection, clients: Sequence[str]
+) -> tuple[PortsSection, dict[str, tuple[ListenAddress, ...]]]:
     """
     Return the ports, and the addresses of each listener by the name of their field.
 
@@ -43,14 +43,14 @@ def build_listen_addresses(
 
     @param clients: the hosts of C{client_addr}.
     """
-    fields: dict[str, tuple[Address, ...]] = {}
+    fields: dict[str, tuple[ListenAddress, ...]] = {}
     keys: dict[str, str] = {}
     for name in _LISTENERS:
         key, port_key, port = f"addresses.{name}", f"ports.{name}", getattr(ports, name)
-        configured = _parse_setting(key, values, expander) or [Address(host) for host in clients]
+        configured = _parse_setting(key, values, expander) or [ListenAddress(host) for host in clients]
         is_port_set = values.is_configured(port_key) or (port <= 0 and name in _ON_BY_DEFAULT)
         addresses = tuple(
-            address if address.description or address.is_unix else Address(address.host, port)
+            address if address.description or address.is_unix else ListenAddress(address.host, port)
             for address in configured
             if port > 0 or (address.description and not is_port_set)
         )
@@ -74,22 +74,22 @@ def build_listen_addresses(
     return ports, fields
 
 
-def _parse_setting(key: str, values: Values, expander: Expander) -> list[Address]:
+def _parse_setting(key: str, values: MergedValues, expander: Expander) -> list[ListenAddress]:
     addresses = []
     for word in expander.words(key, values.get(key)):
         try:
             address = parse_address(word) or parse_endpoint(word)
         except ValueError as error:
-            expander.errors.append(f"{key}: invalid endpoint string {Address(description=word)}: {error}")
+            expander.errors.append(f"{key}: invalid endpoint string {ListenAddress(description=word)}: {error}")
             return []
         if address is None:
-            expander.errors.append(f"{key}: invalid ip address: {Address(description=word)}")
+            expander.errors.append(f"{key}: invalid ip address: {ListenAddress(description=word)}")
             return []
         addresses.append(address)
     return addresses
 
 
-def parse_endpoint(text: str) -> Address | None:
+def parse_endpoint(text: str) -> ListenAddress | None:
     """
     Parse an endpoint string; None if the text is of no known kind. The arguments of a plugin's kind are not validated.
 
@@ -110,7 +110,7 @@ def parse_endpoint(text: str) -> Address | None:
     if _PROXIED in re.sub(r"\\", "", description.lower()):
         raise ValueError("haproxy: must be at the start, and only there")
     if ":" in description and _is_installed(kind):
-        return Address(description=description, is_proxied=is_proxied)
+        return ListenAddress(description=description, is_proxied=is_proxied)
     if is_proxied:
         raise ValueError("haproxy: must be followed by a known kind, such as tcp:, unix: or systemd:")
     return None
@@ -142,7 +142,7 @@ def _bind_arguments(kind: str, positional: Sequence[str], named: Mapping[str, st
     return {name: arguments[name] for name in parameters if name in arguments}
 
 
-def _built_in_address(kind: str, arguments: Mapping[str, str], is_proxied: bool) -> Address:
+def _built_in_address(kind: str, arguments: Mapping[str, str], is_proxied: bool) -> ListenAddress:
     """The description gets one form, so that every network reads it in the same way."""
     words = [
         escape_endpoint(value) if name in ("port", "address") else f"{name}={escape_endpoint(value)}"
@@ -152,21 +152,21 @@ def _built_in_address(kind: str, arguments: Mapping[str, str], is_proxied: bool)
     if kind == "systemd":
         if ("index" in arguments) == ("name" in arguments):
             raise ValueError("it needs either index or name")
-        return Address(description=description, is_proxied=is_proxied)
+        return ListenAddress(description=description, is_proxied=is_proxied)
     if kind == "unix":
-        return Address(path=arguments["address"], description=description, is_proxied=is_proxied)
+        return ListenAddress(path=arguments["address"], description=description, is_proxied=is_proxied)
     port = int(arguments["port"])
     if not 0 < port <= PORT_MAX:
         raise ValueError(f"invalid port {port}")
     if kind == "tcp6" and arguments.get("interface") == "":
         raise ValueError("invalid interface ''")
     host = arguments.get("interface") or ("::" if kind == "tcp6" else "0.0.0.0")
-    return Address(host, port, description=description, is_proxied=is_proxied)
+    return ListenAddress(host, port, description=description, is_proxied=is_proxied)
 
 
-def datagram_addresses(streams: Sequence[Address], clients: Sequence[str], port: int) -> list[Address]:
+def datagram_addresses(streams: Sequence[ListenAddress], clients: Sequence[str], port: int) -> list[ListenAddress]:
     """
     Where DNS listens for UDP: at C{ports.dns} on the hosts of its TCP addresses, or of C{client_addr} if none has one.
     """
     hosts = [address.host for address in streams if address.host] or (clients if streams else ())
-    return [Address(host, port) for host in dict.fromkeys(hosts)]
+    return [ListenAddress(host, port) for host in dict.fromkeys(hosts)]

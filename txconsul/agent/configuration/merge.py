@@ -10,16 +10,16 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from txconsul.agent.configuration.schema import CONFIGURATION
-from txconsul.agent.configuration.value_types import Block, BlockList, BlockMap, Map, Opaque, Opaques, Strings
+from txconsul.agent.configuration.value_types import BlockKind, BlockList, BlockMap, Map, Opaque, Opaques, Strings
 
 
-def merge(first: dict[str, Any], second: dict[str, Any], block: Block = CONFIGURATION) -> dict[str, object]:
+def merge(first: dict[str, Any], second: dict[str, Any], block: BlockKind = CONFIGURATION) -> dict[str, object]:
     """Merge the values of two configuration sources; C{second} has priority. Neither is changed."""
     merged = dict(first)
     for key, value in second.items():
         kind = block.fields[key]
         old = merged.get(key)
-        if isinstance(kind, Block) and not kind.whole:
+        if isinstance(kind, BlockKind) and not kind.whole:
             merged[key] = merge(old or {}, value, kind)  # always a copy, which may be changed later
         elif old is None:
             merged[key] = value
@@ -51,11 +51,11 @@ def split_lists(values: dict[str, object]) -> tuple[dict[str, object], dict[str,
     return lists, {key: value for key, value in values.items() if key not in lists}
 
 
-def leaves(values: dict[str, Any], block: Block = CONFIGURATION, prefix: str = "") -> Iterator[str]:
+def leaves(values: dict[str, Any], block: BlockKind = CONFIGURATION, prefix: str = "") -> Iterator[str]:
     """The dotted keys that are set, including those in blocks."""
     for key, value in values.items():
         kind = block.fields.get(key)
-        if isinstance(kind, Block) and not kind.whole:
+        if isinstance(kind, BlockKind) and not kind.whole:
             yield from leaves(value, kind, f"{prefix}{key}.")
         else:
             yield prefix + key

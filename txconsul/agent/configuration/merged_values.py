@@ -26,7 +26,7 @@ def _key_lines_of(file: str) -> KeyLines:
     return KeyLines("")
 
 
-class Values:
+class MergedValues:
     """
     Reads values by dotted key. Errors are collected, so that several are reported together.
 

@@ -11,15 +11,15 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.deprecated import OLD_KEYS
 from txconsul.agent.configuration.sections.other import OTHER_SETTINGS
 from txconsul.agent.configuration.setting_declaration import Setting, iter_settings
-from txconsul.agent.configuration.value_types import BOOL, Block, Kind
+from txconsul.agent.configuration.value_types import BOOL, BlockKind, ValueKind
 
 T = TypeVar("T")
 
-_DECLARED = tuple(iter_settings(Configuration))
+_DECLARED = tuple(iter_settings(AgentConfiguration))
 #: Settings that are computed from others.
 COMPUTED = tuple(setting for setting in _DECLARED if setting.computed)
 #: All others, by key.
@@ -43,14 +43,14 @@ def _nest_values(values: Mapping[str, object]) -> dict[str, object]:
     return plain | {name: _nest_values(inner) for name, inner in blocks.items()}
 
 
-def _nest_kinds(kinds: Mapping[str, Kind]) -> Block:
+def _nest_kinds(kinds: Mapping[str, ValueKind]) -> BlockKind:
     plain, blocks = _split(kinds)
-    return Block(plain | {name: _nest_kinds(inner) for name, inner in blocks.items()})
+    return BlockKind(plain | {name: _nest_kinds(inner) for name, inner in blocks.items()})
 
 
 #: Keys of older versions.
-DEPRECATED: dict[str, Kind] = {old: SETTINGS[new].type.kind for old, new in OLD_KEYS.items()} | {
-    "raft_boltdb": Block({"NoFreelistSync": BOOL}, whole=True),
+DEPRECATED: dict[str, ValueKind] = {old: SETTINGS[new].type.kind for old, new in OLD_KEYS.items()} | {
+    "raft_boltdb": BlockKind({"NoFreelistSync": BOOL}, whole=True),
     "tls_prefer_server_cipher_suites": BOOL,
 }
 
@@ -71,13 +71,13 @@ DEFAULTS, DEV, FIXED, FIXED_DEV = (
 )
 
 
-def keys(block: Block = CONFIGURATION, prefix: str = "") -> Iterator[str]:
+def keys(block: BlockKind = CONFIGURATION, prefix: str = "") -> Iterator[str]:
     """
     All keys of single blocks, dotted: C{ports.http}. Lists and maps of blocks are one key each, and so is a block
     that is replaced as a whole.
     """
     for name, kind in sorted(block.fields.items()):
-        if isinstance(kind, Block) and not kind.whole:
+        if isinstance(kind, BlockKind) and not kind.whole:
             yield from keys(kind, f"{prefix}{name}.")
         else:
             yield prefix + name

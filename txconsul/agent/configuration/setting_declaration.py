@@ -18,7 +18,7 @@ from typing import Annotated, Any, NamedTuple, NoReturn, TypedDict, Unpack, get_
 
 import msgspec
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.value_types import (
     BOOL,
     DURATION,
@@ -31,7 +31,7 @@ from txconsul.agent.configuration.value_types import (
     STRINGS,
     UINT,
     UINT64,
-    Kind,
+    ValueKind,
 )
 
 
@@ -42,39 +42,39 @@ class Type(NamedTuple):
     @ivar durations: the strings in a map are durations; the values are seconds.
     """
 
-    kind: Kind
-    read: Callable[[Values, str], object] = Values.get
+    kind: ValueKind
+    read: Callable[[MergedValues, str], object] = MergedValues.get
     durations: bool = False
 
 
-def _duration_by_last_name(values: Values, key: str) -> float:
+def _duration_by_last_name(values: MergedValues, key: str) -> float:
     return values.duration(key, key.rpartition(".")[2])
 
 
 #: -1 where nothing listens.
-Port = Annotated[int, Type(INT, Values.port)]
-Size = Annotated[int, Type(UINT64, Values.number)]
-Unsigned = Annotated[int, Type(UINT, Values.number)]
+Port = Annotated[int, Type(INT, MergedValues.port)]
+Size = Annotated[int, Type(UINT64, MergedValues.number)]
+Unsigned = Annotated[int, Type(UINT, MergedValues.number)]
 #: Per second; infinite where there is no limit.
-Rate = Annotated[float, Type(FLOAT, Values.rate)]
-Networks = Annotated[tuple[str, ...], Type(STRINGS, Values.networks)]
+Rate = Annotated[float, Type(FLOAT, MergedValues.rate)]
+Networks = Annotated[tuple[str, ...], Type(STRINGS, MergedValues.networks)]
 CommaSeparated = Annotated[tuple[str, ...], Type(STRING)]
 SecondsByName = Annotated[Mapping[str, float], Type(STRING_MAP, durations=True)]
-SecondOrMore = Annotated[float, Type(DURATION, partial(Values.duration, low="1s"))]
-SixHoursOrMore = Annotated[float, Type(DURATION, partial(Values.duration, low="6h"))]
+SecondOrMore = Annotated[float, Type(DURATION, partial(MergedValues.duration, low="1s"))]
+SixHoursOrMore = Annotated[float, Type(DURATION, partial(MergedValues.duration, low="6h"))]
 #: Consul's errors name some durations without their section.
 ShortlyNamedSeconds = Annotated[float, Type(DURATION, _duration_by_last_name)]
 
 #: What plain annotations stand for. Others are computed from a string.
 _TYPES: Mapping[object, Type] = {
-    bool: Type(BOOL, Values.flag),
-    int: Type(INT, Values.number),
-    float: Type(DURATION, Values.duration),
-    str: Type(STRING, Values.string),
-    tuple[str, ...]: Type(STRINGS, Values.strings),
-    tuple[Mapping[str, object], ...]: Type(OPAQUES, Values.strings),
-    Mapping[str, str]: Type(STRING_MAP, Values.mapping),
-    Mapping[str, Any]: Type(OPAQUE, Values.mapping),
+    bool: Type(BOOL, MergedValues.flag),
+    int: Type(INT, MergedValues.number),
+    float: Type(DURATION, MergedValues.duration),
+    str: Type(STRING, MergedValues.string),
+    tuple[str, ...]: Type(STRINGS, MergedValues.strings),
+    tuple[Mapping[str, object], ...]: Type(OPAQUES, MergedValues.strings),
+    Mapping[str, str]: Type(STRING_MAP, MergedValues.mapping),
+    Mapping[str, Any]: Type(OPAQUE, MergedValues.mapping),
 }
 
 
@@ -118,7 +118,7 @@ class Setting(msgspec.Struct, frozen=True):
         raise TypeError(f"missing value: {self.debug or self.help}")
 
 
-class Group(msgspec.Struct, frozen=True):
+class SettingGroup(msgspec.Struct, frozen=True):
     """
     Where the settings of a section are.
 
@@ -144,7 +144,7 @@ class Section(msgspec.Struct, frozen=True, kw_only=True):
     """A group of settings."""
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         """Validate the section, and return the fields that are computed instead of read from their keys."""
         return {}
 
@@ -170,16 +170,16 @@ def computed_field(debug: str) -> Any:
 
 
 def section(prefix: str = "", debug: str = "", **options: Any) -> Any:
-    """Declare a field with a section; see L{Group}."""
-    return msgspec.field(default_factory=Group(prefix, debug, **options))
+    """Declare a field with a section; see L{SettingGroup}."""
+    return msgspec.field(default_factory=SettingGroup(prefix, debug, **options))
 
 
-def iter_settings(owner: type[msgspec.Struct], group: Group | None = None, path: str = "") -> Iterator[Setting]:
+def iter_settings(owner: type[msgspec.Struct], group: SettingGroup | None = None, path: str = "") -> Iterator[Setting]:
     """All settings of a section and of the sections in it, with their keys and paths."""
-    group = group or Group()
+    group = group or SettingGroup()
     for field in msgspec.structs.fields(owner):
         declaration = field.default_factory
-        if isinstance(declaration, Group):
+        if isinstance(declaration, SettingGroup):
             yield from iter_settings(field.type, declaration, f"{path}{field.name}.")
         elif isinstance(declaration, Setting):
             yield msgspec.structs.replace(
@@ -197,5 +197,5 @@ def iter_settings(owner: type[msgspec.Struct], group: Group | None = None, path:
 def sections_of(owner: type[msgspec.Struct]) -> Iterator[tuple[str, type[Section]]]:
     """The fields that are sections."""
     for field in msgspec.structs.fields(owner):
-        if isinstance(field.default_factory, Group):
+        if isinstance(field.default_factory, SettingGroup):
             yield field.name, field.type

@@ -9,8 +9,8 @@ from __future__ import annotations
 import base64
 import re
 
-from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.cluster import TLSProtocol
 from txconsul.net.tls.certificates import TLSUnusable, identity
 
@@ -22,13 +22,13 @@ _GOSSIP_KEY_BYTES = (16, 24, 32)
 _PROTOCOLS = (2, 3)
 
 
-def validate_for_start(configuration: Configuration) -> None:
+def validate_for_start(configuration: AgentConfiguration) -> None:
     """
     Validate the settings that only a starting agent validates, such as the log level and the node ID.
 
     @raise ConfigurationError: for the first invalid setting.
     """
-    values, level = Values({}, dict(configuration.origins)), configuration.log.level
+    values, level = MergedValues({}, dict(configuration.origins)), configuration.log.level
     values.refuse_if(
         level.upper() not in _LEVELS,
         f"Invalid log level: {level}. Valid log levels are: [{' '.join(_LEVELS)}]",
@@ -67,18 +67,18 @@ def validate_for_start(configuration: Configuration) -> None:
     )
 
 
-def validate_tls(configuration: Configuration) -> None:
+def validate_tls(configuration: AgentConfiguration) -> None:
     """
     Validate the TLS settings, including their files.
 
     @raise ConfigurationError: for the first invalid setting.
     """
-    values = Values({}, dict(configuration.origins))
+    values = MergedValues({}, dict(configuration.origins))
     for name in ("internal_rpc", "https", "grpc"):
         _validate_tls_protocol(values, getattr(configuration.tls, name), f"tls.{name}", configuration.tls.automatic)
 
 
-def _validate_tls_protocol(values: Values, protocol: TLSProtocol, section: str, automatic: bool) -> None:
+def _validate_tls_protocol(values: MergedValues, protocol: TLSProtocol, section: str, automatic: bool) -> None:
     has_authority = bool(protocol.ca_file or protocol.ca_path)
     has_pair = bool(protocol.cert_file and protocol.key_file)
     if not has_authority:

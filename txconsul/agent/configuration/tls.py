@@ -6,7 +6,7 @@ Source: the C{tls} section of Consul's "Agent configuration file reference".
 
 from __future__ import annotations
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.cluster import TLS, TLSProtocol
 
 TLS_VERSIONS = ("TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3")
@@ -25,7 +25,7 @@ CIPHER_SUITES = frozenset(
 )
 
 
-def build_tls(values: Values) -> TLS:
+def build_tls(values: MergedValues) -> TLS:
     """
     Build the TLS settings for RPC, HTTPS and gRPC, with missing values taken from C{tls.defaults}.
 
@@ -55,7 +55,7 @@ def build_tls(values: Values) -> TLS:
     return TLS(automatic=automatic, internal_rpc=internal, https=https, grpc=grpc)
 
 
-def _build_protocol(values: Values, name: str, version: str, suites: tuple[str, ...]) -> TLSProtocol:
+def _build_protocol(values: MergedValues, name: str, version: str, suites: tuple[str, ...]) -> TLSProtocol:
     def string(key: str) -> str:
         value = values.get(f"tls.{name}.{key}")
         return values.string(f"tls.defaults.{key}") if value is None else str(value)
@@ -85,7 +85,7 @@ def _build_protocol(values: Values, name: str, version: str, suites: tuple[str, 
     )
 
 
-def _read_min_version(values: Values, name: str) -> str:
+def _read_min_version(values: MergedValues, name: str) -> str:
     key = f"tls.{name}.tls_min_version"
     version = values.string(key) or "TLS_AUTO"
     values.add_error_if(
@@ -97,7 +97,7 @@ def _read_min_version(values: Values, name: str) -> str:
     return version
 
 
-def _read_cipher_suites(values: Values, name: str, version: str) -> tuple[str, ...]:
+def _read_cipher_suites(values: MergedValues, name: str, version: str) -> tuple[str, ...]:
     key = f"tls.{name}.tls_cipher_suites"
     text = values.get(key)
     if text is None:

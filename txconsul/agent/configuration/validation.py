@@ -14,11 +14,11 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from urllib.parse import urlsplit
 
-from txconsul.agent.configuration.addresses import Address, is_wildcard
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.addresses import ListenAddress, is_wildcard
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.definition_validation import check_problem, definition_problem, metadata_problem
 from txconsul.agent.configuration.host.info import HostInfo
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.mesh_validation import ca_problem, parse_bootstrap_entry
 from txconsul.agent.configuration.sections.kv_replication import replications_of
 from txconsul.errors import InvalidRequest, RequestRefused
@@ -34,7 +34,7 @@ _OTHER_FILES = 20
 _MIB = 1024 * 1024
 
 
-def validate(configuration: Configuration, values: Values, host: HostInfo) -> None:
+def validate(configuration: AgentConfiguration, values: MergedValues, host: HostInfo) -> None:
     """
     Validate everything that does not depend on starting the agent.
 
@@ -77,7 +77,7 @@ def validate(configuration: Configuration, values: Values, host: HostInfo) -> No
     _validate_auto_config(configuration, values)
 
 
-def _validate_name(values: Values, key: str, name: str, *, label: str = "", may_be_empty: bool = True) -> None:
+def _validate_name(values: MergedValues, key: str, name: str, *, label: str = "", may_be_empty: bool = True) -> None:
     if not name and may_be_empty:
         return
     values.refuse_if(not name, f"{label or key} cannot be empty", key)
@@ -88,7 +88,7 @@ def _validate_name(values: Values, key: str, name: str, *, label: str = "", may_
     )
 
 
-def _validate_basics(configuration: Configuration, values: Values) -> None:
+def _validate_basics(configuration: AgentConfiguration, values: MergedValues) -> None:
     values.refuse_if(
         configuration.raft.protocol != 3,
         f"raft_protocol version {configuration.raft.protocol} is not supported by this version of Consul",
@@ -104,7 +104,7 @@ def _validate_basics(configuration: Configuration, values: Values) -> None:
     values.refuse_if(not configuration.data_dir and not configuration.dev_mode, "data_dir cannot be empty", "data_dir")
 
 
-def _validate_ui(configuration: Configuration, values: Values) -> None:
+def _validate_ui(configuration: AgentConfiguration, values: MergedValues) -> None:
     path = configuration.ui.content_path
     values.refuse_if(
         not re.fullmatch("[A-Za-z0-9/_-]+", path),
@@ -162,7 +162,7 @@ def _is_web_url(text: str) -> bool:
         return False
 
 
-def _validate_data_dir(configuration: Configuration, values: Values) -> None:
+def _validate_data_dir(configuration: AgentConfiguration, values: MergedValues) -> None:
     if configuration.dev_mode:
         return
     path = configuration.data_dir
@@ -179,7 +179,7 @@ def _validate_data_dir(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _validate_node_name(configuration: Configuration, values: Values) -> None:
+def _validate_node_name(configuration: AgentConfiguration, values: MergedValues) -> None:
     name = configuration.node_name
     values.refuse_if(not name, "node_name cannot be empty", "node_name")
     if not _DNS_LABEL.fullmatch(name):
@@ -200,7 +200,7 @@ def _validate_node_name(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _validate_network(configuration: Configuration, values: Values) -> None:
+def _validate_network(configuration: AgentConfiguration, values: MergedValues) -> None:
     values.refuse_if(
         is_wildcard(configuration.advertise_address),
         "Advertise address cannot be 0.0.0.0, :: or [::]",
@@ -231,7 +231,7 @@ def _validate_network(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _validate_bootstrap(configuration: Configuration, values: Values) -> None:
+def _validate_bootstrap(configuration: AgentConfiguration, values: MergedValues) -> None:
     server, bootstrap, expect = configuration.server, configuration.bootstrap, configuration.bootstrap_expect
     values.refuse_if(
         bootstrap and not server,
@@ -264,7 +264,7 @@ def _validate_bootstrap(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _validate_ranges(configuration: Configuration, values: Values) -> None:
+def _validate_ranges(configuration: AgentConfiguration, values: MergedValues) -> None:
     values.refuse_if(
         configuration.check_output_max_size < 1,
         "check_output_max_size must be positive, to discard check output use the discard_check_output flag",
@@ -289,12 +289,12 @@ def _validate_ranges(configuration: Configuration, values: Values) -> None:
             raise values.refusal(f"encrypt has invalid key: {error}", "encrypt") from None
 
 
-def _refuse_negative(values: Values, key: str) -> None:
+def _refuse_negative(values: MergedValues, key: str) -> None:
     number = values.number(key)
     values.refuse_if(number < 0, f"{key} cannot be {number}. Must be greater than or equal to zero", key)
 
 
-def _validate_federation(configuration: Configuration, values: Values) -> None:
+def _validate_federation(configuration: AgentConfiguration, values: MergedValues) -> None:
     key = "connect.enable_mesh_gateway_wan_federation"
     if values.flag(key):
         values.warn_if(
@@ -321,7 +321,7 @@ def _validate_federation(configuration: Configuration, values: Values) -> None:
         values.warn_if(not values.flag(key), f"'primary_gateways' has no effect without '{key} = true'")
 
 
-def _validate_raft(configuration: Configuration, values: Values) -> None:
+def _validate_raft(configuration: AgentConfiguration, values: MergedValues) -> None:
     if not configuration.server:
         return
     key = "raft_logstore.wal.segment_size_mb"
@@ -329,10 +329,10 @@ def _validate_raft(configuration: Configuration, values: Values) -> None:
     values.refuse_if(configuration.raft.segment_bytes > 1024 * _MIB, f"{key} cannot be greater than 1024 (1GiB)", key)
 
 
-def _refuse_shared_addresses(configuration: Configuration, values: Values) -> None:
+def _refuse_shared_addresses(configuration: AgentConfiguration, values: MergedValues) -> None:
     """Refuse a configuration in which two listeners have, or advertise, the same address."""
 
-    def listeners() -> Iterator[tuple[str, str, Address | None]]:
+    def listeners() -> Iterator[tuple[str, str, ListenAddress | None]]:
         for name, key, addresses in (
             ("DNS", "dns", configuration.dns_addresses),
             ("HTTP", "http", configuration.http_addresses),
@@ -344,7 +344,7 @@ def _refuse_shared_addresses(configuration: Configuration, values: Values) -> No
         yield "Serf Advertise LAN", "ports.serf_lan", configuration.serf_lan_advertise
         yield "Serf Advertise WAN", "ports.serf_wan", configuration.serf_wan_advertise
 
-    used: dict[Address, tuple[str, str]] = {}
+    used: dict[ListenAddress, tuple[str, str]] = {}
     for name, key, address in listeners():
         if address is None:
             continue
@@ -354,7 +354,7 @@ def _refuse_shared_addresses(configuration: Configuration, values: Values) -> No
         used[address] = (name, key)
 
 
-def _validate_definitions(configuration: Configuration, values: Values) -> None:
+def _validate_definitions(configuration: AgentConfiguration, values: MergedValues) -> None:
     kinds: tuple[tuple[str, str, tuple[Mapping[str, object], ...], Callable[[Mapping[str, object]], str]], ...] = (
         ("service", "services", configuration.services, definition_problem),
         ("check", "checks", configuration.checks, check_problem),
@@ -367,7 +367,7 @@ def _validate_definitions(configuration: Configuration, values: Values) -> None:
                 raise values.refusal(f"{word} {quote(name)}: {problem}", key)
 
 
-def _validate_grpc(configuration: Configuration, values: Values) -> None:
+def _validate_grpc(configuration: AgentConfiguration, values: MergedValues) -> None:
     tls = configuration.tls.grpc
     automatic = tls.use_auto_cert and configuration.tls.automatic
     values.refuse_if(
@@ -378,7 +378,7 @@ def _validate_grpc(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _validate_connect(configuration: Configuration, values: Values) -> None:
+def _validate_connect(configuration: AgentConfiguration, values: MergedValues) -> None:
     provider = configuration.connect.ca_provider
     primary = configuration.primary_datacenter == configuration.datacenter
     settings, plugins = configuration.connect.ca_config, configuration.plugins
@@ -408,7 +408,7 @@ def _validate_connect(configuration: Configuration, values: Values) -> None:
         )
 
 
-def _add_warnings(configuration: Configuration, values: Values) -> None:
+def _add_warnings(configuration: AgentConfiguration, values: MergedValues) -> None:
     server, bootstrap, expect = configuration.server, configuration.bootstrap, configuration.bootstrap_expect
     see = "See https://developer.hashicorp.com/docs/internals/consensus.html#deployment-table"
     values.warn_if(
@@ -474,7 +474,7 @@ def _add_warnings(configuration: Configuration, values: Values) -> None:
 _KEY_SOURCES = ("jwt_validation_pub_keys", "jwks_url", "oidc_discovery_url")
 
 
-def _validate_auto_config(configuration: Configuration, values: Values) -> None:
+def _validate_auto_config(configuration: AgentConfiguration, values: MergedValues) -> None:
     enabled, key = values.flag("auto_config.enabled"), "auto_config.enabled"
     values.refuse_if(
         enabled and values.flag("auto_encrypt.tls"),

@@ -7,36 +7,36 @@ from collections.abc import Mapping
 import msgspec
 
 
-class Kind(msgspec.Struct, frozen=True):
+class ValueKind(msgspec.Struct, frozen=True):
     """The kind of a key's value."""
 
 
-class Scalar(Kind, frozen=True):
+class Scalar(ValueKind, frozen=True):
     """One value; a later one replaces it. C{name} is the type's name in errors."""
 
     name: str
     duration: bool = False
 
 
-class Strings(Kind, frozen=True):
+class Strings(ValueKind, frozen=True):
     """A list of strings; a later one is appended."""
 
 
-class Opaque(Kind, frozen=True):
+class Opaque(ValueKind, frozen=True):
     """A map of anything; later keys overlay earlier ones."""
 
 
-class Opaques(Kind, frozen=True):
+class Opaques(ValueKind, frozen=True):
     """A list of maps of anything; a later one is appended."""
 
 
-class Map(Kind, frozen=True):
+class Map(ValueKind, frozen=True):
     """A map of strings, or of lists of strings; later keys overlay earlier ones."""
 
-    of: Kind
+    of: ValueKind
 
 
-class Block(Kind, frozen=True):
+class BlockKind(ValueKind, frozen=True):
     """
     Named keys.
 
@@ -44,21 +44,21 @@ class Block(Kind, frozen=True):
     @ivar whole: a later block replaces an earlier one, instead of being merged with it.
     """
 
-    fields: Mapping[str, Kind]
+    fields: Mapping[str, ValueKind]
     aliases: Mapping[str, str] = {}
     whole: bool = False
 
 
-class BlockList(Kind, frozen=True):
+class BlockList(ValueKind, frozen=True):
     """Several blocks of one kind; a later list is appended."""
 
-    of: Block
+    of: BlockKind
 
 
-class BlockMap(Kind, frozen=True):
+class BlockMap(ValueKind, frozen=True):
     """Blocks by names of the user's choice; later names overlay earlier ones."""
 
-    of: Block
+    of: BlockKind
 
 
 BOOL = Scalar("bool")

@@ -10,7 +10,7 @@ from txconsul.agent.definitions.sidecar import as_service, checks_of, checks_or_
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
 
 
-class Registration(NamedTuple):
+class PlannedRegistration(NamedTuple):
     """
     A service with its checks and its sidecar.
 
@@ -20,23 +20,25 @@ class Registration(NamedTuple):
     definition: ServiceDefinition
     service: NodeService
     checks: tuple[CheckType, ...]
-    sidecar: Registration | None = None
+    sidecar: PlannedRegistration | None = None
 
 
-def plan_registration(definition: ServiceDefinition) -> Registration:
+def plan_registration(definition: ServiceDefinition) -> PlannedRegistration:
     """Return what a definition registers. It may be invalid, since permissions are checked before validation."""
     service, sidecar = as_service(definition), None
     nested = None if definition.connect is None else definition.connect.sidecar_service
     if nested is not None:
-        sidecar = Registration(nested, sidecar_of(service, nested), checks_of(nested))
-    return Registration(definition, service, checks_of(definition), sidecar)
+        sidecar = PlannedRegistration(nested, sidecar_of(service, nested), checks_of(nested))
+    return PlannedRegistration(definition, service, checks_of(definition), sidecar)
 
 
-def complete_sidecar(sidecar: Registration, port: int, deregister_after: int = 0) -> Registration:
+def complete_sidecar(sidecar: PlannedRegistration, port: int, deregister_after: int = 0) -> PlannedRegistration:
     """
     Return a sidecar with its port, and with the default checks if it has no others.
 
     @param deregister_after: nanoseconds after which the default checks remove a critical sidecar; 0 for never.
     """
     service = msgspec.structs.replace(sidecar.service, port=port)
-    return Registration(sidecar.definition, service, checks_or_defaults(service, sidecar.checks, deregister_after))
+    return PlannedRegistration(
+        sidecar.definition, service, checks_or_defaults(service, sidecar.checks, deregister_after)
+    )

@@ -42,7 +42,7 @@ from txconsul.records.operator.doctor import (
     SilentServer,
 )
 from txconsul.rpc_api.remote_errors import error_from_message
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of, without_replica_support
 
 #: Requests with the same token get the same diagnosis for so many seconds.
@@ -64,7 +64,7 @@ class _LimitedDiagnosis(Unavailable):
 
 
 class Examiner:
-    """See L{txconsul.door.agent_context.Examiner}."""
+    """See L{txconsul.door.agent_context.AgentExaminer}."""
 
     def __init__(
         self, reporter: Reporter, pools: Pools, routing: Routing, context: DoorContext, wall_ns: Callable[[], int]
@@ -102,7 +102,7 @@ class Examiner:
         if member is not None and server_of(member) is None:
             return False
         request = DismissServerRequest(datacenter=self._datacenter, node=node)
-        alive = [server for server in self._other_servers() if server.status is Status.ALIVE]
+        alive = [server for server in self._other_servers() if server.status is MemberStatus.ALIVE]
         servers = [server for server in alive if runs_txconsul(server) and server.name != node]
         return any([self.dismiss(node), *await self._ask_each(servers, dismiss_server.name, request, token)])
 
@@ -209,7 +209,7 @@ class Examiner:
 
 
 def _alive_first(servers: Sequence[ServerParts]) -> list[ServerParts]:
-    return sorted(servers, key=lambda server: server.status is not Status.ALIVE)
+    return sorted(servers, key=lambda server: server.status is not MemberStatus.ALIVE)
 
 
 def _raise_own_class(reason: Failure) -> NoReturn:

@@ -23,7 +23,7 @@ from txconsul.records.consul_rpc_bodies import ServiceDumpBody
 from txconsul.records.operator.doctor import LOCALITY_ROUTING, RATE_LIMITS
 from txconsul.records.query import Context, QueryOptions
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import LIMITS_AND_LOCALITY, build_features
 
 _ROUTING_KINDS = ("service-resolver", "service-router", "service-splitter")
@@ -55,7 +55,9 @@ class IgnoredSettings:
 
         @param token: only the entries and services that it may read are found.
         """
-        older = [member for member in members if member.status is Status.ALIVE and _is_older(member.tags.get("build"))]
+        older = [
+            member for member in members if member.status is MemberStatus.ALIVE and _is_older(member.tags.get("build"))
+        ]
         if not older:
             return {}
         context = Context(token=token)

@@ -25,7 +25,7 @@ from txconsul.serf.members import Member
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.storage.file_writer import Content, FileWriter
-from txconsul.swim.messages import State
+from txconsul.swim.messages import MemberState
 
 #: The most servers that are remembered; the oldest is dropped.
 SERVERS_MAX = 64
@@ -185,7 +185,7 @@ class MemberHistory:
     def _on_left(self, server: ServerParts) -> None:
         member = self._pool.core.swim.members.get(server.name)
         lost = self._lost.get(server.name)
-        if member is not None and member.state is State.LEFT:  # it has said so itself
+        if member is not None and member.state is MemberState.LEFT:  # it has said so itself
             self._on_failed(server)
             self.dismiss(server.name)
         elif lost is not None and lost.needed:

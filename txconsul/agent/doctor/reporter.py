@@ -8,7 +8,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.doctor.certificates import file_certificates, mesh_certificates
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.port_probes import PortProbes
@@ -29,10 +29,10 @@ from txconsul.records.operator.doctor import (
 from txconsul.records.operator.jobs import CATALOG, PEERS, JobStatus
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.storage.file_writer import FileWriter
-from txconsul.swim.messages import State
+from txconsul.swim.messages import MemberState
 
 #: Older syncs of the Raft log are ignored: they say nothing about the disk's current speed.
 _SYNC_AGE_SECONDS = 600.0
@@ -53,7 +53,7 @@ class Reporter:
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         pools: Pools,
         context: DoorContext,
         wall_ns: Callable[[], int],
@@ -100,7 +100,7 @@ class Reporter:
         name = configuration.node_name
         measuring = self._disk_usage.measure()
         closed = await self._probes.closed_ports(
-            [server for server in servers if server.name != name and server.status is Status.ALIVE]
+            [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE]
         )
         space = await measuring
         failed = self.history.failed_clients
@@ -171,8 +171,8 @@ class Reporter:
         wan = self._pools.wan
         members = () if wan is None or wan.node is None else wan.node.members
         servers = [server for server in map(server_of, members) if server is not None]
-        failed = {server.datacenter for server in servers if server.status is Status.FAILED}
-        return tuple(sorted(failed - {server.datacenter for server in servers if server.status is Status.ALIVE}))
+        failed = {server.datacenter for server in servers if server.status is MemberStatus.FAILED}
+        return tuple(sorted(failed - {server.datacenter for server in servers if server.status is MemberStatus.ALIVE}))
 
     def _certificates(self) -> Iterator[CertificateLife]:
         """Those that an operator must replace, and those of the service mesh."""
@@ -189,7 +189,7 @@ class Reporter:
         silent: dict[str, int] = {}
         for name, pings in islice(pool.unanswered.items(), ROWS_MAX):
             member = pool.members.get(name)
-            if member is not None and member.state is State.ALIVE:
+            if member is not None and member.state is MemberState.ALIVE:
                 shown = name if name in servers or authorizer.may("read", "node", name) else _HIDDEN_NAME
                 silent[shown] = max(pings, silent.get(shown, 0))
         return silent
@@ -218,7 +218,7 @@ class Reporter:
 
 def servers_in(members: Iterable[Member], datacenter: str) -> list[ServerParts]:
     """The servers of a datacenter among the members of a pool, by name; without those that have left."""
-    servers = [server_of(member) for member in members if member.status is not Status.LEFT]
+    servers = [server_of(member) for member in members if member.status is not MemberStatus.LEFT]
     return sorted(
         [server for server in servers if server is not None and server.datacenter == datacenter],
         key=lambda server: server.name,

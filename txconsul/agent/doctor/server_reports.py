@@ -13,11 +13,11 @@ from twisted.python.failure import Failure
 from txconsul.agent.doctor.certificates import mesh_certificates
 from txconsul.agent.doctor.waiting import after, error_message, within
 from txconsul.agent.requests.routing import Routing
-from txconsul.errors import RemoteError, TxconsulError, Unreachable
+from txconsul.errors import RemoteError, ServerUnreachable, TxconsulError
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.doctor import AgentReport, CertificateLife, SilentServer
 from txconsul.records.query import QueryOptions
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts
 
 #: Seconds for a server's report. It tries connections of its own meanwhile, older releases for 3 s.
@@ -45,7 +45,7 @@ class ServerReports:
 
     def request(self, server: ServerParts) -> Deferred[AgentReport | SilentServer]:
         """The report of one server, or why there is none."""
-        alive = server.status is Status.ALIVE
+        alive = server.status is MemberStatus.ALIVE
         seconds = REPORT_SECONDS if alive else FAILED_REPORT_SECONDS
 
         def silent(reason: Failure) -> SilentServer:
@@ -70,7 +70,7 @@ class ServerReports:
         try:
             return await within(seconds, self._clock, full)
         except TxconsulError as error:
-            report = None if isinstance(error, Unreachable) else await partial
+            report = None if isinstance(error, ServerUnreachable) else await partial
             if report is None:
                 raise
             return replace(report, error=error_message(Failure(error), server.address))

@@ -14,7 +14,7 @@ from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.login import login, logout
 from txconsul.errors import BadRequest, InvalidRequest, PermissionDenied
-from txconsul.grpc.server import Serve, Status, StatusError
+from txconsul.grpc.server import GRPCError, Serve, StatusCode
 from txconsul.interfaces import ICaller
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.requests import ACLLoginParams, ACLLoginRequest, ACLLogoutRequest
@@ -58,7 +58,7 @@ class ACLService:
             raise
         except InvalidRequest as error:
             if with_status(error) is error:  # the auth method did not accept the bearer token
-                raise StatusError(Status.UNAUTHENTICATED, str(error)) from None
+                raise GRPCError(StatusCode.UNAUTHENTICATED, str(error)) from None
             raise
         return build_message(
             _MESSAGES["LoginResponse"], token={"accessor_id": token.accessor_id, "secret_id": token.secret_id}

@@ -14,7 +14,7 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.door.door_context import DoorContext
 from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError, Unavailable
-from txconsul.grpc.server import ResponseSource, Stream
+from txconsul.grpc.server import ResponseSource, ServerCall
 
 #: Seconds between two checks of each stream's token. It is also checked before each message.
 AUTHORIZE_SECONDS = 5.0
@@ -47,7 +47,7 @@ class Broadcast(ABC, Generic[T]):
     def _unfollow(self) -> None:
         """Stop calling L{publish}."""
 
-    def subscribe(self, stream: Stream, encode: Callable[[T], bytes]) -> ResponseSource:
+    def subscribe(self, stream: ServerCall, encode: Callable[[T], bytes]) -> ResponseSource:
         """
         Add a stream.
 
@@ -103,7 +103,7 @@ class Broadcast(ABC, Generic[T]):
 class _Subscriber(Generic[T]):
     """One stream; see L{ResponseSource}. A slow client gets only the latest value."""
 
-    def __init__(self, broadcast: Broadcast[T], stream: Stream, encode: Callable[[T], bytes]) -> None:
+    def __init__(self, broadcast: Broadcast[T], stream: ServerCall, encode: Callable[[T], bytes]) -> None:
         self._broadcast = broadcast
         self._stream = stream
         self._encode = encode

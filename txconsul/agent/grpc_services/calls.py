@@ -19,7 +19,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.token_resolver import ACLNotFound, RootDenied
 from txconsul.endpoints.mesh.ca import ConnectDisabled, NotInitialized, SigningTooOften
 from txconsul.errors import ACLDisabled, BadRequest, TxconsulError
-from txconsul.grpc.server import Serve, Status, StatusError, Stream
+from txconsul.grpc.server import GRPCError, Serve, ServerCall, StatusCode
 from txconsul.grpc.unary import UnaryResponse
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.query import Context
@@ -29,22 +29,22 @@ Request = Any
 
 #: Parts of error texts, and their status. Errors from other servers can only be recognized by their text.
 _STATUSES = (
-    (ACLNotFound.text, Status.UNAUTHENTICATED),
-    (RootDenied.text, Status.UNAUTHENTICATED),
-    (ACLDisabled.text, Status.FAILED_PRECONDITION),
-    ("Token replication is required", Status.FAILED_PRECONDITION),
-    (ConnectDisabled.text, Status.FAILED_PRECONDITION),
-    (SigningTooOften.text, Status.RESOURCE_EXHAUSTED),
-    (NotInitialized.text, Status.UNAVAILABLE),
+    (ACLNotFound.text, StatusCode.UNAUTHENTICATED),
+    (RootDenied.text, StatusCode.UNAUTHENTICATED),
+    (ACLDisabled.text, StatusCode.FAILED_PRECONDITION),
+    ("Token replication is required", StatusCode.FAILED_PRECONDITION),
+    (ConnectDisabled.text, StatusCode.FAILED_PRECONDITION),
+    (SigningTooOften.text, StatusCode.RESOURCE_EXHAUSTED),
+    (NotInitialized.text, StatusCode.UNAVAILABLE),
 )
 
 
 def with_status(error: TxconsulError) -> TxconsulError:
     """Return an error with the status that Consul's clients expect; the same one if its class gives that status."""
-    if isinstance(error, StatusError):
+    if isinstance(error, GRPCError):
         return error
     text = str(error)
-    return next((StatusError(status, text) for part, status in _STATUSES if part in text), error)
+    return next((GRPCError(status, text) for part, status in _STATUSES if part in text), error)
 
 
 def parse_request(message: type[Message], body: bytes) -> Request:
@@ -55,7 +55,7 @@ def parse_request(message: type[Message], body: bytes) -> Request:
         raise BadRequest(str(error)) from None
 
 
-def context_of(stream: Stream) -> Context:
+def context_of(stream: ServerCall) -> Context:
     """The token of a call, and the address of its client."""
     return Context(token=stream.metadata.get("x-consul-token", ""), source=stream.host)
 
@@ -73,7 +73,7 @@ def unary(message: type[Message], respond: Callable[[Request, Context], Awaitabl
         except TxconsulError as error:
             raise with_status(error) from None
 
-    def serve(body: bytes, stream: Stream) -> UnaryResponse:
+    def serve(body: bytes, stream: ServerCall) -> UnaryResponse:
         request = parse_request(message, body)
         return UnaryResponse(stream, Deferred.fromCoroutine(encoded_response(request, context_of(stream))))
 
@@ -97,4 +97,4 @@ async def resolve_token(agent: DoorContext, token: str) -> Authorizer:
 async def require_token(agent: DoorContext, token: str) -> None:
     """Refuse a call without a valid token, whatever its permissions. None is needed while ACLs are disabled."""
     if (await resolve_token(agent, token)).accessor == ANONYMOUS:
-        raise StatusError(Status.UNAUTHENTICATED, "this method needs an ACL token in the metadata x-consul-token")
+        raise GRPCError(StatusCode.UNAUTHENTICATED, "this method needs an ACL token in the metadata x-consul-token")

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 from txconsul.agent.grpc_services.leader_contact import LeaderContact
 from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
-from txconsul.agent.mesh.proxy_registration import Registration
+from txconsul.agent.mesh.proxy_registration import RegisteredProxy
 from txconsul.agent.mesh.proxy_state import service_name_of
-from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.errors import TooManyRequests
 from txconsul.language.go.quote import quote
 from txconsul.state.db.watches import Wait, node_services
@@ -65,7 +65,7 @@ class CatalogRegistration:
         self._is_getting = False
         self._registration = self._read_and_watch()
 
-    def get(self, queries: Queries) -> Registration | None:
+    def get(self, queries: ProxyQueries) -> RegisteredProxy | None:
         """
         See L{txconsul.agent.mesh.proxy_registration.RegistrationSource}.
 
@@ -92,23 +92,23 @@ class CatalogRegistration:
         del self._wait  # it refers to this object
 
     def admitted(self) -> None:
-        """See L{txconsul.agent.grpc_services.xds_capacity.Session}."""
+        """See L{txconsul.agent.grpc_services.xds_capacity.ProxyStream}."""
         self._admission = _Admission.ADMITTED
         if not self._is_getting:
             self._changed()
 
     def rejected(self) -> None:
-        """See L{txconsul.agent.grpc_services.xds_capacity.Session}."""
+        """See L{txconsul.agent.grpc_services.xds_capacity.ProxyStream}."""
         self._admission = _Admission.REJECTED
         self._changed()
 
-    def _read_and_watch(self) -> Registration | None:
+    def _read_and_watch(self) -> RegisteredProxy | None:
         self._wait: Wait = self._store.watches.wait([node_services(self._node)], self._on_node_changed)
         service = self._store.catalog.service(self._node, self._id)
         if service is None:
             return None
         node = self._store.tables.nodes.rows[self._node.lower()]
-        return Registration(service, needs_defaults=True, node_locality=node.locality)
+        return RegisteredProxy(service, needs_defaults=True, node_locality=node.locality)
 
     def _on_node_changed(self) -> None:
         before, self._registration = self._registration, self._read_and_watch()

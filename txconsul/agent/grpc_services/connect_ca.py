@@ -17,7 +17,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import ReadResponse, call_method
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import BadRequest
-from txconsul.grpc.server import ResponseSource, Serve, Stream
+from txconsul.grpc.server import ResponseSource, Serve, ServerCall
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -60,7 +60,7 @@ class ConnectCAService(Broadcast[bytes]):
         certificate = await call_method(self._door.call, ca.sign, record, context)
         return build_message(_MESSAGES["SignResponse"], cert_pem=certificate.cert_pem)
 
-    def _watch_roots(self, body: bytes, stream: Stream) -> ResponseSource:
+    def _watch_roots(self, body: bytes, stream: ServerCall) -> ResponseSource:
         subscriber = self.subscribe(stream, lambda message: message)
         if self.value is None:  # the query may have ended before this stream came
             self._on_roots()

@@ -21,7 +21,7 @@ from txconsul.door.rate_limits import RateLimiter
 from txconsul.endpoints.catalog.reads import node_services
 from txconsul.endpoints.mesh.central_config import merge_service
 from txconsul.errors import BadRequest, NotCaughtUp
-from txconsul.grpc.server import Serve, Status, StatusError
+from txconsul.grpc.server import GRPCError, Serve, StatusCode
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import AccessLogsConfig, NodeService
@@ -110,20 +110,20 @@ class DataplaneService:
     async def _wait_for_proxy(self, request: Request) -> tuple[Node, NodeService]:
         """A follower may not have the registration that the leader has just confirmed, and a dataplane asks once."""
         for _ in range(0 if self._server.status.is_leader else _ATTEMPTS):
-            with suppress(StatusError):
+            with suppress(GRPCError):
                 return self._find_proxy(request)
             await deferLater(self._server.clock, _PAUSE_SECONDS)
         return self._find_proxy(request)
 
     def _find_proxy(self, request: Request) -> tuple[Node, NodeService]:
-        """@raise StatusError: the node or the service is not in the catalog."""
+        """@raise GRPCError: the node or the service is not in the catalog."""
         if not self._server.status.caught_up:
             raise NotCaughtUp()
         store, id = self._server.store, request.service_id or request.proxy_id
         node = store.tables.node_by_id(request.node_id) if request.node_id else store.catalog.node(request.node_name)[1]
         if node is None:
-            raise StatusError(Status.NOT_FOUND, f"node {quote(request.node_id or request.node_name)} not found")
+            raise GRPCError(StatusCode.NOT_FOUND, f"node {quote(request.node_id or request.node_name)} not found")
         service = store.catalog.service(node.node, id)
         if service is None:
-            raise StatusError(Status.NOT_FOUND, f"service {quote(id)} not found on node {quote(node.node)}")
+            raise GRPCError(StatusCode.NOT_FOUND, f"service {quote(id)} not found on node {quote(node.node)}")
         return node, service

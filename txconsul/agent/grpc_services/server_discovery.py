@@ -13,9 +13,9 @@ from txconsul.agent.grpc_services.broadcast import Broadcast
 from txconsul.agent.grpc_services.calls import parse_request
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.driver import Alarm
-from txconsul.grpc.server import ResponseSource, Serve, Stream
+from txconsul.grpc.server import ResponseSource, Serve, ServerCall
 from txconsul.language.host_port import split_address
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -50,7 +50,7 @@ def ready_servers(server: ServerContext) -> list[ReadyServer]:
     A server that reaches no majority may be cut off itself. It names all servers, so that its dataplanes can leave it.
     """
     servers = server.autopilot.reply().servers or ()
-    alive = {health.id for health in servers if health.voter and health.serf_status == Status.ALIVE.value}
+    alive = {health.id for health in servers if health.voter and health.serf_status == MemberStatus.ALIVE.value}
     is_minority = 2 * len(alive) <= sum(health.voter for health in servers)
     ready = []
     for health in servers:
@@ -74,7 +74,7 @@ class ServerDiscoveryService(Broadcast[list[ReadyServer]]):
         """The methods, by their paths."""
         return {"/hashicorp.consul.serverdiscovery.ServerDiscoveryService/WatchServers": self._watch_servers}
 
-    def _watch_servers(self, body: bytes, stream: Stream) -> ResponseSource:
+    def _watch_servers(self, body: bytes, stream: ServerCall) -> ResponseSource:
         request = parse_request(_MESSAGES["WatchServersRequest"], body)
         return self.subscribe(stream, partial(self._encode, request.wan))
 

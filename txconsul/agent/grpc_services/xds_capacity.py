@@ -56,7 +56,7 @@ def drain_rate(proxies: int) -> int:
     return min(max(proxies // 256 - 1, 1), 10)
 
 
-class Session(Protocol):
+class ProxyStream(Protocol):
     """The stream of one proxy."""
 
     def admitted(self) -> None:
@@ -75,15 +75,15 @@ class XDSCapacity:
         self._node_id = node_id
         self._routing = routing
         self._enabled = enabled
-        self._admitted: dict[Session, None] = {}
-        self._waiting: dict[Session, None] = {}
+        self._admitted: dict[ProxyStream, None] = {}
+        self._waiting: dict[ProxyStream, None] = {}
         self._is_asking = False
         self._is_drain_due = False
         self._draining = Alarm(server.clock, self._check_excess)
         self._drained = server.metrics.counter("xds.server.streamDrained")
         server.metrics.gauges(self._gauges)
 
-    def add(self, session: Session) -> None:
+    def add(self, session: ProxyStream) -> None:
         """Admit a stream now if there is room. Otherwise decide when the other servers have responded."""
         if self._room(len(self._other_servers())) > 0:
             self._admit(session)
@@ -91,14 +91,14 @@ class XDSCapacity:
             self._waiting[session] = None
             self._ask_servers()
 
-    def remove(self, session: Session) -> None:
+    def remove(self, session: ProxyStream) -> None:
         """Forget a stream, if it is known."""
         self._admitted.pop(session, None)
         self._waiting.pop(session, None)
         if not self._admitted:
             self._draining.cancel()
 
-    def _admit(self, session: Session) -> None:
+    def _admit(self, session: ProxyStream) -> None:
         if not self._admitted and self._enabled:
             self._draining.start(DRAIN_SECONDS)
         self._admitted[session] = None
@@ -151,7 +151,7 @@ class XDSCapacity:
             )
         )
 
-    def _decide(self, sessions: list[Session], others: int) -> None:
+    def _decide(self, sessions: list[ProxyStream], others: int) -> None:
         self._is_asking = False
         for session in sessions:
             if session in self._waiting:

@@ -16,7 +16,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul import CONSUL_VERSION, RELEASE_DATE, __version__
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.delegate import Delegate
 from txconsul.agent.introspection.host_info import machine
 from txconsul.agent.introspection.profiles import Profiles
@@ -125,7 +125,7 @@ class Introspection:
         self._telemetry.end()
 
 
-def xds(configuration: Configuration) -> dict[str, object] | None:
+def xds(configuration: AgentConfiguration) -> dict[str, object] | None:
     """Return the ports of the xDS server; None without one."""
     port = configuration.ports.grpc
     tls_port = configuration.ports.grpc_tls if serves_envoys(configuration) else -1
@@ -138,7 +138,7 @@ def xds(configuration: Configuration) -> dict[str, object] | None:
     }
 
 
-def agent_info(configuration: Configuration, node_id: str) -> AgentInfo:
+def agent_info(configuration: AgentConfiguration, node_id: str) -> AgentInfo:
     """Return all static facts of the agent."""
     return AgentInfo(
         outline={

@@ -19,7 +19,7 @@ _WORD = re.compile(r"[^ =\"][^ =]*")
 _QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
 
 
-class BadSettings(RequestRefused):
+class BadAutoJoinSettings(RequestRefused):
     """The settings have a syntax error. The message names the key."""
 
 
@@ -27,7 +27,7 @@ def parse(text: str) -> dict[str, str]:
     """
     Parse a cloud auto-join string into its settings by name, in order.
 
-    @raise BadSettings: the text has a syntax error.
+    @raise BadAutoJoinSettings: the text has a syntax error.
 
     >>> parse('provider=aws tag_value="consul server"')
     {'provider': 'aws', 'tag_value': 'consul server'}
@@ -38,10 +38,10 @@ def parse(text: str) -> dict[str, str]:
     while at < len(text):
         at, key = _parse_token(text, at, "")
         if key in settings:
-            raise BadSettings(f"{key}: duplicate key")
+            raise BadAutoJoinSettings(f"{key}: duplicate key")
         at = _skip_spaces(text, at)
         if text[at : at + 1] != "=":
-            raise BadSettings(f"{key}: missing '='")
+            raise BadAutoJoinSettings(f"{key}: missing '='")
         at, settings[key] = _parse_token(text, at + 1, key)
         at = _skip_spaces(text, at)
     return settings
@@ -80,14 +80,14 @@ def _parse_token(text: str, at: int, key: str) -> tuple[int, str]:
     if text[at : at + 1] == '"':
         quoted = _QUOTED.match(text, at)
         if quoted is None:
-            raise BadSettings(f"{prefix}unbalanced quotes")
+            raise BadAutoJoinSettings(f"{prefix}unbalanced quotes")
         value = unquote(quoted[0])
         if value is None:
-            raise BadSettings(f"{prefix}invalid syntax")
+            raise BadAutoJoinSettings(f"{prefix}invalid syntax")
         return quoted.end(), value
     word = _WORD.match(text, at)
     if word is not None:
         return word.end(), word[0]
     if key:
-        raise BadSettings(f"{key}: missing value")
-    raise BadSettings('a key is missing before "="; a value with an equals sign must be in double quotes')
+        raise BadAutoJoinSettings(f"{key}: missing value")
+    raise BadAutoJoinSettings('a key is missing before "="; a value with an equals sign must be in double quotes')

@@ -14,11 +14,11 @@ from twisted.internet.defer import TimeoutError as DeferredTimeout
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, Start
-from txconsul.agent.joining.auto_join_settings import BadSettings, format_settings
+from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, format_settings
 from txconsul.agent.joining.auto_join_settings import parse as parse_settings
 from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.agent.monitoring.debug_config import without_secrets
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.errors import Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
@@ -52,7 +52,7 @@ def redact_entry(text: str) -> str:
         return " ".join(without_secrets(text.split(), "RetryJoinLAN"))
     try:
         return format_settings(without_secrets(parse_settings(text)))
-    except BadSettings:
+    except BadAutoJoinSettings:
         return f"{_PROVIDER}..."
 
 
@@ -88,7 +88,7 @@ class Discovery:
         """Return the addresses that the plugin of a C{provider=NAME} entry finds."""
         try:
             settings = parse_settings(text)
-        except BadSettings as error:
+        except BadAutoJoinSettings as error:
             raise CannotDiscover(f"discover: {error}") from None
         name = settings.pop("provider", "")
         if not name:
@@ -117,7 +117,7 @@ class Discovery:
         with TemporaryFile() as errors:
             try:
                 program = self._start(arguments, output, stderr=errors)
-            except CannotStart as error:
+            except CannotStartProgram as error:
                 raise CannotDiscover(f"Error retrieving addresses on running the executable. {error}") from None
             code = await self._wait_for_exit(program)
             errors.seek(0)

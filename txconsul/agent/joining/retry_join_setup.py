@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.checks.programs import Start
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.discovery import Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.join_addresses import resolve
@@ -28,7 +28,7 @@ _log = Logger("txconsul.agent.joining")
 
 
 def configured_joins(
-    configuration: Configuration,
+    configuration: AgentConfiguration,
     pools: Pools,
     network: INetwork,
     start: Start,
@@ -69,7 +69,7 @@ def configured_joins(
 
 
 async def resolve_entries(
-    entries: Iterable[str], configuration: Configuration, network: INetwork, start: Start, *, keep_ports: bool
+    entries: Iterable[str], configuration: AgentConfiguration, network: INetwork, start: Start, *, keep_ports: bool
 ) -> list[str]:
     """
     Return the RPC addresses of servers for entries like those of C{retry_join}. The default port is this agent's own

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.audit import AuditSink
 from txconsul.agent.environment import Environment
 from txconsul.agent.logs.file import CannotLog
 from txconsul.api.request_dispatch import API
 from txconsul.door.authorizer import Authorizer
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import Application, HTTPFactory, refuse_unreadable
 from txconsul.metrics.jobs import Job
 from txconsul.storage.disk_thread import Worker
@@ -59,7 +59,7 @@ class Auditing:
         """The writing of events, while there are sinks."""
         return [self._sinks.job] if self._sinks is not None and self._configured_sinks else []
 
-    def start(self, configuration: Configuration) -> None:
+    def start(self, configuration: AgentConfiguration) -> None:
         """Open the sinks, before the first L{serve}. One that cannot be written is tried again later."""
         try:
             self.prepare(configuration)()
@@ -67,7 +67,7 @@ class Auditing:
             self._logger.error("The audit log cannot be written yet: {error}", error=error)
             self.prepare(configuration, is_checked=False)()
 
-    def prepare(self, configuration: Configuration, is_checked: bool = True) -> Callable[[], object]:
+    def prepare(self, configuration: AgentConfiguration, is_checked: bool = True) -> Callable[[], object]:
         """
         Prepare the change to other sinks, or to none. The same sinks are reopened.
 
@@ -101,7 +101,7 @@ class Auditing:
         return change
 
     def serve(
-        self, http: HTTPFactory, application: Application, refused: Callable[[Request, Exception], Response]
+        self, http: HTTPFactory, application: Application, refused: Callable[[Request, Exception], HTTPResponse]
     ) -> None:
         """Install the handlers of an HTTP server. If there are audit sinks, wrap them so that they write events."""
         log = self._log

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import socket
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.reloading import Change, Part
 from txconsul.dns.catalog_lookups import IDoor
@@ -46,7 +46,7 @@ def recursor_address(address: str) -> tuple[str, int]:
     return str(addresses[0][4][0]), int(port)
 
 
-def dns_settings(configuration: Configuration) -> DNSSettings:
+def dns_settings(configuration: AgentConfiguration) -> DNSSettings:
     """
     Return the settings from C{dns_config} and related keys.
 
@@ -82,7 +82,7 @@ def dns_settings(configuration: Configuration) -> DNSSettings:
 
 
 def dns_server(
-    configuration: Configuration,
+    configuration: AgentConfiguration,
     door: IDoor,
     network: INetwork,
     metrics: Metrics,
@@ -106,7 +106,7 @@ def dns_server(
 def reloadable_dns(server: DNSServer) -> Part:
     """Reloads C{dns_config} and C{recursors}. The domains do not change."""
 
-    def prepare(configuration: Configuration) -> Change:
+    def prepare(configuration: AgentConfiguration) -> Change:
         try:
             settings = dns_settings(configuration)
         except ValueError as error:

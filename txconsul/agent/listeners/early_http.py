@@ -11,11 +11,11 @@ import socket
 from contextlib import suppress
 
 from txconsul.agent.configuration.addresses import wildcard_last
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.net.listeners import open_listener
 
 
-def open_early(configuration: Configuration) -> dict[str, socket.socket]:
+def open_early(configuration: AgentConfiguration) -> dict[str, socket.socket]:
     """
     Listen for HTTP.
 

@@ -17,7 +17,7 @@ from twisted.internet.ssl import CertificateOptions
 from zope.interface import implementer
 
 from txconsul.agent.configuration.addresses import wildcard_last
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.listeners.https import grpc_options
 from txconsul.agent.listeners.ports import Ports
 from txconsul.interfaces import INetwork
@@ -49,7 +49,7 @@ class GRPCTLSPort:
     @ivar fallback: while the port is open only for peers, this serves clients that do not ask for the peers' name.
     """
 
-    def __init__(self, configuration: Configuration, network: INetwork) -> None:
+    def __init__(self, configuration: AgentConfiguration, network: INetwork) -> None:
         self._addresses = configuration.grpc_tls_addresses
         self.clock = network.clock
         self.fallback: GRPCServer | None = None
@@ -88,7 +88,7 @@ class GRPCTLSPort:
         self._envoys = self.fallback = None
         await self._close_unused()
 
-    def envoy_options(self, configuration: Configuration, issued: Identity) -> CertificateOptions:
+    def envoy_options(self, configuration: AgentConfiguration, issued: Identity) -> CertificateOptions:
         """
         The options for Envoys, from C{tls.grpc}.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import ip_network
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.listeners.ui_metrics_proxy import metrics_fetcher
 from txconsul.api.request_target import ReadDefaults
 from txconsul.api.route_definition import Route
@@ -18,7 +18,7 @@ from txconsul.ui.files import disabled_routes, web_routes
 from txconsul.ui.metrics_proxy import NO_METRICS, metrics_route
 
 
-def http_settings(configuration: Configuration) -> HTTPSettings:
+def http_settings(configuration: AgentConfiguration) -> HTTPSettings:
     """Return the settings of the HTTP API."""
     return HTTPSettings(
         node_name=configuration.node_name,
@@ -44,7 +44,7 @@ def http_settings(configuration: Configuration) -> HTTPSettings:
     )
 
 
-def http_routes(configuration: Configuration, network: INetwork, worker: Worker) -> list[Route]:
+def http_routes(configuration: AgentConfiguration, network: INetwork, worker: Worker) -> list[Route]:
     """Return the routes: the API and, if it is enabled, the web UI. @param worker: reads the files of the UI."""
     ui = configuration.ui
     routes = ROUTES_WITH_ACL if configuration.acl.enabled else ROUTES

@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary
 from cryptography.x509 import Certificate
 from twisted.internet.ssl import CertificateOptions
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.cluster import TLSProtocol
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
 from txconsul.net.tls.contexts import RenewableOptions, protocol_arguments, server_options
@@ -40,12 +40,12 @@ class HTTPSOptions(RenewableOptions):
     get it by C{auto_encrypt}, and servers sign their own. Every handshake fails while there is none.
     """
 
-    def __init__(self, configuration: Configuration, issued: Identity = ANONYMOUS) -> None:
+    def __init__(self, configuration: AgentConfiguration, issued: Identity = ANONYMOUS) -> None:
         """The parameters and errors are those of L{prepare}."""
         self._signed = ANONYMOUS
         self.prepare(configuration, issued)()
 
-    def prepare(self, configuration: Configuration, issued: Identity) -> Callable[[], None]:
+    def prepare(self, configuration: AgentConfiguration, issued: Identity) -> Callable[[], None]:
         """
         Read the files.
 
@@ -68,14 +68,14 @@ class HTTPSOptions(RenewableOptions):
         self.options = _tls_options(self._settings, self._own, signed, _HTTP1, resume=True)
 
 
-def serves_envoys(configuration: Configuration) -> bool:
+def serves_envoys(configuration: AgentConfiguration) -> bool:
     """Whether C{tls.grpc} has a certificate for Envoys, and C{ports.grpc_tls} a port."""
     settings = configuration.tls.grpc
     has_certificate = bool(settings.cert_file) or (settings.use_auto_cert and configuration.tls.automatic)
     return has_certificate and bool(configuration.grpc_tls_addresses)
 
 
-def grpc_options(configuration: Configuration, issued: Identity = ANONYMOUS) -> CertificateOptions:
+def grpc_options(configuration: AgentConfiguration, issued: Identity = ANONYMOUS) -> CertificateOptions:
     """Return the options from C{tls.grpc}; see L{HTTPSOptions.prepare}."""
     settings = configuration.tls.grpc
     return _tls_options(settings, _read_identity(settings), issued if settings.use_auto_cert else ANONYMOUS, (b"h2",))

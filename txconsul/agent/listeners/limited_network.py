@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory
 from zope.interface import implementer
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.http.server import TOO_MANY_CONNECTIONS
 from txconsul.interfaces import INetwork
 from txconsul.net.connection_limit import ConnectionLimit, LimitedFactory, connections_allowed
@@ -21,7 +21,7 @@ SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "gRPC": 4, "gRPC with TLS": 4, "DN
 class LimitedNetwork:
     """The agent's network. Everything that listens on it has a connection limit."""
 
-    def __init__(self, network: INetwork, configuration: Configuration) -> None:
+    def __init__(self, network: INetwork, configuration: AgentConfiguration) -> None:
         self.clock = network.clock
         self._network = network
         addresses = {

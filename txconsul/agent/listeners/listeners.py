@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from txconsul.agent import reloading
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.addresses import wildcard_last
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.listen_addresses import datagram_addresses
 from txconsul.agent.configuration.sections.agent import HTTP
 from txconsul.agent.environment import Environment
@@ -68,7 +68,7 @@ class Listeners:
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         network: INetwork,
         environment: Environment,
         api: API,
@@ -199,7 +199,7 @@ class Listeners:
         else:
             self._envoys_tls = options
 
-    def _grpc_options(self, configuration: Configuration) -> CertificateOptions:
+    def _grpc_options(self, configuration: AgentConfiguration) -> CertificateOptions:
         return self._grpc_tls.envoy_options(configuration, self._tls.issued_identity)
 
     def _http_factory(self) -> HTTPFactory:
@@ -250,11 +250,11 @@ class Listeners:
 
         return done.addBoth(stop_counting).addCallback(collect)
 
-    def _change_log_level(self, configuration: Configuration) -> None:
+    def _change_log_level(self, configuration: AgentConfiguration) -> None:
         self._log_level = configuration.log.level
         self._choose_application()
 
-    def _change_audit_log(self, configuration: Configuration) -> reloading.Change:
+    def _change_audit_log(self, configuration: AgentConfiguration) -> reloading.Change:
         change = self._auditing.prepare(configuration)
 
         def apply() -> None:

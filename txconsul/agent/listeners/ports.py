@@ -11,8 +11,8 @@ from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFacto
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.addresses import Address
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.addresses import ListenAddress
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.agent import UnixSockets
 from txconsul.interfaces import INetwork
 from txconsul.process import CannotStart
@@ -30,20 +30,20 @@ class Ports:
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, network: INetwork, configuration: Configuration) -> None:
+    def __init__(self, network: INetwork, configuration: AgentConfiguration) -> None:
         self._network = network
         self._sockets = configuration.unix_sockets
         self._balancers = configuration.allow_proxy_protocol_from
         self._proxy_headers: ProxyHeaders | None = None
         self._open: list[IListeningPort] = []
-        self._inherited: dict[IAddress, Address] = {}
+        self._inherited: dict[IAddress, ListenAddress] = {}
 
     @property
     def is_open(self) -> bool:
         """Whether any port is open."""
         return bool(self._open)
 
-    async def listen(self, protocol: str, address: Address, factory: IProtocolFactory) -> None:
+    async def listen(self, protocol: str, address: ListenAddress, factory: IProtocolFactory) -> None:
         """
         Accept connections.
 
@@ -68,7 +68,7 @@ class Ports:
             _change_owner(address.path, self._sockets)
         self._log.info("Listening for {what} on {address}", what=protocol, address=str(address))
 
-    async def datagrams(self, protocol: str, address: Address, receiver: object) -> None:
+    async def datagrams(self, protocol: str, address: ListenAddress, receiver: object) -> None:
         """Receive datagrams. The parameters and errors are those of L{listen}."""
         try:
             self._open.append(await self._network.datagrams(address.datagrams(), receiver))
@@ -93,7 +93,7 @@ class Ports:
             self._proxy_headers.abort_unfinished()
 
 
-def _cannot_listen(protocol: str, address: Address, error: Exception) -> CannotStart:
+def _cannot_listen(protocol: str, address: ListenAddress, error: Exception) -> CannotStart:
     reason: object = error
     if isinstance(error, CannotListenError):
         reason = getattr(error.socketError, "strerror", None) or error.socketError

@@ -43,7 +43,7 @@ _UNSPECIFIED, _UNIX_STREAM = 0x00, 0x31
 _ADDRESS_BYTES = {0x11: 4, 0x21: 16}
 
 
-class Header(NamedTuple):
+class ProxyProtocolHeader(NamedTuple):
     """
     @ivar size: in bytes.
     @ivar client: None if the balancer names none, as in its health checks.
@@ -53,7 +53,7 @@ class Header(NamedTuple):
     client: IAddress | None
 
 
-def parse_header(data: bytes) -> Header | None:
+def parse_header(data: bytes) -> ProxyProtocolHeader | None:
     r"""
     Parse the header at the start of a connection's data; None if it is not complete yet.
 
@@ -71,7 +71,7 @@ def parse_header(data: bytes) -> Header | None:
     raise ValueError("it has no PROXY header")
 
 
-def _parse_text(data: bytes) -> Header | None:
+def _parse_text(data: bytes) -> ProxyProtocolHeader | None:
     end = data.find(b"\r\n", 0, TEXT_BYTES_MAX)
     if end < 0:
         if len(data) >= TEXT_BYTES_MAX:
@@ -79,14 +79,14 @@ def _parse_text(data: bytes) -> Header | None:
         return None
     line = data[:end]
     if line.split(b" ")[1] == b"UNKNOWN":
-        return Header(end + 2, None)
+        return ProxyProtocolHeader(end + 2, None)
     match = _TEXT.fullmatch(line)
     if match is None or int(match[3]) > 0xFFFF or (match[1] == b"6") != (b":" in match[2]):
         raise ValueError("its PROXY header is invalid")
-    return Header(end + 2, _tcp_address(match[2].decode(), int(match[3])))
+    return ProxyProtocolHeader(end + 2, _tcp_address(match[2].decode(), int(match[3])))
 
 
-def _parse_binary(data: bytes) -> Header | None:
+def _parse_binary(data: bytes) -> ProxyProtocolHeader | None:
     if len(data) < _BINARY_FIXED_BYTES:
         return None
     command, family, size = data[12], data[13], _BINARY_FIXED_BYTES + int.from_bytes(data[14:16])
@@ -97,13 +97,13 @@ def _parse_binary(data: bytes) -> Header | None:
     if len(data) < size:
         return None
     if command == _LOCAL or family == _UNSPECIFIED:
-        return Header(size, None)
+        return ProxyProtocolHeader(size, None)
     if family == _UNIX_STREAM:
-        return Header(size, UNIXAddress(None))
+        return ProxyProtocolHeader(size, UNIXAddress(None))
     fields, width = data[_BINARY_FIXED_BYTES:size], _ADDRESS_BYTES.get(family)
     if width is None or len(fields) < 2 * width + 4:  # two addresses, then two ports
         raise ValueError("its PROXY header has no TCP addresses")
-    return Header(size, _tcp_address(fields[:width], int.from_bytes(fields[2 * width : 2 * width + 2])))
+    return ProxyProtocolHeader(size, _tcp_address(fields[:width], int.from_bytes(fields[2 * width : 2 * width + 2])))
 
 
 def _tcp_address(host: str | bytes, port: int) -> IAddress:

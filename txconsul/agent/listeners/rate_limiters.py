@@ -10,7 +10,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.dispatcher import Door
 from txconsul.door.rate_limits import ClientRateLimit, LimitedRequests, RateLimiter, ServerRateLimits, TokenLookups
 from txconsul.endpoints.methods import METHODS
@@ -27,7 +27,7 @@ class RateLimiters:
     """
 
     def __init__(
-        self, configuration: Configuration, door: Door, seconds: Callable[[], float], metrics: Metrics
+        self, configuration: AgentConfiguration, door: Door, seconds: Callable[[], float], metrics: Metrics
     ) -> None:
         server = door.context
         self._calls = ClientRateLimit(METHODS, seconds, metrics)
@@ -38,7 +38,7 @@ class RateLimiters:
         self.others = RateLimiter(door, (self._requests,), self._limited, lookups)
         self.change(configuration)
 
-    def change(self, configuration: Configuration) -> None:
+    def change(self, configuration: AgentConfiguration) -> None:
         """Apply C{limits.rpc_rate}, C{limits.rpc_max_burst} and, on a server, C{limits.request_limits}."""
         limits = configuration.limits
         self._calls.change(limits.rpc_rate, limits.rpc_max_burst)

@@ -14,8 +14,8 @@ import msgspec
 
 from txconsul.agent.local_state import (
     SERVERS_ADDRESSES,
-    Entries,
     LocalCheck,
+    LocalEntries,
     LocalService,
     LocalState,
     with_servers_addresses,
@@ -114,7 +114,7 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
         yield
 
 
-def _entry_to_compare(entries: Entries[E], id: str, in_catalog: object) -> E | None:
+def _entry_to_compare(entries: LocalEntries[E], id: str, in_catalog: object) -> E | None:
     """Return a local entry if the catalog has it too. If it is only local, or deleted, mark it as out of sync."""
     entry = entries.get(id)
     if entry is None or (in_catalog is not None and not entry.deleted):
@@ -217,7 +217,7 @@ def _token_of_check(local: LocalState, check: LocalCheck, tokens: AgentTokens) -
     return tokens.agent if owner is None else _token_of(owner, tokens)
 
 
-def _current_entry(entries: Entries[E], id: str) -> E | None:
+def _current_entry(entries: LocalEntries[E], id: str) -> E | None:
     """Return the entry that a deregistration of this ID would remove too, since the catalog ignores letter case."""
     return next((entry for entry in entries.in_any_case(id) if not entry.deleted), None)
 

@@ -6,14 +6,14 @@ import os
 
 from txconsul.agent.checks.check_types import CheckEnvironment, cached_plugins
 from txconsul.agent.checks.programs import program_starter
-from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.local.running_checks import Limits
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
 
 
-def check_identity(configuration: Configuration, issued: Identity = ANONYMOUS) -> tuple[Identity, str]:
+def check_identity(configuration: AgentConfiguration, issued: Identity = ANONYMOUS) -> tuple[Identity, str]:
     """
     Return the client certificate for checks, and the default server name. That is empty: a check verifies the host of
     its address.
@@ -30,7 +30,7 @@ def check_identity(configuration: Configuration, issued: Identity = ANONYMOUS) -
     return loaded, ""
 
 
-def check_environment(configuration: Configuration, network: INetwork) -> CheckEnvironment:
+def check_environment(configuration: AgentConfiguration, network: INetwork) -> CheckEnvironment:
     """
     Create what checks need from the agent: network, TLS settings, programs and plugins.
 
@@ -45,9 +45,9 @@ def check_environment(configuration: Configuration, network: INetwork) -> CheckE
     )
 
 
-def check_limits(configuration: Configuration) -> Limits:
+def check_limits(configuration: AgentConfiguration) -> CheckLimits:
     """Return the limits for checks."""
-    return Limits(
+    return CheckLimits(
         output_size_max=configuration.check_output_max_size,
         scripts_remote=configuration.enable_script_checks,
         scripts_local=configuration.enable_local_script_checks,

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from typing import NamedTuple, TypeVar
 
 from txconsul.agent.definitions.conversion import from_configuration
-from txconsul.agent.definitions.plan import Registration, plan_registration
+from txconsul.agent.definitions.plan import PlannedRegistration, plan_registration
 from txconsul.agent.local.registration_rules import validate_runnable
 from txconsul.driver import finish
 from txconsul.errors import InvalidRequest, TxconsulError
@@ -24,7 +24,7 @@ class FileDefinitions(NamedTuple):
     @ivar service_ids: the IDs of the services and their sidecars.
     """
 
-    services: list[Registration]
+    services: list[PlannedRegistration]
     checks: list[CheckDefinition]
     service_ids: set[str]
 

@@ -19,7 +19,7 @@ from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
 from txconsul.agent.checks.check_types import kind_of, runs_as
 from txconsul.agent.configuration.definition_validation import check_problem
 from txconsul.agent.definitions.conversion import to_configuration
-from txconsul.agent.definitions.plan import Registration, complete_sidecar, plan_registration
+from txconsul.agent.definitions.plan import PlannedRegistration, complete_sidecar, plan_registration
 from txconsul.agent.definitions.sidecar import SUFFIX, free_port, ids_of, with_sidecars
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.config_file_definitions import FileDefinitions, convert_in_steps
@@ -379,7 +379,7 @@ class Registrations(PeriodicService):
         validate_service(registration)
         return self._change_or_undo(lambda: self._apply(registration, token, replace_checks, configured=False))
 
-    def _apply(self, registration: Registration, token: str, replace_checks: bool, configured: bool) -> None:
+    def _apply(self, registration: PlannedRegistration, token: str, replace_checks: bool, configured: bool) -> None:
         """
         Add a planned service, after its sidecar.
 
@@ -403,7 +403,9 @@ class Registrations(PeriodicService):
             return before.port
         return free_port(low, high, {service.port for service in self._local.current_services().values()})
 
-    def _add_service(self, registration: Registration, token: str, replace_checks: bool, configured: bool) -> None:
+    def _add_service(
+        self, registration: PlannedRegistration, token: str, replace_checks: bool, configured: bool
+    ) -> None:
         service, checks = registration.service, registration.checks
         addresses = tagged_addresses(service)
         weights = service.weights or Weights(passing=1, warning=1)

@@ -47,7 +47,7 @@ def _behaviour(check: HealthCheck, definition: CheckType, token: str) -> tuple[s
     return check.service_id, relevant, token if definition.alias_node else ""
 
 
-class Limits(NamedTuple):
+class CheckLimits(NamedTuple):
     """
     @ivar output_size_max: the maximum size of a check's output in bytes (Consul's C{check_output_max_size}).
     @ivar scripts_remote: whether checks from the HTTP API may run programs; C{scripts_local}: those from files.
@@ -58,7 +58,7 @@ class Limits(NamedTuple):
     scripts_local: bool = False
 
 
-def validate_check(definition: CheckType, environment: CheckEnvironment, limits: Limits, configured: bool) -> None:
+def validate_check(definition: CheckType, environment: CheckEnvironment, limits: CheckLimits, configured: bool) -> None:
     """
     Validate that this agent can run a check, and that its settings allow it.
 
@@ -91,7 +91,7 @@ class RunningChecks:
         environment: CheckEnvironment,
         datacenter: str,
         rng: Random,
-        limits: Limits,
+        limits: CheckLimits,
         changed: Callable[[str, str, str], object],
     ) -> None:
         self._local = local

@@ -13,7 +13,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh.envoy_customizations import is_json_setting, of_service
 from txconsul.records.catalog.services import NodeService
@@ -22,7 +22,7 @@ from txconsul.xds.envoy_json import LOADING, NOT_INSTALLED, EnvoyAPI, Place, des
 from txconsul.xds.proxy_config import BOOTSTRAP_JSON
 
 
-def envoy_api_for(queries: Queries, service: NodeService) -> EnvoyAPI:
+def envoy_api_for(queries: ProxyQueries, service: NodeService) -> EnvoyAPI:
     """Return the definitions, as far as a proxy needs them and they are loaded."""
     extensions, settings = of_service(service)
     if any(extension.name == "builtin/property-override" for extension in extensions) or any(

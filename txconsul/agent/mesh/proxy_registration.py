@@ -8,11 +8,11 @@ from typing import NamedTuple, Protocol
 from msgspec.structs import replace
 
 from txconsul.agent.mesh.proxy_sources import ProxySources
-from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.records.catalog.services import ExposePath, Locality, NodeService
 
 
-class Registration(NamedTuple):
+class RegisteredProxy(NamedTuple):
     """
     A proxy as it was registered.
 
@@ -36,7 +36,7 @@ class RegistrationSource(Protocol):
 
     missing: str
 
-    def get(self, queries: Queries) -> Registration | None:
+    def get(self, queries: ProxyQueries) -> RegisteredProxy | None:
         """Return the present registration. This is called at each update; a change of a query's result causes one."""
 
     def stop(self) -> None:
@@ -55,14 +55,14 @@ class LocalRegistration:
         self._id = id
         self._cancellers = [self._local.watch(id, changed), self._checks.watch(id, changed)]
 
-    def get(self, queries: Queries) -> Registration | None:
+    def get(self, queries: ProxyQueries) -> RegisteredProxy | None:
         """See L{RegistrationSource}."""
         registered = self._local.services().get(self._id)
         if registered is None:
             return None
         unmerged = self._local.unmerged_service(self._id)
         service = registered if unmerged is None else replace(registered, proxy=unmerged.proxy)
-        return Registration(
+        return RegisteredProxy(
             service,
             needs_defaults=unmerged is not None,
             node_locality=queries.sources.locality,

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from txconsul.agent.mesh.peer_queries import imported_instances
-from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.agent.mesh.service_queries import config_entry, service_instances
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.door.long_reads import Steps
@@ -20,14 +20,14 @@ from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, 
 from txconsul.records.mesh.intentions import ANY
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.destinations import Destination
+from txconsul.xds.kinds.destinations import ExternalDestination
 from txconsul.xds.kinds.original_destination import TRANSPARENT
 from txconsul.xds.kinds.transparent_proxy import Outbound
 from txconsul.xds.kinds.upstream_addresses import ImplicitUpstream
 from txconsul.xds.proxy_config import upstream_settings
 
 
-def collect_outbound(queries: Queries, proxy: Proxy) -> Steps[Outbound | None]:
+def collect_outbound(queries: ProxyQueries, proxy: Proxy) -> Steps[Outbound | None]:
     """Return what the proxy's application may reach; None unless the proxy is transparent."""
     config, datacenter = proxy.service.proxy, queries.datacenter
     if config.mode != TRANSPARENT:
@@ -72,7 +72,12 @@ def _configured_upstreams(upstreams: Sequence[Upstream], datacenter: str) -> dic
 
 
 def _upstream(
-    queries: Queries, peer: str, name: str, configured: Upstream | None, trust_domain: str, gateway: MeshGatewayConfig
+    queries: ProxyQueries,
+    peer: str,
+    name: str,
+    configured: Upstream | None,
+    trust_domain: str,
+    gateway: MeshGatewayConfig,
 ) -> ImplicitUpstream | None:
     upstream = replace(configured or Upstream(), destination_peer=peer, destination_name=name)
     resolved = resolve_upstream(queries, upstream, trust_domain, gateway)
@@ -85,7 +90,7 @@ def _upstream(
     return ImplicitUpstream(resolved=resolved, instances=nodes)
 
 
-def _destination(queries: Queries, name: str, configured: Upstream | None) -> Destination | None:
+def _destination(queries: ProxyQueries, name: str, configured: Upstream | None) -> ExternalDestination | None:
     defaults = config_entry(queries, ServiceConfigEntry, name)
     linked = ServiceSpecificRequest(
         datacenter=queries.datacenter, service_name=name, service_kind="terminating-gateway"
@@ -93,7 +98,7 @@ def _destination(queries: Queries, name: str, configured: Upstream | None) -> De
     nodes = queries.read(f"the gateways of {name}", gateways.service_gateways, linked)
     if defaults is None or defaults.destination is None:
         return None
-    return Destination(
+    return ExternalDestination(
         name=name,
         config=defaults.destination,
         protocol=defaults.protocol or "tcp",

@@ -26,11 +26,11 @@ from txconsul.agent.mesh.xds_stream import StreamContext, XDSStream
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import BadRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.grpc.metrics import GRPCMetrics
-from txconsul.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, Stream
+from txconsul.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, ServerCall
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.xds.delta import Deltas, read_request
-from txconsul.xds.output import Configuration
+from txconsul.xds.output import ProxyResources
 
 #: The method by which Envoy subscribes to all types of resources.
 _STREAM = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
@@ -87,7 +87,7 @@ class XDSServer(Factory):
         """Close all connections. The proxies keep their configuration, and reconnect."""
         self.grpc.close()
 
-    def _accept_stream(self, stream: Stream) -> _Envoy:
+    def _accept_stream(self, stream: ServerCall) -> _Envoy:
         return _Envoy(stream, self._context, self._metrics, self._log)
 
     def _registration_source(self, node: Any, changed: Callable[[], object]) -> RegistrationSource:
@@ -129,7 +129,7 @@ class _Envoy:
 
     message_bytes_max = _REQUEST_BYTES_MAX
 
-    def __init__(self, stream: Stream, context: StreamContext, metrics: _XDSMetrics, log: ThrottledLog) -> None:
+    def __init__(self, stream: ServerCall, context: StreamContext, metrics: _XDSMetrics, log: ThrottledLog) -> None:
         self._log = log
         self._metrics = metrics
         self._started_at: float | None = metrics.seconds()
@@ -192,7 +192,7 @@ class _Envoy:
         self._log.emit(level, None, "Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
         self._stream.fail(error)
 
-    def _send(self, config: Configuration) -> bool:
+    def _send(self, config: ProxyResources) -> bool:
         if self._started_at is not None:
             self._metrics.started.add((self._metrics.seconds() - self._started_at) * 1000)
             self._started_at = None

@@ -11,10 +11,10 @@ from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
 from txconsul.agent.mesh.blocking_watch import PAUSE_SECONDS
-from txconsul.agent.mesh.proxy_registration import Registration, RegistrationSource
+from txconsul.agent.mesh.proxy_registration import RegisteredProxy, RegistrationSource
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import ProxyState, service_name_of
-from txconsul.agent.mesh.queries import Queries, SharedWatches
+from txconsul.agent.mesh.queries import ProxyQueries, SharedWatches
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
@@ -22,7 +22,7 @@ from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, T
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.delta import envoy_version
 from txconsul.xds.envoy_json import LOADING
-from txconsul.xds.output import Configuration, Output, SharedParts, Steps
+from txconsul.xds.output import Output, ProxyResources, SharedParts, Steps
 
 #: The longest time in seconds that an update waits for the first results of queries that are not required. Without
 #: this, Envoy would lose an upstream for a moment whenever its queries are new, as after a restart of the agent.
@@ -61,7 +61,7 @@ class XDSStream:
         node: Any,
         token: str,
         context: StreamContext,
-        configured: Callable[[Configuration], bool],
+        configured: Callable[[ProxyResources], bool],
         refused: Callable[[TxconsulError], object],
         has_earlier_listeners: Callable[[], bool],
     ) -> None:
@@ -82,14 +82,14 @@ class XDSStream:
         self._configured = configured
         self._refused = refused
         self._has_earlier_listeners = has_earlier_listeners
-        self._queries = Queries(token, context.watches, self._schedule_update)
+        self._queries = ProxyQueries(token, context.watches, self._schedule_update)
         self._state = ProxyState(self._queries, envoy_version(node))
         self._output: Output | None = None
         self._authorizer: Authorizer | None = None
-        self._registration: Registration | None = None
+        self._registration: RegisteredProxy | None = None
         self._is_stopped = False
         self._is_scheduled = False
-        self._updating: Deferred[Configuration | None] | None = None
+        self._updating: Deferred[ProxyResources | None] | None = None
         self._is_outdated = False
         #: What the log says about the present problems.
         self._logged: set[_LogLine] = set()
@@ -164,7 +164,7 @@ class XDSStream:
         self._updating = self._rate.slices.queue(self._build_configuration(self._authorizer))
         self._updating.addCallback(self._send).addErrback(self._update_failed).addCallback(self._on_update_done)
 
-    def _send(self, config: Configuration | None) -> bool:
+    def _send(self, config: ProxyResources | None) -> bool:
         """Return whether the configuration has changed."""
         if config is None:
             return False
@@ -185,7 +185,7 @@ class XDSStream:
         if self._is_outdated:
             self._schedule_update()
 
-    def _build_configuration(self, authorizer: Authorizer) -> Steps[Configuration | None]:
+    def _build_configuration(self, authorizer: Authorizer) -> Steps[ProxyResources | None]:
         """Start missing queries, and return the configuration if the required data is there."""
         self._queries.begin(authorizer)
         # Envoy continues to listen after a deregistration, so it still needs the changes of its intentions.
@@ -240,7 +240,7 @@ class XDSStream:
             )
         self._logged_failures = {*failures}
 
-    def _log_problems(self, config: Configuration) -> None:
+    def _log_problems(self, config: ProxyResources) -> None:
         lines = [(LogLevel.error, "Envoy cannot listen on a port", detail) for detail in config.closed]
         lines += [(LogLevel.error, "Envoy's configuration has an invalid value", detail) for detail in config.problems]
         lines += [(LogLevel.warn, "Envoy's configuration is incomplete", detail) for detail in config.missing]

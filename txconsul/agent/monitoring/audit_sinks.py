@@ -38,7 +38,7 @@ _SYSLOG_TAG, _SYSLOG_SEVERITY = "consul-audit", 5
 _DIRECTORY_MODE = 0o700
 
 
-class Destination(Protocol):
+class AuditDestination(Protocol):
     """A file or syslog."""
 
     def put(self, lines: bytes) -> int:
@@ -71,7 +71,7 @@ class _File:
         self.reopen, self.close = self._file.reopen, self._file.close
 
     def put(self, lines: bytes) -> int:
-        """See L{Destination}."""
+        """See L{AuditDestination}."""
         self._file.append(lines)
         return len(lines)
 
@@ -82,7 +82,7 @@ class _Syslog:
         self.close = self._syslog.close
 
     def put(self, lines: bytes) -> int:
-        """See L{Destination}."""
+        """See L{AuditDestination}."""
         now, done = time.time(), 0
         for line in lines.splitlines(keepends=True):
             if not self._syslog.send(line[:-1].decode(), _SYSLOG_SEVERITY, now):
@@ -93,10 +93,10 @@ class _Syslog:
         return done
 
     def reopen(self) -> None:
-        """See L{Destination}. The connection is renewed whenever syslog restarts."""
+        """See L{AuditDestination}. The connection is renewed whenever syslog restarts."""
 
 
-def opener(sink: AuditSink, facility: str) -> Callable[[], Destination]:
+def opener(sink: AuditSink, facility: str) -> Callable[[], AuditDestination]:
     """The function that opens a sink's destination. It may raise L{CannotLog}. @param facility: of syslog."""
     return (lambda: _File(sink)) if sink.path else (lambda: _Syslog(facility))
 
@@ -104,11 +104,11 @@ def opener(sink: AuditSink, facility: str) -> Callable[[], Destination]:
 class _Sink:
     """A destination with the events that it has not taken yet."""
 
-    def __init__(self, name: str, open: Callable[[], Destination], log: Logger) -> None:
+    def __init__(self, name: str, open: Callable[[], AuditDestination], log: Logger) -> None:
         self._log = log
         self._name = name
         self._open = open
-        self._destination: Destination | None = None
+        self._destination: AuditDestination | None = None
         self._batches: deque[bytes] = deque()
         self._bytes = self._lost = 0
         self._failed = False
@@ -169,7 +169,7 @@ class _Sink:
             )
 
     def reopen(self) -> None:
-        """See L{Destination}."""
+        """See L{AuditDestination}."""
         try:
             if self._destination is not None:
                 self._destination.reopen()
@@ -200,7 +200,7 @@ class AuditSinks:
         #: What the sinks have logged in the worker. Log observers must run in the reactor's thread.
         self._logged: deque[LogEvent] = deque()
 
-    def change(self, destinations: Iterable[tuple[str, Callable[[], Destination]]]) -> None:
+    def change(self, destinations: Iterable[tuple[str, Callable[[], AuditDestination]]]) -> None:
         """Write to these destinations from now on. @param destinations: names, and see L{opener}."""
         self._write()
         for sink in self._sinks:

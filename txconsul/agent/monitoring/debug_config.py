@@ -16,11 +16,11 @@ from operator import attrgetter
 from typing import Any
 
 from txconsul import CONSUL_VERSION, RELEASE_DATE
-from txconsul.agent.configuration.addresses import Address
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.addresses import ListenAddress
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.listen_addresses import datagram_addresses
 from txconsul.agent.configuration.schema import COMPUTED, SETTINGS
-from txconsul.agent.configuration.value_types import BOOL, DURATION, FLOAT, INT, STRING, Kind, Scalar
+from txconsul.agent.configuration.value_types import BOOL, DURATION, FLOAT, INT, STRING, Scalar, ValueKind
 from txconsul.connect.ca_settings import is_common_setting
 from txconsul.language.duration import SECOND, BadDuration, format_duration, parse_duration
 
@@ -32,7 +32,7 @@ _HARMLESS = frozenset(
 )
 
 #: Values of settings that are not set.
-_ABSENT: dict[Kind, object] = {BOOL: False, DURATION: "0s", FLOAT: 0, INT: 0, STRING: ""}
+_ABSENT: dict[ValueKind, object] = {BOOL: False, DURATION: "0s", FLOAT: 0, INT: 0, STRING: ""}
 
 
 def _format_durations(value: object) -> object:
@@ -51,7 +51,7 @@ def _format_durations(value: object) -> object:
 def _to_json(value: object) -> object:
     if value is None:
         return ""
-    if isinstance(value, Address):
+    if isinstance(value, ListenAddress):
         return value.url()
     if isinstance(value, Mapping):
         return {name: _to_json(item) for name, item in value.items()}
@@ -60,7 +60,7 @@ def _to_json(value: object) -> object:
     return -1 if isinstance(value, float) and math.isinf(value) else value  # JSON has no infinity
 
 
-def _dns_urls(configuration: Configuration) -> list[str]:
+def _dns_urls(configuration: AgentConfiguration) -> list[str]:
     """TCP and UDP alternate, as in Consul."""
     streams = configuration.dns_addresses
     datagrams = datagram_addresses(streams, configuration.client_addresses, configuration.ports.dns)
@@ -99,7 +99,7 @@ def _hide_secret_part(word: str) -> str:
     return f"{word.partition('=')[0]}={HIDDEN}" if _is_secret(word) else word
 
 
-def debug_config(configuration: Configuration, node_id: str) -> dict[str, object]:
+def debug_config(configuration: AgentConfiguration, node_id: str) -> dict[str, object]:
     """Return all settings, nested as in Consul, sorted by name."""
     soa = configuration.dns.soa
     config: dict[str, Any] = {

@@ -29,7 +29,7 @@ from txconsul.system.processes import own_memory
 if TYPE_CHECKING:
     from txconsul.agent.introspection.host_info import DiskUsage
     from txconsul.agent.monitoring.telemetry import Telemetry
-    from txconsul.agent.server.server import Server
+    from txconsul.agent.server.server import ServerService
 
 #: Kinds of instances that are part of the mesh, as the state has them.
 _MESH_KINDS = (
@@ -59,7 +59,7 @@ def runtime_gauges(telemetry: Telemetry) -> Iterator[Gauge]:
     )
 
 
-def server_gauges(server: Server) -> Iterable[Gauge]:
+def server_gauges(server: ServerService) -> Iterable[Gauge]:
     """The role of a server, and its Raft indexes."""
     consensus = server.consensus
     health = server.autopilot.health if consensus.is_leader else None  # only the leader knows this
@@ -77,7 +77,7 @@ def server_gauges(server: Server) -> Iterable[Gauge]:
     )
 
 
-def disk_gauges(server: Server, disk_usage: DiskUsage) -> Iterator[Gauge]:
+def disk_gauges(server: ServerService, disk_usage: DiskUsage) -> Iterator[Gauge]:
     """Whether a server's disk is full, and how much of it is free. That was measured after the previous call."""
     disk_usage.refresh()
     usage = disk_usage.latest
@@ -85,14 +85,14 @@ def disk_gauges(server: Server, disk_usage: DiskUsage) -> Iterator[Gauge]:
     yield Gauge("data_dir.free_percent", 100 - usage["usedPercent"] if usage else nan)
 
 
-def log_age_gauge(server: Server, now: float) -> Gauge:
+def log_age_gauge(server: ServerService, now: float) -> Gauge:
     """Milliseconds since the oldest log entry was written, on the leader. @param now: in seconds since 1970."""
     written = server.consensus.oldest_time() if server.consensus.is_leader else NO_TIME
     age = nan if written == NO_TIME else max(0.0, now - unpack_time(written) / SECOND) * 1000
     return Gauge("raft.leader.oldestLogAge", age)
 
 
-def authority_gauges(server: Server, now: float) -> Iterator[Gauge]:
+def authority_gauges(server: ServerService, now: float) -> Iterator[Gauge]:
     """Seconds until the mesh's certificates expire. @param now: in seconds since 1970."""
     root = next((root for root in server.store.tables.ca_roots.rows.values() if root.active), None)
     root_expiry = signing_expiry = nan
@@ -110,7 +110,7 @@ def _expiry_of(certificate: str) -> float:
     return load_pem_x509_certificate(certificate.encode()).not_valid_after_utc.timestamp()
 
 
-def state_gauges(server: Server, datacenter: str) -> Iterator[Gauge]:
+def state_gauges(server: ServerService, datacenter: str) -> Iterator[Gauge]:
     """The number of objects in the replicated state, by type."""
     tables = server.store.tables
     labels = (("datacenter", datacenter),)

@@ -8,7 +8,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.sections.agent import Telemetry as Settings
+from txconsul.agent.configuration.sections.agent import TelemetrySection
 from txconsul.agent.configuration.sections.transports import hide_secrets, parse_choice
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import IMetricExporter, IMetricExporterFactory, INetwork
@@ -123,7 +123,7 @@ class MetricSink:
             _log.warn("cannot close a metric sink: {sink} error={error}", sink=self._description, error=error)
 
 
-def sinks_for(settings: Settings, network: INetwork, plugins: Iterable[object] = ()) -> list[MetricSink]:
+def sinks_for(settings: TelemetrySection, network: INetwork, plugins: Iterable[object] = ()) -> list[MetricSink]:
     """
     Create all sinks of the configuration. They open nothing yet.
 
@@ -150,7 +150,7 @@ def sinks_for(settings: Settings, network: INetwork, plugins: Iterable[object] =
     return sinks
 
 
-def _consul_sinks(settings: Settings) -> Iterator[tuple[str, dict[str, str]]]:
+def _consul_sinks(settings: TelemetrySection) -> Iterator[tuple[str, dict[str, str]]]:
     """The plugins and options that Consul's settings stand for."""
     if settings.statsite_address:
         yield "statsite", {"address": settings.statsite_address}

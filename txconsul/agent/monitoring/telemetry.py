@@ -12,7 +12,7 @@ from typing import Literal
 from twisted.application.service import Service
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from txconsul.agent.configuration.sections.agent import Telemetry as Settings
+from txconsul.agent.configuration.sections.agent import TelemetrySection
 from txconsul.agent.event_stream import EventStream
 from txconsul.agent.monitoring.metric_sinks import MetricSink
 from txconsul.agent.timers import cancel
@@ -27,12 +27,12 @@ QUEUED_INTERVALS_MAX = 6
 FOLLOWERS_MAX = 64
 
 
-def rules_for(settings: Settings) -> PrefixRules:
+def rules_for(settings: TelemetrySection) -> PrefixRules:
     """Return the rules of C{telemetry.prefix_filter} and C{filter_default}."""
     return PrefixRules(settings.allowed_prefixes, settings.blocked_prefixes, settings.filter_default)
 
 
-def metrics_for(settings: Settings, hostname: str, now: float) -> Metrics:
+def metrics_for(settings: TelemetrySection, hostname: str, now: float) -> Metrics:
     """
     Create the instruments of an agent with these settings.
 

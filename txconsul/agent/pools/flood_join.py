@@ -14,7 +14,7 @@ from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.timers import PeriodicService
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.metrics.jobs import NoJob
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import ServerParts, server_of
 
@@ -45,7 +45,7 @@ class FloodJoin(PeriodicService):
 
     def _act(self) -> None:
         for member in self._lan.core.members:
-            server = server_of(member) if member.status is Status.ALIVE else None
+            server = server_of(member) if member.status is MemberStatus.ALIVE else None
             if server is not None:
                 self._join(server)
 

@@ -13,7 +13,7 @@ from socket import inet_ntoa
 from txconsul.gossip.pool import GossipPool
 from txconsul.records.catalog.coordinates import Coordinate, DatacenterMap
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of
 
 #: The six version bytes of a member, in order.
@@ -78,7 +78,7 @@ def server_coordinates(wan: GossipPool | None) -> list[DatacenterMap]:
     node = wan.node
     by_datacenter: dict[str, list[Coordinate]] = {}
     for member in sorted(node.members, key=lambda member: member.name):
-        server = None if member.status is Status.LEFT else server_of(member)
+        server = None if member.status is MemberStatus.LEFT else server_of(member)
         position = node.positions.get(member.name)
         if position is None and member.name == node.name and node.vivaldi is not None:
             position = node.vivaldi.position

@@ -20,9 +20,9 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.instruments import Counter, Sample
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge, Metrics
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, UserEventReceived
-from txconsul.swim.messages import State
+from txconsul.swim.messages import MemberState
 
 #: Seconds between two measurements of the queues' lengths.
 QUEUE_SECONDS = 30.0
@@ -46,7 +46,12 @@ _MEASURED = (
 #: Serf's names for the queues of L{SerfNode<txconsul.serf.node.SerfNode>}, in its order.
 _QUEUES = ("Intent", "Query", "Event")
 _EVENTS = {EventKind.JOIN: "join", EventKind.LEAVE: "left", EventKind.FAILED: "failed", EventKind.UPDATE: "update"}
-_STATES = {State.ALIVE: "alive", State.SUSPECT: "suspect", State.DEAD: "dead", State.LEFT: "left"}
+_STATES = {
+    MemberState.ALIVE: "alive",
+    MemberState.SUSPECT: "suspect",
+    MemberState.DEAD: "dead",
+    MemberState.LEFT: "left",
+}
 
 
 class PoolMetrics(PeriodicService):
@@ -139,7 +144,7 @@ class PoolMetrics(PeriodicService):
             for state, label in _STATES.items():
                 yield Gauge("memberlist.node.instances", counts[state], (("network", network), ("node_state", label)))
         lan = self._pools.lan.node
-        alive = [member for member in lan.members if member.status is Status.ALIVE] if lan is not None else []
+        alive = [member for member in lan.members if member.status is MemberStatus.ALIVE] if lan is not None else []
         servers = sum(1 for member in alive if member.tags.get("role") == "consul")
         yield Gauge("members.servers", servers, self._labels)
         yield Gauge("members.clients", len(alive) - servers, self._labels)

@@ -20,8 +20,8 @@ from twisted.internet.error import CannotListenError
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.addresses import Address
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.addresses import ListenAddress
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.cluster import Gossip
 from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
@@ -42,13 +42,13 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.records.catalog.coordinates import DatacenterMap, Position
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event
 from txconsul.serf.server_members import server_of
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import Worker
 from txconsul.swim.keyring import Keyring
-from txconsul.swim.timing import LAN, WAN, Timing
+from txconsul.swim.timing import LAN, WAN, GossipTiming
 
 #: The Serf protocol version of Consul's agents.
 SERF_PROTOCOL = 4
@@ -78,7 +78,7 @@ class Pools(ReportingMultiService):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         node_id: str,
         network: INetwork,
         *,
@@ -159,8 +159,8 @@ class Pools(ReportingMultiService):
         network: INetwork,
         name: str,
         file: str,
-        bind: Address,
-        advertise: Address,
+        bind: ListenAddress,
+        advertise: ListenAddress,
         settings: Settings,
         *,
         tags: dict[str, str],
@@ -281,7 +281,9 @@ class Pools(ReportingMultiService):
         ):
             return False
         others = (
-            member for member in pool.core.members if member.status is Status.ALIVE and member.name != pool.core.name
+            member
+            for member in pool.core.members
+            if member.status is MemberStatus.ALIVE and member.name != pool.core.name
         )
         return all(server is None or server.read_replica for server in map(server_of, others))
 
@@ -361,7 +363,7 @@ class Pools(ReportingMultiService):
         """Give a new read replica the tags of a server, so that the leader adds it to the Raft group."""
         self._change_tags(self.lan, server_tags(self._configuration, self._node_id))
 
-    def change_tls(self, configuration: Configuration) -> None:
+    def change_tls(self, configuration: AgentConfiguration) -> None:
         """Update the tag for this server's TLS."""
         self._tls_tags = tls_tags(configuration)
         for pool in (self.lan, self.wan):
@@ -409,7 +411,7 @@ async def _wait_for_all(requests: list[Deferred[None]]) -> None:
             result.raiseException()
 
 
-def _settings(configured: Gossip, preset: Timing, reconnect_timeout: float) -> Settings:
+def _settings(configured: Gossip, preset: GossipTiming, reconnect_timeout: float) -> Settings:
     """Return the settings of a pool. @param reconnect_timeout: in seconds; 0 for Consul's default."""
     return Settings(
         timing=msgspec.structs.replace(

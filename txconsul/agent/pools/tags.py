@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from txconsul import CONSUL_VERSION, __version__
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.rpc import frames
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import FOLLOWER_READS, LIMITS_AND_LOCALITY, READ_REPLICAS, build_of, server_of
 
 #: The oldest and the newest supported version of the protocol between agents (C{protocol}).
@@ -31,7 +31,7 @@ AUTO_ENCRYPT_TAG = "auto_encrypt"
 _UNIQUE_IDS_SINCE = (0, 8, 5)
 
 
-def _common_tags(configuration: Configuration, node_id: str, role: str) -> dict[str, str]:
+def _common_tags(configuration: AgentConfiguration, node_id: str, role: str) -> dict[str, str]:
     return {
         "role": role,
         "dc": configuration.datacenter,
@@ -44,7 +44,7 @@ def _common_tags(configuration: Configuration, node_id: str, role: str) -> dict[
     }
 
 
-def client_tags(configuration: Configuration, node_id: str) -> dict[str, str]:
+def client_tags(configuration: AgentConfiguration, node_id: str) -> dict[str, str]:
     """Return the tags of a client agent. @param node_id: the node's UUID."""
     tags = _common_tags(configuration, node_id, "node")
     timeout = configuration.advertise_reconnect_timeout
@@ -53,7 +53,7 @@ def client_tags(configuration: Configuration, node_id: str) -> dict[str, str]:
     return tags
 
 
-def server_tags(configuration: Configuration, node_id: str, *, wan: bool = False) -> dict[str, str]:
+def server_tags(configuration: AgentConfiguration, node_id: str, *, wan: bool = False) -> dict[str, str]:
     """
     Return the tags of a server.
 
@@ -88,17 +88,17 @@ def server_tags(configuration: Configuration, node_id: str, *, wan: bool = False
     return tags
 
 
-def waiting_replica_tags(configuration: Configuration, node_id: str) -> dict[str, str]:
+def waiting_replica_tags(configuration: AgentConfiguration, node_id: str) -> dict[str, str]:
     """Return the tags of a read replica that may not join the servers yet. They take it for a client agent."""
     return _common_tags(configuration, node_id, "node") | {"read_replica": "waiting"}
 
 
 def is_waiting_replica(member: Member) -> bool:
     """Return whether a member is alive and has L{waiting_replica_tags}."""
-    return member.tags.get("read_replica") == "waiting" and member.status is Status.ALIVE
+    return member.tags.get("read_replica") == "waiting" and member.status is MemberStatus.ALIVE
 
 
-def tls_tags(configuration: Configuration) -> dict[str, str]:
+def tls_tags(configuration: AgentConfiguration) -> dict[str, str]:
     """Return a server's tags for TLS. They are set if a CA is configured."""
     settings = configuration.tls.internal_rpc
     return {"use_tls": "1"} if settings.ca_file or settings.ca_path else {}
@@ -131,7 +131,7 @@ class LANRules:
 
     def _id_conflict(self, member: Member, names: dict[str, str]) -> str:
         node_id = member.tags.get("id", "")
-        if not node_id or member.status is Status.LEFT:
+        if not node_id or member.status is MemberStatus.LEFT:
             return ""
         clash = f"Member '{member.name}' has conflicting node ID '{node_id}' with "
         if node_id == self._node_id and member.name.casefold() != self._node_name.casefold():

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.links import Links
 from txconsul.agent.pools.pools import Pools
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ISecureNetwork
 from txconsul.records.operator.doctor import WAN_CALLS, WAN_GOSSIP, WAN_REMEDIES
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.transports.context import AgentTLS
 
@@ -24,7 +24,7 @@ class WANEncryption:
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, configuration: Configuration, links: Links, pools: Pools, tls: AgentTLS) -> None:
+    def __init__(self, configuration: AgentConfiguration, links: Links, pools: Pools, tls: AgentTLS) -> None:
         """@param links: the networks as the transports returned them."""
         self._configuration = configuration
         self._links = links
@@ -60,7 +60,7 @@ class WANEncryption:
         return tuple(traffic)
 
     def _is_remote(self, member: Member) -> bool:
-        return member.status is not Status.LEFT and member.tags.get("dc") != self._configuration.datacenter
+        return member.status is not MemberStatus.LEFT and member.tags.get("dc") != self._configuration.datacenter
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
         if pool is not self._wan or not isinstance(event, MemberEvent | MembersChanged):

@@ -22,11 +22,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.agent.requests.default_token import Door
+from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.agent.timers import cancel
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
-from txconsul.caching.entry import CachedResponse, CachedType, CacheOptions, Entry, FetchLimits, Waiter
+from txconsul.caching.entry import CachedResponse, CachedType, CacheEntry, CacheOptions, FetchLimits, WaitingRequest
 from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.cached_reads import View
@@ -68,7 +68,7 @@ class AgentCache:
 
     def __init__(
         self,
-        door: Door,
+        door: WatchableCaller,
         kinds: Mapping[str, CachedType],
         clock: IReactorTime,
         rng: Random,
@@ -149,7 +149,7 @@ class AgentCache:
         )
         if type(cached) is CachedResponse:
             return _cached_response(cached)
-        assert isinstance(cached, Waiter)
+        assert isinstance(cached, WaitingRequest)
         entry = cached.entry
         if kind.by_token and entry.on_removed is None:
             entry.on_removed = self._door.watch_token(context.token, partial(self._refetch, entry))
@@ -189,7 +189,7 @@ class AgentCache:
         return None
 
     def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:
-        """See L{Door}."""
+        """See L{WatchableCaller}."""
         return self._door.watch_token(token, callback)
 
     def close(self) -> None:
@@ -208,7 +208,7 @@ class AgentCache:
             cancel(waiter.client[1])
             waiter.client[0].errback(TxconsulError())
 
-    def _is_pinned(self, entry: Entry) -> bool:
+    def _is_pinned(self, entry: CacheEntry) -> bool:
         """Whether an entry has the roots or the data of a registered proxy, which are needed most without servers."""
         method, request, context = entry.request
         return bool(entry.index) and (
@@ -231,7 +231,7 @@ class AgentCache:
             plain = msgspec.structs.replace(plain, service_tags=tuple(sorted(tags)))
         return method, encode(plain), token if self._kinds[method].by_token else ""
 
-    def _wait(self, waiter: Waiter, options: QueryOptions) -> Deferred[ReadResponse[object]]:
+    def _wait(self, waiter: WaitingRequest, options: QueryOptions) -> Deferred[ReadResponse[object]]:
         """
         Respond when a newer value comes, or when the time is up. A request without an index does not wait for a newer
         value.
@@ -244,18 +244,18 @@ class AgentCache:
         waiter.client = (done, self._clock.callLater(seconds, self._on_timeout, waiter))
         return done
 
-    def _on_cancel(self, waiter: Waiter) -> None:
+    def _on_cancel(self, waiter: WaitingRequest) -> None:
         self._core.remove_waiter(waiter)
         cancel(waiter.client[1])
 
-    def _on_timeout(self, waiter: Waiter) -> None:
+    def _on_timeout(self, waiter: WaitingRequest) -> None:
         cached = self._core.on_timeout(waiter, self._clock.seconds())
         if cached is None:
             waiter.client[0].errback(NoCachedResponse())
         else:
             waiter.client[0].callback(_cached_response(cached))
 
-    def _refetch(self, entry: Entry) -> None:
+    def _refetch(self, entry: CacheEntry) -> None:
         """The permissions of an entry's token have changed."""
         self._core.refetch(entry, self._clock.seconds())
         self._driver.drain()
@@ -301,7 +301,7 @@ class AgentCache:
         self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
         self._driver.drain()
 
-    def _on_growth(self, entry_ref: ref[Entry], view: View, added: int) -> None:
+    def _on_growth(self, entry_ref: ref[CacheEntry], view: View, added: int) -> None:
         """The reference is weak: a result in a cycle would never be freed once the garbage collector has frozen it."""
         entry = entry_ref()
         if entry is not None and isinstance(entry.value, ReadResponse) and entry.value.view is view:

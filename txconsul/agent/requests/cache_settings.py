@@ -13,9 +13,9 @@ from random import Random
 from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.requests.agent_cache import AgentCache
-from txconsul.agent.requests.default_token import Door
+from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.caching.entry import FetchLimits
 from txconsul.driver import Alarm
 from txconsul.endpoints.methods import METHODS
@@ -28,15 +28,15 @@ from txconsul.sized_cache import SERVER_BYTES_PER_INSTANCE, Budget
 CACHED = {name: method.cached_as for name, method in METHODS.items() if method.cached_as is not None}
 
 
-def fetch_limits(configuration: Configuration) -> FetchLimits:
+def fetch_limits(configuration: AgentConfiguration) -> FetchLimits:
     """The configured rate limit for fetching one cache entry."""
     cache = configuration.cache
     return FetchLimits(cache.entry_fetch_rate, cache.entry_fetch_max_burst)
 
 
 def agent_cache(
-    configuration: Configuration,
-    door: Door,
+    configuration: AgentConfiguration,
+    door: WatchableCaller,
     clock: IReactorTime,
     rng: Random,
     budget: Budget,
@@ -84,7 +84,7 @@ class CacheBudget(Service):
     jobs = NoJob("it works in memory, and cannot fail")
 
     def __init__(
-        self, configuration: Configuration, clock: IReactorTime, metrics: IMetricSink, instances: Callable[[], int]
+        self, configuration: AgentConfiguration, clock: IReactorTime, metrics: IMetricSink, instances: Callable[[], int]
     ) -> None:
         self.budget = Budget(configuration.cache.max_bytes)
         self._metrics = metrics
@@ -92,7 +92,7 @@ class CacheBudget(Service):
         self._alarm = Alarm(clock, self.budget.trim)
         self.change(configuration)
 
-    def change(self, configuration: Configuration) -> None:
+    def change(self, configuration: AgentConfiguration) -> None:
         """Apply the limit of a configuration."""
         per_instance = SERVER_BYTES_PER_INSTANCE if configuration.cache.grows_with_catalog else 0
         self.budget.extra_bytes = (lambda: per_instance * self._instances()) if per_instance else int

@@ -15,7 +15,7 @@ from txconsul.interfaces import ICaller
 from txconsul.records.query import Context
 
 
-class Door(Protocol):
+class WatchableCaller(Protocol):
     """An L{ICaller} whose reads can be watched; see L{txconsul.door.dispatcher.Door}."""
 
     def call(self, method: str, request: object, context: Context) -> Any:
@@ -30,7 +30,7 @@ class Door(Protocol):
         """Call back after each change of a token's permissions."""
 
 
-D = TypeVar("D", bound=Door)
+D = TypeVar("D", bound=WatchableCaller)
 
 
 @implementer(ICaller)
@@ -41,7 +41,7 @@ class DefaultToken:
     @param token: returns the token.
     """
 
-    def __init__(self, door: Door, token: Callable[[], str]) -> None:
+    def __init__(self, door: WatchableCaller, token: Callable[[], str]) -> None:
         self._door = door
         self._token = token
 
@@ -51,7 +51,7 @@ class DefaultToken:
     def watch(
         self, calls: Iterable[tuple[str, object]], callback: Callable[[], object], token: str = ""
     ) -> Callable[[], None] | None:
-        """See L{Door}. The caller must watch again when the token is replaced."""
+        """See L{WatchableCaller}. The caller must watch again when the token is replaced."""
         return self._door.watch(calls, callback, token or self._token())
 
     def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:

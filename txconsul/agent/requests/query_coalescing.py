@@ -16,21 +16,28 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
-from txconsul.caching.single_flight import CancelQuery, Deliver, DeliverError, SendQuery, SingleFlight, Waiter
+from txconsul.caching.single_flight import (
+    CancelQuery,
+    DeliverShared,
+    DeliverSharedError,
+    SendQuery,
+    SingleFlight,
+    WaitingQuery,
+)
 from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.cached_reads import View
 from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Read, ReadResponse
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.door.retries import RequestForwarder, blocking_seconds
 from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.records.query import Context, Relayed
-from txconsul.rpc.deadlines import Deadlines
+from txconsul.rpc.deadlines import CallDeadlines
 from txconsul.sized_cache import Budget
 
 #: The shortest wait time in a request; zero would mean the default.
@@ -63,7 +70,7 @@ class QueryCoalescer:
         self._max_query_time = max_query_time
         self._budget = budget or Budget()
         self._core = SingleFlight()
-        self._deadlines = Deadlines(clock)
+        self._deadlines = CallDeadlines(clock)
         self._calls: dict[SendQuery, Deferred[ReadResponse[object]]] = {}
         self._slices = TimeSlicer(clock, SLICE_SECONDS)
         self._driver = Driver(
@@ -72,12 +79,12 @@ class QueryCoalescer:
             {
                 SendQuery: self._send_query,
                 CancelQuery: self._cancel_call,
-                Deliver: self._deliver,
-                DeliverError: self._deliver_error,
+                DeliverShared: self._deliver,
+                DeliverSharedError: self._deliver_error,
             },
         )
 
-    def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[object]:
+    def send(self, where: NextHop, method: str, request: Any, context: Context) -> Deferred[object]:
         if type(METHODS.get(method)) is not Read or not request.options.min_query_index or type(context) is Relayed:
             return self._forwarder.send(where, method, request, context)
         options = request.options
@@ -92,12 +99,12 @@ class QueryCoalescer:
         self._driver.schedule_drain()
         return client.response
 
-    def on_timeout(self, waiter: Waiter) -> None:
+    def on_timeout(self, waiter: WaitingQuery) -> None:
         """Give a client whose wait time is over the current response."""
         self._core.on_timeout(waiter)
         self._driver.schedule_drain()
 
-    def remove_waiter(self, waiter: Waiter) -> None:
+    def remove_waiter(self, waiter: WaitingQuery) -> None:
         """The client cancelled its request."""
         waiter.client = None
         self._core.remove_waiter(waiter)
@@ -126,7 +133,7 @@ class QueryCoalescer:
     def _cancel_call(self, output: CancelQuery) -> None:
         cancel(self._calls.pop(output.call, None))
 
-    def _deliver(self, output: Deliver) -> None:
+    def _deliver(self, output: DeliverShared) -> None:
         """Give a response to its waiting clients, in time slices, since there may be thousands."""
         response = output.response
         if len(output.waiters) > 1 and response.view is None and isinstance(response.value, list | tuple | dict):
@@ -141,7 +148,7 @@ class QueryCoalescer:
 
         self._slices.result(steps())
 
-    def _deliver_error(self, output: DeliverError) -> None:
+    def _deliver_error(self, output: DeliverSharedError) -> None:
         error = output.failure.value
 
         def steps() -> Steps[None]:
@@ -172,7 +179,7 @@ class _Client:
 
     __slots__ = ("_coalescer", "_waiter", "response")
 
-    def __init__(self, coalescer: QueryCoalescer, waiter: Waiter) -> None:
+    def __init__(self, coalescer: QueryCoalescer, waiter: WaitingQuery) -> None:
         self._coalescer = coalescer
         self._waiter = waiter
         self.response: Deferred[object] = Deferred(lambda _: coalescer.remove_waiter(waiter))
@@ -185,7 +192,7 @@ class _Client:
         self._coalescer.on_timeout(self._waiter)
 
 
-def _take_deferreds(waiters: Iterable[Waiter]) -> Iterator[Deferred[object]]:
+def _take_deferreds(waiters: Iterable[WaitingQuery]) -> Iterator[Deferred[object]]:
     """Detach and yield the Deferreds of the clients that have not cancelled meanwhile."""
     for waiter in waiters:
         client, waiter.client = waiter.client, None  # breaks a reference cycle

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.sections.cluster import ACL
@@ -227,7 +227,7 @@ class RemoteTokenResolver:
         if cached is not None and policy in ("extend-cache", "async-cache"):
             return cached.authorizer
         allowed = policy == "allow" or (policy != "deny" and self._settings.default_policy == "allow")
-        return TokenAuthorizer(UNKNOWN_ACCESSOR, Decision((), default=allowed), secret=token)
+        return TokenAuthorizer(UNKNOWN_ACCESSOR, PolicyAuthorizer((), default=allowed), secret=token)
 
     def _notify_waiters(self, result: Failure | None, token: str, started: float) -> None:
         self._resolve_timer.add((self._seconds() - started) * 1000)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.requests.long_replies import LongReplies
@@ -32,13 +32,13 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.status import RaftStats
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX, ConnectionPool
-from txconsul.rpc.router import Ping, Router, Server, by_distance
+from txconsul.rpc.router import PingServer, RoutableServer, Router, by_distance
 from txconsul.rpc.snapshot.client import SnapshotClient
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import CALLED
 from txconsul.serf.coordinate import distance, have_same_dimensions
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.sized_cache import Budget
@@ -69,7 +69,7 @@ class Routing(Service):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         network: INetwork,
         dialer: Dialer,
         pools: Pools,
@@ -120,7 +120,7 @@ class Routing(Service):
             metrics=metrics,
             budget=budget,
         )
-        self._driver = Driver(self.router, network.clock, {Ping: self._ping})
+        self._driver = Driver(self.router, network.clock, {PingServer: self._ping})
         pools.listen(self._on_event)
 
     def stopService(self) -> Deferred[None]:
@@ -132,7 +132,7 @@ class Routing(Service):
             self._grpc_calls.close()
         return self.calls.stop()
 
-    def change(self, configuration: Configuration) -> None:
+    def change(self, configuration: AgentConfiguration) -> None:
         """Apply C{limits.rpc_client_timeout} to new calls."""
         self.forwarder.call_timeout = configuration.limits.rpc_client_timeout
 
@@ -161,7 +161,7 @@ class Routing(Service):
         request = DCSpecificRequest(datacenter=self._configuration.datacenter)
         return self.forwarder.ask(server, status.peers.name, request)
 
-    def _ping(self, ping: Ping) -> None:
+    def _ping(self, ping: PingServer) -> None:
         def report_ping(succeeded: bool) -> None:
             self.router.pinged(ping.number, succeeded, self._clock.seconds())
             self._driver.schedule_drain()
@@ -178,13 +178,13 @@ class Routing(Service):
             return []
         here = None if node.vivaldi is None else node.vivaldi.position
 
-        def seconds_to(server: Server) -> float:
+        def seconds_to(server: RoutableServer) -> float:
             there = node.positions.get(server.name)
             if here is None or there is None or not have_same_dimensions(here, there):
                 return float("inf")
             return distance(here, there) / SECOND
 
-        servers = [server_of(member) for member in node.members if member.status is not Status.LEFT]
+        servers = [server_of(member) for member in node.members if member.status is not MemberStatus.LEFT]
         own = self._configuration.datacenter
         nearest = by_distance([server for server in servers if server is not None], own, seconds_to)
         return [name for name in nearest if name != own]

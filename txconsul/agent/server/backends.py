@@ -25,7 +25,7 @@ from txconsul.storage.segments import TAIL_BYTES_MAX
 from txconsul.storage.snapshots import SnapshotStore
 
 if TYPE_CHECKING:
-    from txconsul.agent.configuration import Configuration
+    from txconsul.agent.configuration import AgentConfiguration
 
 #: The name of a backend is also that of its directory.
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
@@ -45,7 +45,7 @@ class Backend(NamedTuple):
         return isinstance(self.provider, SegmentBackend)
 
 
-def configured_backend(configuration: Configuration) -> Backend | None:
+def configured_backend(configuration: AgentConfiguration) -> Backend | None:
     """
     The backend of a server. None for a client agent: it has no log, so the plugin need not be installed.
 
@@ -60,7 +60,7 @@ def configured_backend(configuration: Configuration) -> Backend | None:
     return backend._replace(cache_bytes=0) if raft.disable_log_cache else backend
 
 
-def validate_backend(configuration: Configuration, warn: Callable[[str], object]) -> None:
+def validate_backend(configuration: AgentConfiguration, warn: Callable[[str], object]) -> None:
     """@raise PluginError: see L{configured_backend}."""
     backend = configured_backend(configuration)
     if backend is None:

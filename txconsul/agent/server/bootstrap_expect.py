@@ -24,7 +24,7 @@ from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.raft.log import Configuration, Server
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts
 
 #: Attempts to get the peers of a server before it counts as one without a group, and the pauses.
@@ -47,7 +47,7 @@ def check_servers(expect: int, datacenter: str, servers: Iterable[ServerParts]) 
     local_servers = [
         server
         for server in servers
-        if server.datacenter == datacenter and server.status is not Status.LEFT and not server.read_replica
+        if server.datacenter == datacenter and server.status is not MemberStatus.LEFT and not server.read_replica
     ]
     for server in local_servers:
         if server.expect and server.expect != expect:

@@ -18,9 +18,9 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.certificates.server_certificate import CHECK_SECONDS, ServerCertificate
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
-from txconsul.agent.server.server import Server
+from txconsul.agent.server.server import ServerService
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
 from txconsul.door.method_registry import call_method
@@ -28,7 +28,7 @@ from txconsul.endpoints.peering import exchange_secret
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.client import Call
 from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
-from txconsul.grpc.server import GRPCServer, Keepalive, Stream
+from txconsul.grpc.server import GRPCServer, Keepalive, ServerCall
 from txconsul.grpc.unary import UnaryResponse
 from txconsul.interfaces import ICaller, INetwork
 from txconsul.language.host_port import split_address
@@ -36,7 +36,7 @@ from txconsul.leader.peering.connections import STREAM, Peers
 from txconsul.leader.peering.tokens import EXCHANGE
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
-from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
+from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates
 from txconsul.net.tls.contexts import RenewableOptions, server_options
@@ -61,8 +61,8 @@ class PeerPort(StateWatcher):
 
     def __init__(
         self,
-        configuration: Configuration,
-        server: Server,
+        configuration: AgentConfiguration,
+        server: ServerService,
         peers: Peers,
         door: ICaller,
         port: GRPCTLSPort,
@@ -148,7 +148,7 @@ class PeerPort(StateWatcher):
             self._grpc.close()
 
 
-def serve_secret_exchange(door: ICaller, body: bytes, stream: Stream) -> UnaryResponse:
+def serve_secret_exchange(door: ICaller, body: bytes, stream: ServerCall) -> UnaryResponse:
     """Serve the gRPC method L{EXCHANGE}."""
     try:
         request = decode(ExchangeSecretRequest, body)
@@ -176,6 +176,6 @@ def call_peer(
         raise Unavailable(str(error)) from None
     secure = TLSOptions(OutgoingTLS(Identity(trusted=trusted), now=now()), peering.peer_server_name, protocols=_HTTP2)
     factory = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
-    return dial(network, Target(host, port, secure), factory, DIAL_SECONDS).addCallback(
+    return dial(network, DialTarget(host, port, secure), factory, DIAL_SECONDS).addCallback(
         lambda _: metrics.connected(call)
     )

@@ -15,16 +15,16 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, release_of, server_of, without_feature
 
 _NODE_STATUS = {
-    Status.ALIVE: NodeStatus.ALIVE,
-    Status.LEAVING: NodeStatus.ALIVE,
-    Status.LEFT: NodeStatus.LEFT,
-    Status.FAILED: NodeStatus.FAILED,
+    MemberStatus.ALIVE: NodeStatus.ALIVE,
+    MemberStatus.LEAVING: NodeStatus.ALIVE,
+    MemberStatus.LEFT: NodeStatus.LEFT,
+    MemberStatus.FAILED: NodeStatus.FAILED,
 }
-_ACTIVITY = {Status.FAILED: 1, Status.LEAVING: 2, Status.ALIVE: 3}
+_ACTIVITY = {MemberStatus.FAILED: 1, MemberStatus.LEAVING: 2, MemberStatus.ALIVE: 3}
 
 
 def servers_without(pools: Iterable[GossipPool | None], feature: str) -> list[str]:
@@ -65,7 +65,7 @@ class Alone:
 
 
 class ServersOfPool:
-    """The members of a gossip pool; see L{txconsul.leader.autopilot.Group}."""
+    """The members of a gossip pool; see L{txconsul.leader.autopilot.ServerPool}."""
 
     def __init__(
         self, pool: GossipPool, datacenter: str, request_stats: Callable[[ServerParts], Deferred[Stats]]

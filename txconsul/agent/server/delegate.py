@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from txconsul.agent import reloading
 from txconsul.agent.certificates.auto_encrypt import MeshTrust
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.rate_limiters import RateLimiters
@@ -28,12 +28,12 @@ from txconsul.agent.server.datacenter_members import ServersOfPool, servers_with
 from txconsul.agent.server.endpoint_modules import load_endpoint_modules
 from txconsul.agent.server.port import OwnPort
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
-from txconsul.agent.server.server import Server
+from txconsul.agent.server.server import ServerService
 from txconsul.agent.server.server_leave import ServerLeave
 from txconsul.agent.server.settings import reloadable_snapshots, server_settings
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.destinations import storages_of
-from txconsul.agent.snapshots.schedule import Archiving, Names, ScheduledSnapshots
+from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving, ScheduledSnapshots
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
@@ -68,7 +68,7 @@ class ServerDelegate(ReportingMultiService):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         stores: Stores,
         network: INetwork,
         environment: Environment,
@@ -101,7 +101,7 @@ class ServerDelegate(ReportingMultiService):
         self._pools = pools
         self.port = OwnPort(configuration, stores.node_id, rpc_network, dialer, tls, failed=failed, metrics=metrics)
         group = ServersOfPool(pools.lan, configuration.datacenter, routing.stats)
-        self.server: Server = Server(
+        self.server: ServerService = ServerService(
             server_settings(configuration, stores.node_id, registration),
             stores,
             environment,
@@ -171,7 +171,7 @@ class ServerDelegate(ReportingMultiService):
         self, stores: Stores, network: INetwork, environment: Environment, metrics: Metrics
     ) -> None:
         settings, server = self._configuration.snapshot_agent, self.server
-        names = Names(self._configuration.datacenter)
+        names = ArchiveNames(self._configuration.datacenter)
         destinations = [
             Archiving(storage, names, stores.verify_archive, settings.retain) for storage in storages_of(settings)
         ]
@@ -255,7 +255,7 @@ class ServerDelegate(ReportingMultiService):
 
 
 def _acl_context(
-    configuration: Configuration,
+    configuration: AgentConfiguration,
     tokens: AgentTokens,
     network: INetwork,
     environment: Environment,
@@ -279,7 +279,7 @@ def _acl_context(
 
 
 def _remote_tokens(
-    configuration: Configuration, network: INetwork, environment: Environment, metrics: Metrics, budget: Budget
+    configuration: AgentConfiguration, network: INetwork, environment: Environment, metrics: Metrics, budget: Budget
 ) -> Callable[[Ask, Store], TokenResolver] | None:
     """Makes the resolver of a datacenter without tokens; None for one that has them."""
     if configuration.datacenter == configuration.primary_datacenter or configuration.acl.enable_token_replication:

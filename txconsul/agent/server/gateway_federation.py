@@ -15,7 +15,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.checks.programs import Start
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.discovery import CannotDiscover, Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.pools import Pools
@@ -28,7 +28,7 @@ from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import Job
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.state.store import Store
 from txconsul.transports.mesh_gateway.dialing import ANY_SERVER
 from txconsul.xds.builders.endpoints import host_and_port
@@ -53,7 +53,7 @@ class GatewayFederation(ReportingMultiService):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         store: Store,
         pools: Pools,
         network: INetwork,
@@ -176,7 +176,7 @@ class GatewayFederation(ReportingMultiService):
             return 1
 
         def is_lost() -> bool:
-            alive = (member for member in wan.core.members if member.status is Status.ALIVE)
+            alive = (member for member in wan.core.members if member.status is MemberStatus.ALIVE)
             return not wan.core.is_leaving and all(member.tags.get("dc") != self._primary for member in alive)
 
         return RetryJoin(

@@ -15,7 +15,7 @@ from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.metrics.jobs import Job
-from txconsul.state.kv_events.history import History, HistoryLimits
+from txconsul.state.kv_events.history import EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
 
@@ -41,7 +41,7 @@ class EventRecorder(Service):
         assert stores.kv_events is not None
         self._store = log = stores.kv_events
         self._clock = clock
-        history = History(log, limits, wall_ns)
+        history = EventHistory(log, limits, wall_ns)
         snapshot = next((meta.index for meta in stores.snapshots.list()), 0)
         if history.last > max(stores.log.last, snapshot):  # it is of another Raft log, or the end of the log was lost
             history.start_after(snapshot)

@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.timers import PeriodicService
 from txconsul.errors import DiskFailed, TxconsulError
 from txconsul.language.duration import SECOND, format_duration
@@ -41,14 +41,14 @@ class _Metadata(msgspec.Struct):
     last_seen_unix: int
 
 
-def last_seen_file(configuration: Configuration) -> Path | None:
+def last_seen_file(configuration: AgentConfiguration) -> Path | None:
     """The path of the file; None for clients, and without a data directory."""
     if not configuration.server or configuration.dev_mode or not configuration.data_dir:
         return None
     return Path(configuration.data_dir, "server_metadata.json")
 
 
-def check_last_seen(configuration: Configuration, now: float) -> None:
+def check_last_seen(configuration: AgentConfiguration, now: float) -> None:
     """
     Check whether this server may rejoin.
 

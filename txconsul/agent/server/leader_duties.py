@@ -20,7 +20,7 @@ from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import ACLInitialization
 from txconsul.leader.acl.policy_warnings import PolicyWarnings
 from txconsul.leader.acl.replication import ACLReplication
-from txconsul.leader.autopilot import Autopilot, Group
+from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.catalog.reconcile import Reconcile
 from txconsul.leader.cluster_initialization import (
     FirstWrite,
@@ -34,7 +34,7 @@ from txconsul.leader.kv.replication import KeyReplicator
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import Tombstones
 from txconsul.leader.mesh.api_gateways import APIGateways
-from txconsul.leader.mesh.config_entry_replication import ConfigEntries
+from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
 from txconsul.leader.mesh.federation_state_sync import Federation
 from txconsul.leader.new_leader_event import NewLeaderEvent
@@ -60,7 +60,7 @@ class LeaderDuties(ReportingMultiService):
         door: Door,
         consensus: Consensus,
         autopilot: Autopilot,
-        group: Group,
+        group: ServerPool,
         environment: Environment,
         mesh: Mesh,
         timers: SessionTTL,
@@ -164,6 +164,6 @@ class LeaderDuties(ReportingMultiService):
 
     def _replication_duties(self) -> Iterator[Service]:
         if self._settings.primary:
-            yield Replicator(self._server, ConfigEntries(self._server))
+            yield Replicator(self._server, ReplicatedConfigEntries(self._server))
             yield Replicator(self._server, FederationStates(self._server))
         yield from self._key_replicators

@@ -26,7 +26,7 @@ from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.transport import TLSTransport
-from txconsul.rpc.server_port_protocols import ALPN_NAMES, Connection, ServerPort
+from txconsul.rpc.server_port_protocols import ALPN_NAMES, ServerPort, ServerPortConnection
 from txconsul.transports.mesh_gateway.packets import PACKETS, STREAM, PacketReceiver
 
 _FIRST_BYTES = {name: byte for byte, name in ALPN_NAMES.items()}
@@ -59,7 +59,7 @@ class NativeTLS:
         self._tls = tls
         self._wan = wan
 
-    def accept(self, connection: Connection) -> IProtocol | None:
+    def accept(self, connection: ServerPortConnection) -> IProtocol | None:
         """Start TLS on a connection; None if it is refused."""
         tls = self._tls.of_remote_servers(_PROTOCOLS)
         if not tls.is_ready:
@@ -67,7 +67,7 @@ class NativeTLS:
             return None
         return TLSTransport(tls, _Handshake(self, connection), is_client=False, handshakes=self.port.handshakes)
 
-    def protocol_for(self, connection: Connection, tls: SSL.Connection) -> IProtocol | None:
+    def protocol_for(self, connection: ServerPortConnection, tls: SSL.Connection) -> IProtocol | None:
         """Return the protocol of a connection whose handshake is done; None if it is refused."""
         gateway, alpn, wan = connection.transport.getPeer(), tls.get_alpn_proto_negotiated(), self._wan
         server = _RemoteServer(_name_of(tls), gateway)
@@ -108,7 +108,7 @@ def _name_of(tls: SSL.Connection) -> str:
 class _Handshake(ProtocolSwitch):
     """The protocol inside TLS until the end of the handshake."""
 
-    def __init__(self, owner: NativeTLS, connection: Connection) -> None:
+    def __init__(self, owner: NativeTLS, connection: ServerPortConnection) -> None:
         self._owner = owner
         self._connection = connection
         self._timeout = Alarm(owner.port.clock, self._on_timeout)

@@ -47,7 +47,7 @@ class BadPeers(TxconsulError):
     """The file is not valid; the text says which, and why."""
 
 
-class Peer(msgspec.Struct, forbid_unknown_fields=True):
+class PeersFileServer(msgspec.Struct, forbid_unknown_fields=True):
     """
     One server in the file.
 
@@ -85,9 +85,9 @@ class PeersFile:
 
         ids = {server.address: server.id for server in latest.servers}
 
-        def to_raft_server(peer: Peer | str) -> Server:
+        def to_raft_server(peer: PeersFileServer | str) -> Server:
             if isinstance(peer, str):
-                peer = Peer(ids[peer], peer)
+                peer = PeersFileServer(ids[peer], peer)
             return Server(
                 suffrage=Suffrage.NONVOTER if peer.non_voter else Suffrage.VOTER, id=peer.id, address=peer.address
             )
@@ -99,17 +99,17 @@ class PeersFile:
         except RequestRefused as error:
             raise BadPeers(f"{self.path}: {error}") from None
 
-    def _read(self) -> list[Peer | str]:
+    def _read(self) -> list[PeersFileServer | str]:
         with DiskErrors(str(self.path), is_lost=True), self.path.open("rb") as file:
             data = file.read(_BYTES_MAX)
         try:
-            return msgspec.json.decode(decode_text(data, str(self.path)), type=list[Peer | str])
+            return msgspec.json.decode(decode_text(data, str(self.path)), type=list[PeersFileServer | str])
         except BadText as error:
             raise BadPeers(str(error)) from None
         except (msgspec.MsgspecError, ValueError) as error:
             raise BadPeers(f"{self.path}: not a list of servers: {error}") from None
 
-    def write(self, peers: list[Peer]) -> None:
+    def write(self, peers: list[PeersFileServer]) -> None:
         """
         Write the file for the next start.
 

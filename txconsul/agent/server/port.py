@@ -16,11 +16,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.grpc_services.forwarded import forwarded_methods
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server.native_tls import NativeTLS
-from txconsul.agent.server.server import Server
+from txconsul.agent.server.server import ServerService
 from txconsul.api.body_limits import BODY_BYTES_MAX
 from txconsul.door.rate_limits import RateLimiter
 from txconsul.errors import InvalidRequest, TxconsulError
@@ -69,7 +69,7 @@ class OwnPort(Service):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         node_id: str,
         network: INetwork,
         dialer: Dialer,
@@ -115,7 +115,7 @@ class OwnPort(Service):
         self._raft_connections = metrics.counter("rpc.raft_handoff")
         self.port.protocols[FirstByte.RAFT] = self._serve_raft
 
-    def serve(self, server: Server, door: RateLimiter, pools: Pools) -> None:
+    def serve(self, server: ServerService, door: RateLimiter, pools: Pools) -> None:
         """
         Connect the port with the server.
 
@@ -173,7 +173,7 @@ class OwnPort(Service):
         protocol: Protocol | None = self.raft.factory.buildProtocol(address)
         return protocol
 
-    def change(self, configuration: Configuration) -> None:
+    def change(self, configuration: AgentConfiguration) -> None:
         """Apply C{limits.rpc_max_conns_per_client} to new connections."""
         self.port.connections_per_client_max = configuration.limits.rpc_max_conns_per_client
 

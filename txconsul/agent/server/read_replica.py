@@ -28,7 +28,7 @@ from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.raft.status import ReadIndex, ReadIndexRequest
 from txconsul.serf.members import Member
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import READ_REPLICAS, ServerParts, without_replica_support
 
 #: Seconds from a change of a server until all are looked at. The members of a pool do not arrive at once.
@@ -98,7 +98,9 @@ class ReadReplica(Service):
         known = {server.id for server in self._consensus.configuration.servers}
         if known and leader not in known:
             alive = {
-                server.id for server in self._servers() if server.status is Status.ALIVE and not server.read_replica
+                server.id
+                for server in self._servers()
+                if server.status is MemberStatus.ALIVE and not server.read_replica
             }
             if alive.isdisjoint({*known, self._accepted_leader}):
                 if leader in alive:  # otherwise gossip has only just started
@@ -139,7 +141,7 @@ class ReadReplica(Service):
                 older=older,
             )
             self._check_within(REMIND_SECONDS)
-        elif not any(server.status is Status.ALIVE and not server.read_replica for server in servers):
+        elif not any(server.status is MemberStatus.ALIVE and not server.read_replica for server in servers):
             self._log.info("This read replica waits for a voting server in the gossip pool; see retry_join")
             self._check_within(REMIND_SECONDS)
         else:

@@ -46,7 +46,7 @@ from txconsul.endpoints.peering import PeeringDisabled
 from txconsul.errors import Unavailable
 from txconsul.interfaces import IRaftTransport
 from txconsul.language.go.time import pack_time
-from txconsul.leader.autopilot import Autopilot, Group
+from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.catalog.coordinates import CoordinateUpdates
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.session_ttl import SessionTTL
@@ -90,7 +90,7 @@ class _Machine(MeasuredMachine):
         super().applied(index)
 
 
-class Server(ReportingMultiService, Observer):
+class ServerService(ReportingMultiService, Observer):
     """
     One server.
 
@@ -115,7 +115,7 @@ class Server(ReportingMultiService, Observer):
         failed: Callable[[Failure], object],
         metrics: Metrics | None = None,
         budget: Budget | None = None,
-        group: Group | None = None,
+        group: ServerPool | None = None,
         forwarder: RequestForwarder | None = None,
         leaders: Leaders | None = None,
         other_datacenters: Callable[[], list[str]] = list,

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.mesh_validation import parse_bootstrap_entry
 from txconsul.agent.configuration.sections.kv_replication import replications_of
 from txconsul.agent.reloading import Part, at_once
@@ -93,7 +93,7 @@ class ServerSettings(Record, frozen=True):
     kv_replication: tuple[KeyReplication, ...] = ()
 
 
-def server_settings(configuration: Configuration, node_id: str, registration: RegisterRequest) -> ServerSettings:
+def server_settings(configuration: AgentConfiguration, node_id: str, registration: RegisterRequest) -> ServerSettings:
     """Return a server's settings. @param registration: the catalog entry of its node."""
     return ServerSettings(
         id=node_id,
@@ -137,7 +137,7 @@ def server_settings(configuration: Configuration, node_id: str, registration: Re
     )
 
 
-def _authority(configuration: Configuration) -> CAConfiguration | None:
+def _authority(configuration: AgentConfiguration) -> CAConfiguration | None:
     """The first configuration of the certificate authority; None without a mesh."""
     if not configuration.connect.enabled:
         return None
@@ -148,7 +148,7 @@ def _authority(configuration: Configuration) -> CAConfiguration | None:
     )
 
 
-def _autopilot(configuration: Configuration) -> AutopilotConfig:
+def _autopilot(configuration: AgentConfiguration) -> AutopilotConfig:
     """The first autopilot settings of a new group."""
     autopilot = configuration.autopilot
     return AutopilotConfig(
@@ -163,7 +163,7 @@ def _autopilot(configuration: Configuration) -> AutopilotConfig:
     )
 
 
-def snapshot_policy(configuration: Configuration) -> SnapshotPolicy:
+def snapshot_policy(configuration: AgentConfiguration) -> SnapshotPolicy:
     """The policy from C{raft_snapshot_threshold}, C{raft_snapshot_interval} and C{raft_trailing_logs}."""
     raft = configuration.raft
     return SnapshotPolicy(

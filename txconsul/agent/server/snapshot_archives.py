@@ -27,7 +27,7 @@ _PIECE_BYTES = 1 << 16
 
 
 class SnapshotArchives:
-    """Saves and restores archives; see L{txconsul.door.server_context.SnapshotArchives}."""
+    """Saves and restores archives; see L{txconsul.door.server_context.ArchiveAccess}."""
 
     def __init__(self, consensus: Consensus, slices: TimeSlicer, restored: Callable[[], object]) -> None:
         """@param restored: called when the state was replaced."""

@@ -25,7 +25,7 @@ from txconsul.agent.snapshots.archive_verification import Restored, Verification
 from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
-from txconsul.door.server_context import SnapshotArchives, SnapshotDownload
+from txconsul.door.server_context import ArchiveAccess, SnapshotDownload
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge, Metrics
@@ -39,7 +39,7 @@ _VERIFIED, _UNVERIFIED = ".snap", ".unproven"
 _TIME = "%Y%m%dT%H%M%SZ"
 
 
-class Names:
+class ArchiveNames:
     """
     The names of one datacenter's archives: C{consul-dc1-20260131T120000Z.snap}.
 
@@ -71,7 +71,7 @@ class Archiving(NamedTuple):
     """Stores and deletes the archives of one destination. Its methods block, so they run in a thread."""
 
     storage: Storage
-    names: Names
+    names: ArchiveNames
     verify: Verify
     retain: int
 
@@ -147,7 +147,7 @@ class ScheduledSnapshots(Service):
     def __init__(
         self,
         destinations: Sequence[Archiving],
-        archives: SnapshotArchives,
+        archives: ArchiveAccess,
         worker: Worker,
         interval: float,
         clock: IReactorTime,

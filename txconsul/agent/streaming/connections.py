@@ -14,11 +14,11 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
-from txconsul.errors import CallLost, Unreachable
+from txconsul.errors import CallLost, ServerUnreachable
 from txconsul.grpc.channel import Channel, Listener, StreamingCall
 from txconsul.grpc.framing import CallFailed
 from txconsul.grpc.metrics import GRPCClientMetrics
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.rpc.dialer import Dialer, Peer
@@ -83,15 +83,20 @@ class Connections:
     def note_failure(self, server: ServerParts, error: BaseException) -> bool:
         """A subscription has ended. Return whether another server may be able to continue it."""
         if not isinstance(error, CallFailed):
-            return isinstance(error, CallLost | Unreachable)
-        if error.status == Status.UNIMPLEMENTED:
+            return isinstance(error, CallLost | ServerUnreachable)
+        if error.status == StatusCode.UNIMPLEMENTED:
             self._unsupported_until[server.address] = self._clock.seconds() + UNSUPPORTED_SECONDS
-        return error.status in (Status.OK, Status.UNIMPLEMENTED, Status.UNAVAILABLE, Status.RESOURCE_EXHAUSTED)
+        return error.status in (
+            StatusCode.OK,
+            StatusCode.UNIMPLEMENTED,
+            StatusCode.UNAVAILABLE,
+            StatusCode.RESOURCE_EXHAUSTED,
+        )
 
     @staticmethod
     def is_reset(error: BaseException) -> bool:
         """Whether the server wants a new subscription, after a restore or a change of permissions."""
-        return isinstance(error, CallFailed) and error.status == Status.ABORTED
+        return isinstance(error, CallFailed) and error.status == StatusCode.ABORTED
 
     def on_servers_changed(self) -> None:
         """Leave the servers that gossip reports as failed or left. Their connections may be silent for long."""
@@ -109,7 +114,7 @@ class Connections:
     def _on_unreachable(self, channel: Channel, failure: Failure) -> None:
         if channel in self._channels and not failure.check(CancelledError):
             self._router.failed(self._channels[channel][0])
-            self._clock.callLater(0, channel.abort, Unreachable(failure.getErrorMessage()))
+            self._clock.callLater(0, channel.abort, ServerUnreachable(failure.getErrorMessage()))
 
     def _on_closed(self, channel: Channel) -> None:
         server, dialing = self._channels.pop(channel)

@@ -19,12 +19,12 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.streaming.subscription import Shared, Subscription
 from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.forwarding import CACHE_SOURCE
-from txconsul.door.request_routing import Destination
+from txconsul.door.request_routing import NextHop
 from txconsul.door.retries import RequestForwarder
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.endpoints.catalog.reads import health_service_nodes
@@ -78,7 +78,7 @@ class HealthStreams(Service):
 
     def __init__(
         self,
-        configuration: Configuration,
+        configuration: AgentConfiguration,
         forwarder: RequestForwarder,
         router: Router,
         dialer: Dialer,
@@ -112,7 +112,7 @@ class HealthStreams(Service):
             clock=clock,
             rng=rng,
             slices=TimeSlicer(clock, SLICE_SECONDS),
-            query=partial(forwarder.send, Destination.SERVER, _HEALTH),
+            query=partial(forwarder.send, NextHop.SERVER, _HEALTH),
             budget=budget,
             on_growth=lambda subscription, size: self._subscriptions.grow(subscription.key, size),
             on_idle=self._on_idle,
@@ -123,7 +123,7 @@ class HealthStreams(Service):
         """The number of subscriptions."""
         return len(self._subscriptions)
 
-    def send(self, where: Destination, method: str, request: Record, context: Context) -> Deferred[Any]:
+    def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
         """See L{RequestForwarder}."""
         if method == _HEALTH and isinstance(request, ServiceSpecificRequest):
             is_cache = context.source == CACHE_SOURCE

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from txconsul.agent.streaming.selection import Key, Row
+from txconsul.agent.streaming.selection import Key, SizedInstance
 from txconsul.door.long_reads import Steps, in_steps
 from txconsul.records.memory_size import instance_bytes
 
 if TYPE_CHECKING:
-    from txconsul.rpc_api.subscribe_events import Event, Summary
+    from txconsul.rpc_api.subscribe_events import InstancesSummary, SubscribeEvent
 
 #: Bytes for the key of a row, and for its place in the map and in a selection. Streamed records also have all
 #: their empty maps and lists.
 ROW_BYTES = 1200
 
 
-class Instances:
+class StreamedInstances:
     """
     All instances of a service that a token may read.
 
@@ -32,24 +32,24 @@ class Instances:
     """
 
     def __init__(self) -> None:
-        self.rows: dict[Key, Row] = {}
+        self.rows: dict[Key, SizedInstance] = {}
         self.index = 0
-        self.summary: Summary | None = None
+        self.summary: InstancesSummary | None = None
         self.size = 0
         self.source: object = None
         self.in_snapshot = True
         #: The changes that are not visible yet; None for a removed instance.
-        self._changes: dict[Key, Row | None] = {}
+        self._changes: dict[Key, SizedInstance | None] = {}
         #: In a snapshot: the keys that it had so far.
         self._seen: set[Key] = set()
-        self._last: Event | None = None
+        self._last: SubscribeEvent | None = None
 
     def restart(self, source: object) -> None:
         """A new call starts. The rows stay until its snapshot is complete."""
         self.source, self.in_snapshot = source, True
         self._changes, self._seen, self._last = {}, set(), None
 
-    def add(self, event: Event) -> Steps[None]:
+    def add(self, event: SubscribeEvent) -> Steps[None]:
         """
         Decode the updates of an event. Equal instances stay the same objects, so that their JSON stays cached.
 
@@ -64,7 +64,7 @@ class Instances:
                 self._changes.pop(key, None)
             else:
                 self._changes[key] = (
-                    None if instance is None else Row(instance, ROW_BYTES + instance_bytes(instance, size))
+                    None if instance is None else SizedInstance(instance, ROW_BYTES + instance_bytes(instance, size))
                 )
             if self.in_snapshot:
                 self._seen.add(key)

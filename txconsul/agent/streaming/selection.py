@@ -27,7 +27,7 @@ CHANGES_MAX = 1000
 SELECTION_BYTES = 2500
 
 
-class Row(Struct, gc=False):
+class SizedInstance(Struct, gc=False):
     """An instance, and about how many bytes it takes."""
 
     instance: CheckServiceNode
@@ -76,7 +76,7 @@ class Selection:
         else:
             self._changed = None
 
-    def apply_changes(self, rows: Mapping[Key, Row]) -> long_reads.Steps[None]:
+    def apply_changes(self, rows: Mapping[Key, SizedInstance]) -> long_reads.Steps[None]:
         """
         Set L{view}.
 

@@ -21,7 +21,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.streaming.instances import Instances
+from txconsul.agent.streaming.instances import StreamedInstances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
 from txconsul.door.forwarding import CACHE_SOURCE
@@ -138,7 +138,7 @@ class Subscription:
         self.used_at = shared.clock.seconds()
         self.waiting = 0
         self._shared = shared
-        self._instances = Instances()
+        self._instances = StreamedInstances()
         self._groups: dict[Hashable, _Group] = {}
         #: The highest index that clients may have got, unless the leader has confirmed a lower one.
         self._highest_index = 0
@@ -318,7 +318,10 @@ class Subscription:
         self._shared.on_closed(self)
         waiters = [waiter for group in self._groups.values() for waiter in group.waiters]
         rows = [*self._instances.rows.values()]
-        self._groups, self._instances = {}, Instances()  # they refer to this object, which would delay their release
+        self._groups, self._instances = (
+            {},
+            StreamedInstances(),
+        )  # they refer to this object, which would delay their release
 
         def finish() -> Steps[None]:
             for waiter in waiters:
@@ -365,7 +368,7 @@ class Subscription:
         self._inbox_bytes, self._inbox_drained = 0, None
 
     def received(self, message: bytes) -> Deferred[None] | None:
-        """See L{txconsul.grpc.framing.Receiver}."""
+        """See L{txconsul.grpc.framing.MessageReceiver}."""
         self._inbox.append(message)
         self._inbox_bytes += len(message)
         self._start_work()

@@ -17,11 +17,11 @@ from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
-from txconsul.children import CannotStart, input_file
+from txconsul.children import CannotStartProgram, input_file
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.records.health import PASSING
-from txconsul.watches.change_detection import Change
+from txconsul.watches.change_detection import WatchUpdate
 from txconsul.watches.result_json import render
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 OUTPUT_BYTES_MAX = 4096
 
 #: Handles a change, and returns whether it succeeded.
-Handler = Callable[[Change], Awaitable[bool]]
+Handler = Callable[[WatchUpdate], Awaitable[bool]]
 
 _log = Logger("txconsul.agent.watch")
 
@@ -50,12 +50,12 @@ def _program_handler(words: list[str], start: Start) -> Handler:
     command = " ".join(words)
     failed = "Failed to run watch handler: watch_handler={handler} error={error}"
 
-    async def run(change: Change) -> bool:
+    async def run(change: WatchUpdate) -> bool:
         output = OutputTail(OUTPUT_BYTES_MAX)
         with input_file(render(change.data) + b"\n") as stdin:
             try:
                 program = start(words, output, stdin=stdin, environment={"CONSUL_INDEX": str(change.index)})
-            except CannotStart as error:
+            except CannotStartProgram as error:
                 _log.error(failed, handler=command, error=error)
                 return False
         try:
@@ -77,7 +77,7 @@ def _program_handler(words: list[str], start: Start) -> Handler:
 
 
 def _http_handler(handler: HTTPHandler, network: INetwork) -> Handler:
-    async def request(change: Change) -> bool:
+    async def request(change: WatchUpdate) -> bool:
         headers = {
             "User-Agent": ("txconsul",),
             "Content-Type": ("application/json",),

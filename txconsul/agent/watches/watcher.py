@@ -17,15 +17,15 @@ from txconsul.agent.watches.actions import Handler
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.metrics.jobs import Job
-from txconsul.watches.change_detection import BadResponse, Change, Progress
+from txconsul.watches.change_detection import BadResponse, ChangeDetector, WatchUpdate
 
 
 class Ask(Protocol):
     """Handles an HTTP request."""
 
-    def __call__(self, request: Request, /) -> Response | Deferred[Response]: ...
+    def __call__(self, request: Request, /) -> HTTPResponse | Deferred[HTTPResponse]: ...
 
 
 class Watcher:
@@ -41,7 +41,7 @@ class Watcher:
         self._handler = handler
         self._cursors = cursors
         self._clock = clock
-        self._progress = Progress(watch.plan, cursors.find(watch.key))
+        self._progress = ChangeDetector(watch.plan, cursors.find(watch.key))
         self._task: Deferred[None] | None = None
         self.job = Job("watch", clock.seconds)
 
@@ -79,7 +79,7 @@ class Watcher:
             if is_handled:
                 self.job.succeeded()
 
-    async def _wait_for_change(self) -> Change | None:
+    async def _wait_for_change(self) -> WatchUpdate | None:
         plan = self._watch.plan
         query = urlencode(self._progress.next_params(), doseq=True)
         target = plan.path + (f"?{query}" if query else "")

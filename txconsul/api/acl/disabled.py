@@ -7,13 +7,13 @@ Source: Consul's documentation of its HTTP API.
 from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import IGNORED, Action, Call, Route
+from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route
 from txconsul.errors import ACLDisabled
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 
 
-def _acl_disabled(api: API, call: Call, request: Request) -> Response:
+def _acl_disabled(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
     raise ACLDisabled()
 
 

@@ -10,11 +10,19 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN, read_acl_body
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import Action, Call, Route, call_door, datacenter, render_result, render_value
+from txconsul.api.route_definition import (
+    Action,
+    PreparedCall,
+    Route,
+    call_door,
+    datacenter,
+    render_result,
+    render_value,
+)
 from txconsul.endpoints.acl import login
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.acl.requests import ACLLoginParams, ACLLoginRequest, ACLLogoutRequest
 
 
@@ -25,13 +33,13 @@ class NoToken(TxconsulError):
     text = "Supplied token does not exist"
 
 
-def _serve_login(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_login(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     auth = read_acl_body(ACLLoginParams, "Failed to decode request body", request.body)
     record = ACLLoginRequest(datacenter=datacenter(api, call.target), auth=auth)
     return render_result(api, call_door(api.door, login.login, record, NO_TOKEN), call, render_value)
 
 
-def _serve_logout(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_logout(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     if not call.context.token:
         raise NoToken()
     record = ACLLogoutRequest(datacenter=datacenter(api, call.target), token=call.context.token)

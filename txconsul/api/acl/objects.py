@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from txconsul.api.acl.tokens import IGNORED_HASH, delete_action, read_acl_body, render_or_404
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import (
     Action,
     Build,
-    Call,
     Prepare,
+    PreparedCall,
     Route,
     calls,
     datacenter,
@@ -45,7 +45,7 @@ def _check_leeways(method: ACLAuthMethod) -> None:
             raise BadRequest(f"AuthMethod decoding failed: {field} is a number of nanoseconds: {converted}")
 
 
-def _write_datacenter(kind: ACLObject, api: API, target: Target) -> str:
+def _write_datacenter(kind: ACLObject, api: API, target: RequestTarget) -> str:
     """The datacenter of a write. Global objects are written in the primary one, whatever the request names."""
     return api.settings.datacenter if kind.is_global else datacenter(api, target)
 
@@ -59,7 +59,7 @@ def _set_request_builder(kind: ACLObject, request_type: type[Record], creates: b
     attribute = "id" if kind.key.endswith("_id") else "name"
     what = f"{kind.name} {'ID' if attribute == 'id' else 'Name'}"
 
-    def build(api: API, call: Call, request: Request) -> Record:
+    def build(api: API, call: PreparedCall, request: Request) -> Record:
         record: Any = read_acl_body(
             kind.record, f"{kind.name} decoding failed", request.body, IGNORED_HASH if kind.is_global else ()
         )
@@ -94,11 +94,11 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, obje
     render = render_or_404(kind.words)
     missing = f"{kind.words} {'ID' if kind.key.endswith('_id') else 'name'}"
 
-    def get_by_key(api: API, target: Target, rest: bytes) -> Record:
+    def get_by_key(api: API, target: RequestTarget, rest: bytes) -> Record:
         key, options = required_name(rest, missing), options_of(api, target)
         return get_request(datacenter=datacenter(api, target), options=options, **{kind.key: key})
 
-    def get_by_name(api: API, target: Target, rest: bytes) -> Record:
+    def get_by_name(api: API, target: RequestTarget, rest: bytes) -> Record:
         name, options = required_name(rest, f"{kind.words} Name"), options_of(api, target)
         if kind is POLICY:  # Consul decodes these names twice
             name = unquote_plus(name)
@@ -106,11 +106,11 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, obje
             datacenter=datacenter(api, target), options=options, **{kind.key.replace("_id", "_name"): name}
         )
 
-    def list_all(api: API, target: Target, rest: bytes) -> Record:
+    def list_all(api: API, target: RequestTarget, rest: bytes) -> Record:
         selected = {field: target.get(parameter) for field, parameter in filters.items()}
         return list_request(datacenter=datacenter(api, target), options=options_of(api, target), **selected)
 
-    def delete(api: API, call: Call) -> Record:
+    def delete(api: API, call: PreparedCall) -> Record:
         return delete_request(
             datacenter=_write_datacenter(kind, api, call.target), **{kind.key: required_name(call.path_suffix, missing)}
         )

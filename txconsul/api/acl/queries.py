@@ -15,7 +15,7 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import (
     Action,
-    Call,
+    PreparedCall,
     Route,
     call_door,
     calls,
@@ -33,7 +33,7 @@ from txconsul.door.method_registry import Method
 from txconsul.endpoints.acl import explanation, queries
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.acl.builtin_policies import Template, schema
 from txconsul.records.acl.explanation import ExplainRequest
 from txconsul.records.acl.objects import ACLTemplatedPolicyVariables
@@ -52,9 +52,9 @@ AUTHORIZATIONS_MAX = 64
 def _serve_authorize(
     method: Method[RemoteACLAuthorizationRequest, list[ACLAuthorizationResponse]],
     api: API,
-    call: Call,
+    call: PreparedCall,
     request: Request,
-) -> Response | Deferred[Response]:
+) -> HTTPResponse | Deferred[HTTPResponse]:
     try:
         items = json.parse(request.body)
         if items is not None and not isinstance(items, list):
@@ -71,7 +71,7 @@ def _serve_authorize(
     return respond(api, call, method, record, render_value)
 
 
-def _serve_replication_status(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_replication_status(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     return render_result(
         api, call_door(api.door, queries.replication_status, call.prepared, NO_TOKEN), call, render_value
     )
@@ -89,22 +89,22 @@ def _template_json(name: str, template: Template) -> dict[str, object]:
     }
 
 
-def _render_templates(api: API, call: Call, templates: dict[str, Template]) -> Response:
+def _render_templates(api: API, call: PreparedCall, templates: dict[str, Template]) -> HTTPResponse:
     return json_value(
         api.settings, {name: _template_json(name, template) for name, template in templates.items()}, call.pretty
     )
 
 
-def _template_request(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
+def _template_request(api: API, call: PreparedCall, request: Request) -> ACLTemplatedPolicyRequest:
     return ACLTemplatedPolicyRequest(name=required_name(call.path_suffix, "templated policy Name"))
 
 
-def _render_template(api: API, call: Call, templates: dict[str, Template]) -> Response:
+def _render_template(api: API, call: PreparedCall, templates: dict[str, Template]) -> HTTPResponse:
     ((name, template),) = templates.items()
     return json_value(api.settings, _template_json(name, template), call.pretty)
 
 
-def _preview_request(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
+def _preview_request(api: API, call: PreparedCall, request: Request) -> ACLTemplatedPolicyRequest:
     name = required_name(call.path_suffix, "templated policy Name")
     try:
         variables = json.decode(ACLTemplatedPolicyVariables, request.body)
@@ -113,7 +113,7 @@ def _preview_request(api: API, call: Call, request: Request) -> ACLTemplatedPoli
     return ACLTemplatedPolicyRequest(name=name, variables=variables)
 
 
-def _explain_request(api: API, call: Call, request: Request) -> ExplainRequest:
+def _explain_request(api: API, call: PreparedCall, request: Request) -> ExplainRequest:
     body = read_body(ExplainRequest, request.body, "Failed to decode request body")
     options = QueryOptions(allow_stale=options_of(api, call.target).allow_stale)
     return ExplainRequest(datacenter=datacenter(api, call.target), options=options, rules=body.rules, token=body.token)

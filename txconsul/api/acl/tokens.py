@@ -13,11 +13,11 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import gzip_meta_head, json_value, meta_head, text_response
 from txconsul.api.route_definition import (
     Action,
-    Call,
+    PreparedCall,
     R,
     Render,
     Route,
@@ -40,7 +40,7 @@ from txconsul.endpoints.acl import tokens
 from txconsul.endpoints.acl.tokens import BOOTSTRAP_REFUSED
 from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.acl import requests as acl_requests
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.base import Record
@@ -71,7 +71,7 @@ def read_acl_body(record: type[R], what: str, body: bytes, ignored: tuple[str, .
     return read_body(record, body, what, without_ignored, explains_namespaces=True)
 
 
-def _not_found_response(api: API, call: Call, result: ReadResponse, description: str) -> Response:
+def _not_found_response(api: API, call: PreparedCall, result: ReadResponse, description: str) -> HTTPResponse:
     message = f"Requested {description} does not exist: ACL not found"
     return text_response(api.settings, 404, message, gzip_meta_head(call, result))
 
@@ -83,7 +83,7 @@ def render_or_404(description: str) -> Render[ReadResponse[object]]:
     @param description: names the object in that error.
     """
 
-    def render(api: API, call: Call, result: ReadResponse[object]) -> Response:
+    def render(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
         if result.value is None:
             return _not_found_response(api, call, result, description)
         return render_value(api, call, result)
@@ -91,7 +91,7 @@ def render_or_404(description: str) -> Render[ReadResponse[object]]:
     return render
 
 
-def delete_action(method: Method[R, object], what: str, build: Callable[[API, Call], R]) -> Action:
+def delete_action(method: Method[R, object], what: str, build: Callable[[API, PreparedCall], R]) -> Action:
     """
     The action that deletes an ACL object, with status 404 if it does not exist.
 
@@ -103,7 +103,7 @@ def delete_action(method: Method[R, object], what: str, build: Callable[[API, Ca
             raise NotFound(f"Cannot find {what} to delete")
         return reason
 
-    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    def serve(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         try:
             result = call_door(api.door, method, build(api, call), call.context)
         except TxconsulError:
@@ -118,7 +118,7 @@ def delete_action(method: Method[R, object], what: str, build: Callable[[API, Ca
 # ---- the first token ----
 
 
-def _serve_bootstrap(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_bootstrap(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     secret = ""
     if request.body:
         secret = read_acl_body(_BootstrapBody, "Request decoding failed", request.body).bootstrap_secret
@@ -137,14 +137,14 @@ class _BootstrapBody(Record, frozen=True):
     bootstrap_secret: str = ""
 
 
-def _render_bootstrap(api: API, call: Call, token: ACLToken) -> Response:
+def _render_bootstrap(api: API, call: PreparedCall, token: ACLToken) -> HTTPResponse:
     return json_value(api.settings, {"ID": token.secret_id, **json.to_json(ACLToken)(token)}, call.pretty)
 
 
 # ---- tokens ----
 
 
-def _token_request(api: API, target: Target, rest: bytes) -> acl_requests.ACLTokenGetRequest:
+def _token_request(api: API, target: RequestTarget, rest: bytes) -> acl_requests.ACLTokenGetRequest:
     return acl_requests.ACLTokenGetRequest(
         datacenter=datacenter(api, target),
         token_id=required_name(rest, "token AccessorID"),
@@ -154,7 +154,7 @@ def _token_request(api: API, target: Target, rest: bytes) -> acl_requests.ACLTok
     )
 
 
-def _render_token(api: API, call: Call, result: ReadResponse[acl_requests.ACLTokenResponse]) -> Response:
+def _render_token(api: API, call: PreparedCall, result: ReadResponse[acl_requests.ACLTokenResponse]) -> HTTPResponse:
     token_response = result.value
     if token_response.token is None:
         return _not_found_response(api, call, result, "token")
@@ -172,7 +172,7 @@ def _render_token(api: API, call: Call, result: ReadResponse[acl_requests.ACLTok
     return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
-def _read_self(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _read_self(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     """Serve C{/v1/acl/token/self}: read the token that the request is sent with."""
     target = call.target
     record = acl_requests.ACLTokenGetRequest(
@@ -184,7 +184,7 @@ def _read_self(api: API, call: Call, request: Request) -> Response | Deferred[Re
     return render_result(api, call_door(api.door, tokens.token, record, NO_TOKEN), call, _render_token)
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> acl_requests.ACLTokenListRequest:
+def _list_request(api: API, target: RequestTarget, rest: bytes) -> acl_requests.ACLTokenListRequest:
     return acl_requests.ACLTokenListRequest(
         datacenter=datacenter(api, target),
         include_global=True,
@@ -205,13 +205,13 @@ def _decode_token(request: Request) -> ACLToken:
     return read_acl_body(ACLToken, "Token decoding failed", request.body, IGNORED_HASH)
 
 
-def _create_token(api: API, call: Call, request: Request) -> acl_requests.ACLTokenSetRequest:
+def _create_token(api: API, call: PreparedCall, request: Request) -> acl_requests.ACLTokenSetRequest:
     return acl_requests.ACLTokenSetRequest(
         datacenter=api.settings.datacenter, acl_token=_decode_token(request), create=True
     )
 
 
-def _set_token(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _set_token(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     accessor, token = decode_path(call.path_suffix), _decode_token(request)
     method: Method[acl_requests.ACLTokenSetRequest, object]
     if accessor.endswith(_CLONE):
@@ -227,7 +227,7 @@ def _set_token(api: API, call: Call, request: Request) -> Response | Deferred[Re
     return respond(api, call, method, record, render_value)
 
 
-def _delete_token(api: API, call: Call) -> acl_requests.ACLTokenDeleteRequest:
+def _delete_token(api: API, call: PreparedCall) -> acl_requests.ACLTokenDeleteRequest:
     accessor = required_name(call.path_suffix, "token AccessorID")
     return acl_requests.ACLTokenDeleteRequest(
         datacenter=api.settings.datacenter, token_id=accessor, token=call.context.token

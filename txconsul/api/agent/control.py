@@ -12,14 +12,14 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.agent import prometheus
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import JSON, UI_DISABLED
 from txconsul.api.route_definition import (
     IGNORED,
     PARTITION,
     Action,
-    Call,
     Prepare,
+    PreparedCall,
     R,
     Route,
     Tenancy,
@@ -32,7 +32,7 @@ from txconsul.door.method_registry import Method
 from txconsul.endpoints.agent import control
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.metrics.metrics import Exposed
 from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
 from txconsul.records.query import QueryOptions
@@ -41,7 +41,7 @@ from txconsul.records.query import QueryOptions
 _ALL_SEGMENTS = "_all"
 
 
-def _members_request(api: API, target: Target, rest: bytes) -> MembersRequest:
+def _members_request(api: API, target: RequestTarget, rest: bytes) -> MembersRequest:
     wan = target.get("wan") != ""
     if target.get("segment") not in ("", _ALL_SEGMENTS):
         if wan:
@@ -51,38 +51,38 @@ def _members_request(api: API, target: Target, rest: bytes) -> MembersRequest:
     return MembersRequest(wan=wan, options=QueryOptions(filter=target.get("filter")))
 
 
-def _monitor_request(api: API, target: Target, rest: bytes) -> MonitorRequest:
+def _monitor_request(api: API, target: RequestTarget, rest: bytes) -> MonitorRequest:
     return MonitorRequest(level=target.get("loglevel") or "INFO", json=target.has("logjson"))
 
 
-def _stream_response(api: API, call: Call, pieces: Iterator[object]) -> Response:
+def _stream_response(api: API, call: PreparedCall, pieces: Iterator[object]) -> HTTPResponse:
     """A response that ends when the client closes it. Like Consul's, it has no content type."""
-    return Response(200, api.settings.common_head, pieces)
+    return HTTPResponse(200, api.settings.common_head, pieces)
 
 
 def _gets(method: Method[R, object], prepare: Prepare[R], tenancy: Tenancy = IGNORED) -> dict[str, Action]:
     return {"GET": reads(method, prepare, tenancy=tenancy, uses_cache_control=False)}
 
 
-def _serve_metrics(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_metrics(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     if prometheus.is_requested(call.target.get("format"), (request.header(b"accept") or b"").decode("latin-1")):
         return respond(api, call, control.exposed_metrics, DCSpecificRequest(), _render_prometheus)
     return respond(api, call, control.metrics, DCSpecificRequest(), render_value)
 
 
-def _render_prometheus(api: API, call: Call, exposed: list[Exposed]) -> Response:
+def _render_prometheus(api: API, call: PreparedCall, exposed: list[Exposed]) -> HTTPResponse:
     if not api.settings.prometheus:  # Consul says so in a header alone
         why = b"X-Consul-Reason: Prometheus is not enabled since its retention time is not positive\r\n"
-        return Response(200, api.settings.common_head + why + JSON, b"")
-    return Response(200, api.settings.common_head + prometheus.CONTENT_TYPE, prometheus.render(exposed))
+        return HTTPResponse(200, api.settings.common_head + why + JSON, b"")
+    return HTTPResponse(200, api.settings.common_head + prometheus.CONTENT_TYPE, prometheus.render(exposed))
 
 
-def _serve_root(api: API, call: Call, request: Request) -> Response:
+def _serve_root(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
     """Serve C{/} while the web UI is disabled."""
-    return Response(200, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
+    return HTTPResponse(200, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
 
 
-def _profile_request(api: API, target: Target, rest: bytes) -> ProfileRequest:
+def _profile_request(api: API, target: RequestTarget, rest: bytes) -> ProfileRequest:
     seconds = target.get("seconds")
     if seconds and not (seconds.isascii() and seconds.isdigit()):
         raise BadRequest(f"seconds: not a number: {seconds}")
@@ -90,14 +90,14 @@ def _profile_request(api: API, target: Target, rest: bytes) -> ProfileRequest:
     return ProfileRequest(name=name, seconds=int(seconds or 0), as_text=target.get("debug") not in ("", "0"))
 
 
-def _render_profile(api: API, call: Call, profile: bytes) -> Response:
+def _render_profile(api: API, call: PreparedCall, profile: bytes) -> HTTPResponse:
     profile_request = call.prepared
     is_text = profile_request.as_text or profile_request.name in ("", "cmdline", "symbol")
     kind = b"text/plain; charset=utf-8" if is_text else b"application/octet-stream"
     head = b"Content-Type: %b\r\nX-Content-Type-Options: nosniff\r\n" % kind
     if not is_text:
         head += b'Content-Disposition: attachment; filename="%b"\r\n' % profile_request.name.encode()
-    return Response(200, api.settings.common_head + head, profile)
+    return HTTPResponse(200, api.settings.common_head + head, profile)
 
 
 _PROFILES = reads(control.profile, _profile_request, _render_profile, IGNORED, uses_cache_control=False)

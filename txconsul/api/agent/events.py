@@ -12,19 +12,19 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target, read_wait
+from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import HIDDEN, json_value
-from txconsul.api.route_definition import IGNORED, Call, Route, calls, datacenter, reads, required_name
+from txconsul.api.route_definition import IGNORED, PreparedCall, Route, calls, datacenter, reads, required_name
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.agent import events
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.event import EventListRequest, FireRequest, UserEvent
 from txconsul.records.query import QueryOptions
 
 
-def _fire_request(api: API, call: Call, request: Request) -> FireRequest:
+def _fire_request(api: API, call: PreparedCall, request: Request) -> FireRequest:
     name, target = required_name(call.path_suffix, "name"), call.target
     event = UserEvent(
         name=name,
@@ -39,7 +39,7 @@ def _fire_request(api: API, call: Call, request: Request) -> FireRequest:
 _FIRE = calls(events.fire, _fire_request, tenancy=IGNORED)
 
 
-def _serve_fire(api: API, call: Call, request: Request) -> Deferred[Response]:
+def _serve_fire(api: API, call: PreparedCall, request: Request) -> Deferred[HTTPResponse]:
     deferred: Deferred[Any] = maybeDeferred(_FIRE.serve, api, call, request)
     return deferred.addErrback(_translate_unknown_token)
 
@@ -50,12 +50,12 @@ def _translate_unknown_token(failure: Failure) -> Failure:
     return Failure(InvalidRequest(str(failure.value))) if unknown else failure
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> EventListRequest:
+def _list_request(api: API, target: RequestTarget, rest: bytes) -> EventListRequest:
     wait, index = read_wait(target)
     return EventListRequest(name=target.get("name"), options=QueryOptions(min_query_index=index, max_query_time=wait))
 
 
-def _render_list(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render_list(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     """Render the agent's recent events. Of the query metadata, they have only the index."""
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + HIDDEN if result.hidden else head)

@@ -7,11 +7,11 @@ Source: Consul's documentation of the agent HTTP API.
 from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import (
     IGNORED,
     PARTITION,
-    Call,
+    PreparedCall,
     Route,
     calls,
     datacenter,
@@ -26,17 +26,17 @@ from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest
 
 
-def _join_request(api: API, call: Call, request: Request) -> JoinRequest:
+def _join_request(api: API, call: PreparedCall, request: Request) -> JoinRequest:
     return JoinRequest(address=decode_path(call.path_suffix), wan=call.target.get("wan") != "")
 
 
-def _force_leave_request(api: API, call: Call, request: Request) -> ForceLeaveRequest:
+def _force_leave_request(api: API, call: PreparedCall, request: Request) -> ForceLeaveRequest:
     return ForceLeaveRequest(
         node=decode_path(call.path_suffix), wan=call.target.has("wan"), prune=call.target.has("prune")
     )
 
 
-def _members_request(api: API, target: Target, rest: bytes) -> MembersRequest:
+def _members_request(api: API, target: RequestTarget, rest: bytes) -> MembersRequest:
     return MembersRequest(datacenter=datacenter(api, target), wan=target.has("wan"))
 
 

@@ -13,14 +13,14 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.field_aliases import service_definition, standalone_check
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target, read_wait
+from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import filtered_head, json_value
 from txconsul.api.route_definition import (
     IGNORED,
     Action,
     Build,
-    Call,
     Prepare,
+    PreparedCall,
     R,
     Render,
     Route,
@@ -39,7 +39,7 @@ from txconsul.endpoints.agent import control, services
 from txconsul.endpoints.agent.services import LocalServiceHealth
 from txconsul.errors import BadRequest, Conflict, InvalidRequest
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_bool
 from txconsul.records import agent as records
 from txconsul.records.catalog.services import ServiceDefinition
@@ -49,7 +49,7 @@ from txconsul.records.query import QueryOptions
 # ---- registrations ----
 
 
-def _register_service(api: API, call: Call, request: Request) -> records.RegisterServiceRequest:
+def _register_service(api: API, call: PreparedCall, request: Request) -> records.RegisterServiceRequest:
     definition = read_body(ServiceDefinition, request.body, change=service_definition)
     replace = call.target.query.get("replace-existing-checks", ["false"])
     token = call.context.token
@@ -58,7 +58,7 @@ def _register_service(api: API, call: Call, request: Request) -> records.Registe
     )
 
 
-def _register_check(api: API, call: Call, request: Request) -> records.RegisterCheckRequest:
+def _register_check(api: API, call: PreparedCall, request: Request) -> records.RegisterCheckRequest:
     definition = read_body(records.CheckDefinition, request.body, change=standalone_check)
     return records.RegisterCheckRequest(definition=definition, token=call.context.token)
 
@@ -66,23 +66,23 @@ def _register_check(api: API, call: Call, request: Request) -> records.RegisterC
 # ---- other requests ----
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> records.LocalRequest:
+def _list_request(api: API, target: RequestTarget, rest: bytes) -> records.LocalRequest:
     return records.LocalRequest(options=QueryOptions(filter=target.get("filter")))
 
 
-def _service_request(api: API, target: Target, rest: bytes) -> records.LocalRequest:
+def _service_request(api: API, target: RequestTarget, rest: bytes) -> records.LocalRequest:
     wait, index = read_wait(target)
     return records.LocalRequest(
         options=QueryOptions(max_query_time=wait, min_query_index=index), id=decode_path(rest), hash=target.get("hash")
     )
 
 
-def _request_by_id(api: API, call: Call, request: Request) -> records.LocalRequest:
+def _request_by_id(api: API, call: PreparedCall, request: Request) -> records.LocalRequest:
     return records.LocalRequest(id=decode_path(call.path_suffix))
 
 
-def _status_request_builder(status: str) -> Callable[[API, Call, Request], records.UpdateCheckRequest]:
-    def build(api: API, call: Call, request: Request) -> records.UpdateCheckRequest:
+def _status_request_builder(status: str) -> Callable[[API, PreparedCall, Request], records.UpdateCheckRequest]:
+    def build(api: API, call: PreparedCall, request: Request) -> records.UpdateCheckRequest:
         output = call.target.get("note") or _output_from_body(request.body)
         return records.UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=status, output=output)
 
@@ -111,14 +111,14 @@ def _only_output(body: object) -> object:
     return {name: value for name, value in body.items() if name.lower() == "output"}
 
 
-def _update_request(api: API, call: Call, request: Request) -> records.UpdateCheckRequest:
+def _update_request(api: API, call: PreparedCall, request: Request) -> records.UpdateCheckRequest:
     body = read_body(records.CheckUpdate, request.body)
     if body.status not in (PASSING, WARNING, CRITICAL):
         raise BadRequest(f"Invalid check status: '{body.status}'")
     return records.UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=body.status, output=body.output)
 
 
-def _parse_enable(target: Target) -> bool:
+def _parse_enable(target: RequestTarget) -> bool:
     if "enable" not in target.query:
         raise BadRequest("Missing value for enable")
     parameter = target.get("enable")
@@ -128,12 +128,12 @@ def _parse_enable(target: Target) -> bool:
         raise BadRequest(f'Invalid value for enable: "{parameter}"') from None
 
 
-def _service_maintenance_request(api: API, call: Call, request: Request) -> records.MaintenanceRequest:
+def _service_maintenance_request(api: API, call: PreparedCall, request: Request) -> records.MaintenanceRequest:
     required_name(call.path_suffix, "service ID")
     return _maintenance_request(api, call, request)
 
 
-def _maintenance_request(api: API, call: Call, request: Request) -> records.MaintenanceRequest:
+def _maintenance_request(api: API, call: PreparedCall, request: Request) -> records.MaintenanceRequest:
     return records.MaintenanceRequest(
         service_id=decode_path(call.path_suffix),
         enable=_parse_enable(call.target),
@@ -145,7 +145,7 @@ def _maintenance_request(api: API, call: Call, request: Request) -> records.Main
 # ---- responses ----
 
 
-def _render_checks(api: API, call: Call, result: AgentResponse) -> Response:
+def _render_checks(api: API, call: PreparedCall, result: AgentResponse) -> HTTPResponse:
     """Render the agent's checks, with an empty list instead of null for C{ServiceTags}."""
     body = {
         id: msgspec.structs.replace(check, service_tags=()) if check.service_tags is None else check
@@ -154,7 +154,7 @@ def _render_checks(api: API, call: Call, result: AgentResponse) -> Response:
     return json_value(api.settings, body, call.pretty, filtered_head(result))
 
 
-def _render_service(api: API, call: Call, service: records.AgentService) -> Response:
+def _render_service(api: API, call: PreparedCall, service: records.AgentServiceResponse) -> HTTPResponse:
     head = f"X-Consul-Contenthash: {service.content_hash}\r\n".encode()
     return json_value(api.settings, service, call.pretty, head)
 
@@ -208,19 +208,19 @@ def _health_action(
 ) -> dict[str, Action]:
     """The GET of a local service's health. It is in the HTTP status, and in the body as JSON or as one word."""
 
-    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    def serve(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         if not call.path_suffix:
             raise InvalidRequest(missing)
         record = records.LocalRequest(id=decode_path(call.path_suffix))
         as_text = call.target.get("format") == "text" or (request.header(b"accept") or b"").startswith(b"text/plain")
 
-        def render(api: API, call: Call, verdict: LocalServiceHealth) -> Response:
+        def render(api: API, call: PreparedCall, verdict: LocalServiceHealth) -> HTTPResponse:
             status = _STATUSES.get(verdict.status, _UNHEALTHY) if verdict.found else _NO_SERVICE
             reason = verdict.status.encode("utf-8", "replace").translate(None, b"\r\n")
             head = b"X-Consul-Reason: %b\r\n" % reason
             if as_text:
                 data = verdict.status.encode("utf-8", "replace")
-                return Response(status, api.settings.common_head + head + b"Content-Type: text/plain\r\n", data)
+                return HTTPResponse(status, api.settings.common_head + head + b"Content-Type: text/plain\r\n", data)
             summaries = [
                 {
                     "AggregatedStatus": instance.aggregated_status,
@@ -242,7 +242,7 @@ def _puts(method: Method[R, object], build: Build[R]) -> dict[str, Action]:
     return {"PUT": calls(method, build, render_nothing, _check_expected_agent)}
 
 
-def _check_expected_agent(api: API, target: Target, path_suffix: bytes) -> None:
+def _check_expected_agent(api: API, target: RequestTarget, path_suffix: bytes) -> None:
     """Refuse a change that is meant for another agent: a load balancer may send the web UI's requests to any."""
     expected = target.get("expect-agent")
     if expected and expected != f"{api.settings.node_name}.{api.settings.datacenter}":
@@ -253,7 +253,7 @@ def _gets(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[
     return {"GET": calls(method, lambda api, call, request: call.prepared, render, prepare)}
 
 
-def _token_request(api: API, call: Call, request: Request) -> records.TokenRequest:
+def _token_request(api: API, call: PreparedCall, request: Request) -> records.TokenRequest:
     """The request to set an agent token. Unlike in Consul, the body is decoded before permissions are checked."""
     return records.TokenRequest(
         name=decode_path(call.path_suffix), token=read_body(records.TokenRequest, request.body).token

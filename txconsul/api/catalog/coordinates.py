@@ -11,14 +11,14 @@ from collections.abc import Iterable
 import msgspec
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_head
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
     PARTITION,
-    Call,
     Prepare,
+    PreparedCall,
     R,
     Route,
     calls,
@@ -35,7 +35,7 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.catalog import coordinates as methods
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateUpdateRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 
@@ -50,7 +50,7 @@ class CoordinatesDisabled(TxconsulError):
 def _if_enabled(prepare: Prepare[R]) -> Prepare[R]:
     """Wrap a function, so that it refuses requests if coordinates are disabled."""
 
-    def prepare_if_enabled(api: API, target: Target, rest: bytes) -> R:
+    def prepare_if_enabled(api: API, target: RequestTarget, rest: bytes) -> R:
         if not api.settings.coordinates:
             raise CoordinatesDisabled()
         return prepare(api, target, rest)
@@ -58,20 +58,20 @@ def _if_enabled(prepare: Prepare[R]) -> Prepare[R]:
     return prepare_if_enabled
 
 
-def _of_node(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
+def _of_node(api: API, target: RequestTarget, rest: bytes) -> NodeSpecificRequest:
     return NodeSpecificRequest(
         options=options_of(api, target), datacenter=datacenter(api, target), node=decode_path(rest)
     )
 
 
-def _update_request(api: API, call: Call, request: Request) -> CoordinateUpdateRequest:
+def _update_request(api: API, call: PreparedCall, request: Request) -> CoordinateUpdateRequest:
     record = read_body(CoordinateUpdateRequest, request.body)
     target = call.target
     dc = target.get("datacenter") or target.get("dc") or record.datacenter or api.settings.datacenter
     return msgspec.structs.replace(record, datacenter=dc, token="")
 
 
-def _of_segment(target: Target, coordinates: Iterable[Coordinate]) -> list[Coordinate]:
+def _of_segment(target: RequestTarget, coordinates: Iterable[Coordinate]) -> list[Coordinate]:
     """The coordinates of the segment in C{?segment}, which may be empty; all without that parameter."""
     if not target.has("segment"):
         return list(coordinates)
@@ -79,11 +79,11 @@ def _of_segment(target: Target, coordinates: Iterable[Coordinate]) -> list[Coord
     return [entry for entry in coordinates if entry.segment == segment]
 
 
-def _render_all(api: API, call: Call, result: ReadResponse[Iterable[Coordinate]]) -> Response:
+def _render_all(api: API, call: PreparedCall, result: ReadResponse[Iterable[Coordinate]]) -> HTTPResponse:
     return json_value(api.settings, _of_segment(call.target, result.value), call.pretty, meta_head(result))
 
 
-def _render_node(api: API, call: Call, result: ReadResponse[Iterable[Coordinate]]) -> Response:
+def _render_node(api: API, call: PreparedCall, result: ReadResponse[Iterable[Coordinate]]) -> HTTPResponse:
     """The coordinates of a node; status 404 if it has none, as in Consul."""
     coordinates = _of_segment(call.target, result.value)
     if not coordinates:

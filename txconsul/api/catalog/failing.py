@@ -6,10 +6,10 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import (
     Action,
-    Call,
+    PreparedCall,
     Route,
     call_door,
     datacenter,
@@ -23,7 +23,7 @@ from txconsul.http.request import Request
 from txconsul.records.catalog.failing import ROWS_DEFAULT, ROWS_MAX, FailingRequest
 
 
-def _prepare(api: API, target: Target, rest: bytes) -> FailingRequest:
+def _prepare(api: API, target: RequestTarget, rest: bytes) -> FailingRequest:
     limit = target.get("limit") or str(ROWS_DEFAULT)
     if not (limit.isascii() and limit.isdigit() and len(limit) < 5 and int(limit) <= ROWS_MAX):
         raise BadRequest(f"limit: expected a whole number from 0 to {ROWS_MAX}, got {limit[:20]!r}")
@@ -36,7 +36,7 @@ def _prepare(api: API, target: Target, rest: bytes) -> FailingRequest:
     )
 
 
-def _serve(api: API, call: Call, request: Request) -> object:
+def _serve(api: API, call: PreparedCall, request: Request) -> object:
     result = call_door(api.door, failing, prepared_record(api, call, request), call.context)
     return result.addErrback(_explain_missing_method) if isinstance(result, Deferred) else result
 

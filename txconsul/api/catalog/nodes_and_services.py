@@ -17,13 +17,13 @@ from twisted.python.failure import Failure
 from txconsul.api import responses
 from txconsul.api.field_aliases import deregistration, registration
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target, read_options
+from txconsul.api.request_target import RequestTarget, read_options
 from txconsul.api.route_definition import (
     BOTH,
     PARTITION,
     Action,
-    Call,
     Prepare,
+    PreparedCall,
     R,
     Rename,
     Render,
@@ -52,7 +52,7 @@ from txconsul.endpoints.catalog import registration as catalog_writes
 from txconsul.endpoints.mesh import gateways
 from txconsul.errors import BadRequest, InvalidRequest, NoLeader, NoPathToDatacenter, RemoteError, Unavailable
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_bool
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, Node, RegisterRequest, ServiceNode
@@ -79,16 +79,16 @@ _FEW_INSTANCES = 10
 _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: streaming"
 
 
-def _consistency_head(call: Call, result: ReadResponse[object]) -> bytes:
+def _consistency_head(call: PreparedCall, result: ReadResponse[object]) -> bytes:
     """The headers with the query metadata and the consistency mode of the read."""
     return responses.meta_head(result) + responses.consistency_head(call.prepared.options, result)
 
 
-def _render(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     return responses.view_response(api, call, result, responses.unchanged, _consistency_head(call, result))
 
 
-def _render_services(api: API, call: Call, result: ReadResponse[dict[str, list[str]]]) -> Response:
+def _render_services(api: API, call: PreparedCall, result: ReadResponse[dict[str, list[str]]]) -> HTTPResponse:
     return responses.view_response(api, call, result, _services_json, _consistency_head(call, result))
 
 
@@ -98,25 +98,25 @@ def _services_json(services: dict[str, list[str]]) -> PlainMap:
     return PlainMap(zip(names, map(services.__getitem__, names), strict=True))
 
 
-def _render_nodes(api: API, call: Call, result: ReadResponse[Iterable[Node]]) -> Response:
+def _render_nodes(api: API, call: PreparedCall, result: ReadResponse[Iterable[Node]]) -> HTTPResponse:
     return _rows_response(api, call, result, responses.unchanged)
 
 
 def _rows_response(
-    api: API, call: Call, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
-) -> Response:
+    api: API, call: PreparedCall, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
+) -> HTTPResponse:
     to_json = translating_converter(api.settings, call.prepared.datacenter, to_json)
     return responses.view_response(api, call, result, to_json, _consistency_head(call, result))
 
 
-def _render_datacenters(api: API, call: Call, result: object) -> Response:
+def _render_datacenters(api: API, call: PreparedCall, result: object) -> HTTPResponse:
     """Render the names of the datacenters. This response has no index."""
     if type(result) is ReadResponse and result.cached is not None:
         return responses.json_value(api.settings, result.value, call.pretty, responses.cache_head(result.cached))
     return responses.json_value(api.settings, result, call.pretty)
 
 
-def _render_checks(api: API, call: Call, result: ReadResponse[Iterable[HealthCheck]]) -> Response:
+def _render_checks(api: API, call: PreparedCall, result: ReadResponse[Iterable[HealthCheck]]) -> HTTPResponse:
     return responses.view_response(api, call, result, _checks_json, _consistency_head(call, result))
 
 
@@ -129,7 +129,7 @@ def _check_json(check: HealthCheck) -> HealthCheck:
     return msgspec.structs.replace(check, service_tags=()) if check.service_tags is None else check
 
 
-def _render_instances(api: API, call: Call, result: ReadResponse[Iterable[ServiceNode]]) -> Response:
+def _render_instances(api: API, call: PreparedCall, result: ReadResponse[Iterable[ServiceNode]]) -> HTTPResponse:
     return _rows_response(api, call, result, _catalog_instances_json)
 
 
@@ -138,7 +138,7 @@ def _catalog_instances_json(instances: Iterable[ServiceNode]) -> Iterable[Servic
     return map_rows(lambda instance: _fill_empty(instance, service_tags=(), service_meta={}), instances)
 
 
-def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_health(api: API, call: PreparedCall, result: ReadResponse) -> HTTPResponse:
     head = _consistency_head(call, result)
     to_json = _HealthJSON(api.instances, _instance_json)
     if call.prepared.options is not DEFAULT and _uses_streaming(api, call):
@@ -155,7 +155,7 @@ def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
     return responses.view_response(api, call, result, to_json, head)
 
 
-def _uses_streaming(api: API, call: Call) -> bool:
+def _uses_streaming(api: API, call: PreparedCall) -> bool:
     """Whether Consul would respond from a view that servers keep current by streaming."""
     request = call.prepared
     return (
@@ -230,7 +230,9 @@ def _fill_empty(record: Part, **empties: object) -> Part:
     return msgspec.structs.replace(record, **missing) if missing else record  # type: ignore[type-var]
 
 
-def _render_node(api: API, call: Call, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]) -> Response:
+def _render_node(
+    api: API, call: PreparedCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
+) -> HTTPResponse:
     """A node with its services by ID; null if there is none."""
 
     def make() -> object:
@@ -247,8 +249,8 @@ def _render_node(api: API, call: Call, result: ReadResponse[tuple[Node, Mapping[
 
 
 def _render_node_list(
-    api: API, call: Call, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
-) -> Response:
+    api: API, call: PreparedCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
+) -> HTTPResponse:
     """A node with a list of its services."""
     node, services = result.value or (None, {})
     services_json = map_rows(lambda service: _service_json(api, call, service), services.values())
@@ -259,13 +261,13 @@ def _render_node_list(
     return responses.json_value(api.settings, body, call.pretty, _consistency_head(call, result))
 
 
-def _service_json(api: API, call: Call, service: NodeService) -> NodeService:
+def _service_json(api: API, call: PreparedCall, service: NodeService) -> NodeService:
     """Prepare a service for JSON, with an empty list instead of null for its tags, and a WAN address if needed."""
     complete = _fill_empty(service, tags=())
     return with_wan_address(complete) if uses_wan_addresses(api.settings, call.prepared.datacenter) else complete
 
 
-def _meta_filters(target: Target) -> dict[str, str] | None:
+def _meta_filters(target: RequestTarget) -> dict[str, str] | None:
     """The C{?node-meta=name:value} parameters."""
     parameters = target.query.get("node-meta")
     if not parameters:
@@ -274,7 +276,7 @@ def _meta_filters(target: Target) -> dict[str, str] | None:
     return {name: value for name, _, value in pairs}
 
 
-def _of_dc(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+def _of_dc(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:
     return DCSpecificRequest(
         options=options_of(api, target),
         datacenter=datacenter(api, target),
@@ -283,21 +285,21 @@ def _of_dc(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
     )
 
 
-def _of_datacenters(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+def _of_datacenters(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:
     """The request for the list of datacenters. Only the parameters for consistency and caching have an effect."""
     freshness = {name: values for name, values in target.query.items() if name in _FRESHNESS}
     return DCSpecificRequest(
-        options=read_options(Target(target.path, freshness), api.settings.read_defaults),
+        options=read_options(RequestTarget(target.path, freshness), api.settings.read_defaults),
         datacenter=api.settings.datacenter,
     )
 
 
-def _of_node_with_central_config(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
+def _of_node_with_central_config(api: API, target: RequestTarget, rest: bytes) -> NodeSpecificRequest:
     request = of_node(api, target, rest)
     return msgspec.structs.replace(request, merge_central_config=target.has("merge-central-config"))
 
 
-def _of_service(api: API, target: Target, rest: bytes, must_be_passing: bool = False) -> ServiceSpecificRequest:
+def _of_service(api: API, target: RequestTarget, rest: bytes, must_be_passing: bool = False) -> ServiceSpecificRequest:
     options, query = options_of(api, target), target.query
     return ServiceSpecificRequest(
         datacenter=datacenter(api, target),
@@ -312,16 +314,16 @@ def _of_service(api: API, target: Target, rest: bytes, must_be_passing: bool = F
     )
 
 
-def _of_checks(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
+def _of_checks(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
     """The request for the checks of a service. As in Consul, it ignores C{?peer}."""
     return msgspec.structs.replace(_of_service(api, target, rest), peer_name="")
 
 
-def _of_mesh(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
+def _of_mesh(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
     return msgspec.structs.replace(_of_service(api, target, rest), connect=True)
 
 
-def _of_health(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
+def _of_health(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
     query = target.query
     group = ("sg" in query or "sameness-group" in query) and (target.get("sg") or target.get("sameness-group"))
     if group and target.get("peer"):
@@ -337,21 +339,21 @@ def _of_health(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
         raise BadRequest("Invalid value for ?passing") from None
 
 
-def _of_mesh_health(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
+def _of_mesh_health(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
     return msgspec.structs.replace(_of_health(api, target, rest), connect=True)
 
 
-def _of_ingress_health(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
+def _of_ingress_health(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
     return msgspec.structs.replace(_of_health(api, target, rest), ingress=True)
 
 
-def of_gateway(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
+def of_gateway(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
     """The request of a read that names a gateway."""
     options, name = options_of(api, target), required_name(rest, "gateway name")
     return ServiceSpecificRequest(datacenter=datacenter(api, target), service_name=name, options=options)
 
 
-def _of_state(api: API, target: Target, rest: bytes) -> ChecksInStateRequest:
+def _of_state(api: API, target: RequestTarget, rest: bytes) -> ChecksInStateRequest:
     options = options_of(api, target)
     return ChecksInStateRequest(
         datacenter=datacenter(api, target),
@@ -384,7 +386,7 @@ class NoStreamingServer(Unavailable):
 def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]:
     action = reads(catalog.health_service_nodes, prepare, _render_health, cached=True, rename=rename_service)
 
-    def serve_cached(api: API, call: Call, request: Request) -> object:
+    def serve_cached(api: API, call: PreparedCall, request: Request) -> object:
         if not (call.prepared.options.use_cache and _uses_streaming(api, call)):
             return action.serve(api, call, request)
         deferred: Deferred[Any] = maybeDeferred(action.serve, api, call, request)
@@ -403,11 +405,11 @@ def _translate_stream_error(failure: Failure) -> Failure:
     return failure
 
 
-def _register_request(api: API, call: Call, request: Request) -> RegisterRequest:
+def _register_request(api: API, call: PreparedCall, request: Request) -> RegisterRequest:
     return _read_write_request(api, RegisterRequest, request.body, registration)
 
 
-def _deregister_request(api: API, call: Call, request: Request) -> DeregisterRequest:
+def _deregister_request(api: API, call: PreparedCall, request: Request) -> DeregisterRequest:
     return _read_write_request(api, DeregisterRequest, request.body, deregistration)
 
 
@@ -419,7 +421,7 @@ def _read_write_request(
     return request if request.datacenter else msgspec.structs.replace(request, datacenter=api.settings.datacenter)
 
 
-def _assign_vips(api: API, call: Call, request: Request) -> AssignServiceManualVIPsRequest:
+def _assign_vips(api: API, call: PreparedCall, request: Request) -> AssignServiceManualVIPsRequest:
     return _read_write_request(api, AssignServiceManualVIPsRequest, request.body)
 
 

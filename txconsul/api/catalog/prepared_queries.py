@@ -15,12 +15,12 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target, with_cache_control
+from txconsul.api.request_target import RequestTarget, with_cache_control
 from txconsul.api.responses import JSON, consistency_head, consistency_mode, format_json, json_value, meta_head
 from txconsul.api.route_definition import (
     IGNORED,
     Action,
-    Call,
+    PreparedCall,
     R,
     Route,
     call_door,
@@ -42,7 +42,7 @@ from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.catalog import prepared_queries, query_execution
 from txconsul.errors import InvalidRequest, MethodNotAllowed, NotFound
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import atoi, parse_bool
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -61,12 +61,12 @@ _EXECUTE, _EXPLAIN = b"/execute", b"/explain"
 # ---- all queries ----
 
 
-def _render_queries(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render_queries(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _create_request(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+def _create_request(api: API, call: PreparedCall, request: Request) -> PreparedQueryRequest:
     query = read_body(PreparedQuery, request.body)
     return PreparedQueryRequest(datacenter=datacenter(api, call.target), op="create", query=query)
 
@@ -81,7 +81,7 @@ class _Operation(NamedTuple):
     record: PreparedQueryExecuteRequest | PreparedQuerySpecificRequest
 
 
-def _prepare_operation(api: API, target: Target, rest: bytes) -> _Operation:
+def _prepare_operation(api: API, target: RequestTarget, rest: bytes) -> _Operation:
     """Choose the method by the end of the path: C{/execute}, C{/explain} or neither. Before that is an ID or name."""
     if target.path.endswith(_EXECUTE):
         return _Operation(query_execution.execute, _execute_request(api, target, rest.removesuffix(_EXECUTE)))
@@ -94,7 +94,7 @@ def _prepare_operation(api: API, target: Target, rest: bytes) -> _Operation:
     )
 
 
-def _explain_request(api: API, target: Target, name: bytes) -> PreparedQueryExecuteRequest:
+def _explain_request(api: API, target: RequestTarget, name: bytes) -> PreparedQueryExecuteRequest:
     dc = datacenter(api, target)
     node, agent = target.get("near"), api.settings.node_name
     record = PreparedQueryExecuteRequest(
@@ -112,7 +112,7 @@ def _explain_request(api: API, target: Target, name: bytes) -> PreparedQueryExec
     return record
 
 
-def _execute_request(api: API, target: Target, name: bytes) -> PreparedQueryExecuteRequest:
+def _execute_request(api: API, target: RequestTarget, name: bytes) -> PreparedQueryExecuteRequest:
     record = _explain_request(api, target, name)
     connect = target.get("connect")
     if not connect:
@@ -123,7 +123,7 @@ def _execute_request(api: API, target: Target, name: bytes) -> PreparedQueryExec
         raise InvalidRequest(f"Error parsing 'connect' value: {error}") from None
 
 
-def _serve_operation(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_operation(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     method, record = call.prepared
     if call.control:
         record = replace(record, options=with_cache_control(record.options, call.control))
@@ -158,12 +158,12 @@ def _client_address(request: Request) -> str:
     return request.client.rpartition(":")[0].strip("[]")
 
 
-def _render_query(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render_query(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     head = meta_head(result) + consistency_head(call.prepared.record.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _with_query_meta(call: Call, result: ReadResponse[R], **changes: object) -> tuple[bytes, R]:
+def _with_query_meta(call: PreparedCall, result: ReadResponse[R], **changes: object) -> tuple[bytes, R]:
     """Return the headers and the value of a result, both with its query metadata."""
     options = call.prepared.record.options
     value = replace(
@@ -178,7 +178,9 @@ def _with_query_meta(call: Call, result: ReadResponse[R], **changes: object) -> 
     return meta_head(replace(result, index=result.index or 1)) + consistency_head(options, result), value
 
 
-def _render_explanation(api: API, call: Call, result: ReadResponse[PreparedQueryExplainResponse]) -> Response:
+def _render_explanation(
+    api: API, call: PreparedCall, result: ReadResponse[PreparedQueryExplainResponse]
+) -> HTTPResponse:
     head, value = _with_query_meta(call, result)
     return json_value(api.settings, value, call.pretty, head)
 
@@ -192,7 +194,7 @@ def _instance_json(instance: CheckServiceNode) -> dict[str, object]:
     return {"Node": instance.node, "Service": instance.service, "Checks": instance.checks or None}
 
 
-def _render_execution(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_execution(api: API, call: PreparedCall, result: ReadResponse) -> HTTPResponse:
     """Render an executed query. The order differs each time, so only the JSON of single instances is cached."""
     head, execution = _with_query_meta(call, result, nodes=None)
     instances = result.value.nodes or ()
@@ -205,19 +207,21 @@ def _render_execution(api: API, call: Call, result: ReadResponse) -> Response:
     before, name, after = json.encode(execution).partition(b'"Nodes":null')
     assert name
     data = b'%b"Nodes":%b%b' % (before, json.encode([*nodes]), after)
-    return Response(200, api.settings.common_head + head + JSON, format_json(api.settings, data, call.pretty))
+    return HTTPResponse(200, api.settings.common_head + head + JSON, format_json(api.settings, data, call.pretty))
 
 
-def _update_request(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+def _update_request(api: API, call: PreparedCall, request: Request) -> PreparedQueryRequest:
     query = read_body(PreparedQuery, request.body) if request.body else PreparedQuery()
     return _write_request(api, call, request, "update", query)
 
 
-def _delete_request(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+def _delete_request(api: API, call: PreparedCall, request: Request) -> PreparedQueryRequest:
     return _write_request(api, call, request, "delete", PreparedQuery())
 
 
-def _write_request(api: API, call: Call, request: Request, op: str, query: PreparedQuery) -> PreparedQueryRequest:
+def _write_request(
+    api: API, call: PreparedCall, request: Request, op: str, query: PreparedQuery
+) -> PreparedQueryRequest:
     """The request to update or delete a prepared query. The ID in the path replaces one in the body."""
     if call.target.path.endswith((_EXECUTE, _EXPLAIN)):
         raise MethodNotAllowed(request.method.decode("latin-1"), ("GET",))
@@ -225,7 +229,7 @@ def _write_request(api: API, call: Call, request: Request, op: str, query: Prepa
     return PreparedQueryRequest(datacenter=datacenter(api, call.target), op=op, query=query)
 
 
-def _serve_other_methods(api: API, call: Call, request: Request) -> Response:
+def _serve_other_methods(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
     """Respond to C{OPTIONS}, with an empty object as in Consul, and refuse methods that are not allowed."""
     is_read_only = call.target.path.endswith((_EXECUTE, _EXPLAIN))
     allowed = ("GET",) if is_read_only else ("GET", "PUT", "DELETE")

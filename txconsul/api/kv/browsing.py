@@ -7,12 +7,12 @@ from twisted.internet.defer import Deferred
 from txconsul.api.kv.events import parse_index
 from txconsul.api.kv.extensions import WRITE, call_extension, page_limit
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
 from txconsul.api.route_definition import (
     Action,
-    Call,
     Prepare,
+    PreparedCall,
     R,
     Render,
     Route,
@@ -26,15 +26,15 @@ from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.kv import browsing, history
 from txconsul.errors import NotFound
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.kv.browsing import KeyFolderRequest, KeyHistory, KeyHistoryRequest, KeyListing, KeySearchRequest
 
 
-def _bytes_of(target: Target, name: str) -> bytes:
+def _bytes_of(target: RequestTarget, name: str) -> bytes:
     return target.get(name).encode("utf-8", "surrogateescape")
 
 
-def _of_folder(api: API, target: Target, rest: bytes) -> KeyFolderRequest:
+def _of_folder(api: API, target: RequestTarget, rest: bytes) -> KeyFolderRequest:
     return KeyFolderRequest(
         datacenter=datacenter(api, target),
         options=options_of(api, target),
@@ -44,7 +44,7 @@ def _of_folder(api: API, target: Target, rest: bytes) -> KeyFolderRequest:
     )
 
 
-def _of_search(api: API, target: Target, rest: bytes) -> KeySearchRequest:
+def _of_search(api: API, target: RequestTarget, rest: bytes) -> KeySearchRequest:
     return KeySearchRequest(
         datacenter=datacenter(api, target),
         options=options_of(api, target),
@@ -55,7 +55,7 @@ def _of_search(api: API, target: Target, rest: bytes) -> KeySearchRequest:
     )
 
 
-def _of_history(api: API, target: Target, rest: bytes) -> KeyHistoryRequest:
+def _of_history(api: API, target: RequestTarget, rest: bytes) -> KeyHistoryRequest:
     deletions = target.path.endswith(b"/deletions")
     return KeyHistoryRequest(
         datacenter=datacenter(api, target),
@@ -66,20 +66,20 @@ def _of_history(api: API, target: Target, rest: bytes) -> KeyHistoryRequest:
     )
 
 
-def _render_listing(api: API, call: Call, result: ReadResponse[KeyListing]) -> Response:
+def _render_listing(api: API, call: PreparedCall, result: ReadResponse[KeyListing]) -> HTTPResponse:
     listing = result.value
     body = {"After": listing.after.decode("utf-8", "replace"), "Keys": listing.keys or (), "Limit": listing.limit}
     return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
-def _render_history(api: API, call: Call, part: KeyHistory) -> Response:
+def _render_history(api: API, call: PreparedCall, part: KeyHistory) -> HTTPResponse:
     return json_value(api.settings, part, call.pretty)
 
 
 def _route(name: str, method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> Route:
     """A route that has status 404 where the servers do not have its method, as at an agent without the route."""
 
-    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    def serve(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         check_cache_control(call)
         call.prepared.validate()  # a server's refusal would have status 500
         unsupported = f"The servers run Consul or an earlier txconsul, which has no /v1/txconsul/kv/{name}"

@@ -16,13 +16,13 @@ from twisted.python.failure import Failure
 
 from txconsul.api.kv.extensions import WRITE, call_extension
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target, read_wait
-from txconsul.api.route_definition import Action, Call, Route, call_door, datacenter, render_result
+from txconsul.api.request_target import RequestTarget, read_wait
+from txconsul.api.route_definition import Action, PreparedCall, Route, call_door, datacenter, render_result
 from txconsul.endpoints.kv import events
 from txconsul.endpoints.kv.events import EventsDisabled
 from txconsul.errors import BadRequest, NotYetUpgraded, TooManyRequests, TxconsulError
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.records.kv.events import KVEvents
@@ -47,7 +47,7 @@ def parse_index(string: str, name: str) -> int:
         raise BadRequest(f"{name}: expected an index, got {string[:20]!r}") from None
 
 
-def _events_request(api: API, target: Target, rest: bytes) -> KeyRequest:
+def _events_request(api: API, target: RequestTarget, rest: bytes) -> KeyRequest:
     wait, _ = read_wait(target)
     options = QueryOptions(
         allow_stale=True, min_query_index=parse_index(target.get("from"), "from"), max_query_time=max(wait, 0)
@@ -56,7 +56,7 @@ def _events_request(api: API, target: Target, rest: bytes) -> KeyRequest:
     return KeyRequest(datacenter=datacenter(api, target), key=prefix, options=options)
 
 
-def _serve_events(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_events(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     if b"text/event-stream" not in (request.header(b"accept") or b""):
         return render_result(api, _read_events(api, call.prepared, call.context), call, _render_lines)
     key_request: KeyRequest = call.prepared
@@ -70,8 +70,8 @@ def _serve_events(api: API, call: Call, request: Request) -> Response | Deferred
     # The first response comes at once, so that the client learns now whether there will be a stream.
     first = replace(key_request, options=replace(key_request.options, max_query_time=1))
 
-    def start_stream(api: API, call: Call, batch: KVEvents) -> Response:
-        return Response(200, api.settings.common_head + _STREAM, _Stream(api, call.context, key_request, batch))
+    def start_stream(api: API, call: PreparedCall, batch: KVEvents) -> HTTPResponse:
+        return HTTPResponse(200, api.settings.common_head + _STREAM, _Stream(api, call.context, key_request, batch))
 
     try:
         response = render_result(api, _read_events(api, first, call.context), call, start_stream)
@@ -80,7 +80,7 @@ def _serve_events(api: API, call: Call, request: Request) -> Response | Deferred
     return response.addErrback(_end_if_temporary, api) if isinstance(response, Deferred) else response
 
 
-def _end_if_temporary(reason: Failure, api: API) -> Response:
+def _end_if_temporary(reason: Failure, api: API) -> HTTPResponse:
     """
     For a temporary error, return a stream that ends at once, with the error as a comment. A browser then connects
     again; after any other status it gives up. Other errors are raised.
@@ -89,7 +89,7 @@ def _end_if_temporary(reason: Failure, api: API) -> Response:
     if not isinstance(error, TxconsulError) or _is_permanent(error):
         reason.raiseException()
     comment = " ".join(str(error).split()).encode("utf-8", "backslashreplace")
-    return Response(200, api.settings.common_head + _STREAM, b": %b\n\n" % comment)
+    return HTTPResponse(200, api.settings.common_head + _STREAM, b": %b\n\n" % comment)
 
 
 def _is_permanent(error: TxconsulError) -> bool:
@@ -109,8 +109,8 @@ def _with_index(key_request: KeyRequest, index: int) -> KeyRequest:
     return replace(key_request, options=replace(key_request.options, min_query_index=index))
 
 
-def _render_lines(api: API, call: Call, batch: KVEvents) -> Response:
-    return Response(200, api.settings.common_head + _LINES, batch.lines)
+def _render_lines(api: API, call: PreparedCall, batch: KVEvents) -> HTTPResponse:
+    return HTTPResponse(200, api.settings.common_head + _LINES, batch.lines)
 
 
 @lru_cache(_CACHED_RESPONSES)

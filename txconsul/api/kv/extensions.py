@@ -10,11 +10,11 @@ from twisted.python.failure import Failure
 
 from txconsul.api.kv.keys import KeyWrite, prepare_put, render_write_result
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
 from txconsul.api.route_definition import (
     Action,
-    Call,
+    PreparedCall,
     R,
     Route,
     V,
@@ -32,7 +32,7 @@ from txconsul.endpoints.kv.keys import EXPIRY_CONDITION
 from txconsul.endpoints.kv.pages import PAGE_KEYS_MAX
 from txconsul.errors import BadRequest, NotFound, NotYetUpgraded, TxconsulError
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.records.kv.keys import (
     DirEntry,
@@ -50,7 +50,7 @@ _PATH = b"/v1/txconsul/kv/"
 _PAGE_KEYS = 100
 
 
-def _prepare_expiring_put(api: API, target: Target, rest: bytes) -> tuple[KeyWrite, int]:
+def _prepare_expiring_put(api: API, target: RequestTarget, rest: bytes) -> tuple[KeyWrite, int]:
     """The write of a key, and how long the key lives, in ns."""
     write = prepare_put(api, target, target.path.removeprefix(_PATH))
     if not target.has("ttl"):
@@ -64,7 +64,7 @@ def _prepare_expiring_put(api: API, target: Target, rest: bytes) -> tuple[KeyWri
     return write, ttl
 
 
-def _serve_expiring_put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_expiring_put(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     check_cache_control(call)
     write, ttl = call.prepared
     record = ExpiringWriteRequest(datacenter=write.datacenter, ttl=ttl, write=write.with_value(request.body))
@@ -74,7 +74,7 @@ def _serve_expiring_put(api: API, call: Call, request: Request) -> Response | De
     )
 
 
-def _prepare_put_keeping_expiry(api: API, target: Target, rest: bytes) -> tuple[KeyWrite, bytes]:
+def _prepare_put_keeping_expiry(api: API, target: RequestTarget, rest: bytes) -> tuple[KeyWrite, bytes]:
     """The write of a key, and the key whose time of expiry it gets."""
     if target.has("ttl") or not target.has("cas"):
         raise BadRequest("ttl_of needs cas, and no ttl")
@@ -84,7 +84,7 @@ def _prepare_put_keeping_expiry(api: API, target: Target, rest: bytes) -> tuple[
     return write, target.get("ttl_of").encode("utf-8", "surrogateescape")
 
 
-def _serve_put_keeping_expiry(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_put_keeping_expiry(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     check_cache_control(call)
     write, source = call.prepared
     record = KeepExpiryRequest(datacenter=write.datacenter, source=source, write=write.with_value(request.body))
@@ -116,7 +116,7 @@ def call_extension(
     return result.addErrback(explain) if type(result) is Deferred else result
 
 
-def page_limit(target: Target) -> int:
+def page_limit(target: RequestTarget) -> int:
     """How many keys a page shall have."""
     limit = target.get("limit") or str(_PAGE_KEYS)
     if not (limit.isascii() and limit.isdigit() and len(limit) < 5 and int(limit) <= PAGE_KEYS_MAX):
@@ -124,7 +124,7 @@ def page_limit(target: Target) -> int:
     return int(limit)
 
 
-def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
+def _prepare_page(api: API, target: RequestTarget, rest: bytes) -> KeyPageRequest:
     return KeyPageRequest(
         datacenter=datacenter(api, target),
         prefix=target.get("prefix").encode("utf-8", "surrogateescape"),
@@ -136,14 +136,14 @@ def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
     )
 
 
-def _serve_page(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_page(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     check_cache_control(call)
     unsupported = "The servers run Consul, which has no pages of keys"
     result = call_extension(api, pages.page, call.prepared, call.context, unsupported)
     return render_result(api, result, call, _render_page)
 
 
-def _render_page(api: API, call: Call, result: ReadResponse[KeyPage]) -> Response:
+def _render_page(api: API, call: PreparedCall, result: ReadResponse[KeyPage]) -> HTTPResponse:
     page = result.value
     page_request: KeyPageRequest = call.prepared
     head, last = meta_head(result), page.entries[-1].key if page.entries and page.more else b""
@@ -154,7 +154,7 @@ def _render_page(api: API, call: Call, result: ReadResponse[KeyPage]) -> Respons
     return json_value(api.settings, {**body, "Keys": keys}, call.pretty, head)
 
 
-def _next_page_url(target: Target, last: bytes) -> bytes:
+def _next_page_url(target: RequestTarget, last: bytes) -> bytes:
     """The URL of the next page. Unlike JSON, it can have keys that are not UTF-8."""
     parameters = [(name, values[0]) for name, values in target.query.items() if name not in ("after", "index", "token")]
     query = urlencode([*parameters, ("after", last.decode("utf-8", "surrogateescape"))], errors="surrogateescape")
@@ -173,7 +173,7 @@ def _key_fields(entry: DirEntry) -> dict[str, Any]:
     return {name: getattr(entry, name) for name in ShownKey.__struct_fields__}
 
 
-def _serve_replication_status(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_replication_status(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     check_cache_control(call)
     unsupported = "The servers run Consul, which does not replicate keys"
     result = call_extension(api, replication_status.replications, call.prepared, call.context, unsupported)

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from txconsul.api import responses
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import (
     BOTH,
     Action,
-    Call,
+    PreparedCall,
     Route,
     calls,
     check_cache_control,
@@ -34,7 +34,7 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.kv import keys as kv
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.records.kv.keys import DirEntry, KeyListRequest, KeyRequest, KVSRequest
 
@@ -44,7 +44,7 @@ _name = methodcaller("decode", "utf-8", "replace")
 _RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Content-Type-Options: nosniff\r\n"
 
 
-def _of_key(api: API, target: Target, key: bytes) -> KeyRequest:
+def _of_key(api: API, target: RequestTarget, key: bytes) -> KeyRequest:
     request = KeyRequest(options=options_of(api, target), datacenter=datacenter(api, target), key=key)
     if not key:
         raise BadRequest("Missing key name")
@@ -55,11 +55,11 @@ def _rename_key(request: Keyed, key: bytes) -> Keyed:
     return replace(request, key=key)
 
 
-def _of_prefix(api: API, target: Target, prefix: bytes) -> KeyRequest:
+def _of_prefix(api: API, target: RequestTarget, prefix: bytes) -> KeyRequest:
     return KeyRequest(options=options_of(api, target), datacenter=datacenter(api, target), key=prefix)
 
 
-def _of_key_list(api: API, target: Target, prefix: bytes) -> KeyListRequest:
+def _of_key_list(api: API, target: RequestTarget, prefix: bytes) -> KeyListRequest:
     separator = target.get("separator") if target.has("separator") else target.get("seperator")
     return KeyListRequest(
         options=options_of(api, target),
@@ -69,13 +69,13 @@ def _of_key_list(api: API, target: Target, prefix: bytes) -> KeyListRequest:
     )
 
 
-def _serve_get(api: API, call: Call, request: Request) -> object:
+def _serve_get(api: API, call: PreparedCall, request: Request) -> object:
     if call.control:
         check_cache_control(call)
     return api.door.call(kv.get.name, call.prepared, call.context)
 
 
-def _render_entry(api: API, call: Call, result: ReadResponse[DirEntry | None]) -> Response:
+def _render_entry(api: API, call: PreparedCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
     entry = result.value
     settings = api.settings
     head = responses.meta_head(result)
@@ -89,24 +89,24 @@ def _render_entry(api: API, call: Call, result: ReadResponse[DirEntry | None]) -
         responses.cache_body(api, call, entry, data)
     else:
         api.bodies.hits += 1
-    return Response(200, settings.common_head + head + responses.JSON, data)
+    return HTTPResponse(200, settings.common_head + head + responses.JSON, data)
 
 
-def _render_raw(api: API, call: Call, result: ReadResponse[DirEntry | None]) -> Response:
+def _render_raw(api: API, call: PreparedCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
     head = responses.meta_head(result)
     if result.value is None:
         return responses.empty_response(api.settings, 404, head)
     return responses.bytes_response(api.settings, result.value.value or b"", head + _RAW)
 
 
-def _render_entries(api: API, call: Call, result: ReadResponse[Iterable[DirEntry]]) -> Response:
+def _render_entries(api: API, call: PreparedCall, result: ReadResponse[Iterable[DirEntry]]) -> HTTPResponse:
     rows = result.value
     if not rows:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
     return responses.view_response(api, call, result, responses.unchanged, responses.meta_head(result))
 
 
-def _render_keys(api: API, call: Call, result: ReadResponse[Iterable[bytes]]) -> Response:
+def _render_keys(api: API, call: PreparedCall, result: ReadResponse[Iterable[bytes]]) -> HTTPResponse:
     keys = result.value
     if not keys and call.prepared.prefix:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
@@ -117,7 +117,7 @@ def _names(keys: Iterable[bytes]) -> Iterable[str]:
     return map_rows(_name, keys)
 
 
-def _refuse_conflict(target: Target, *names: str) -> None:
+def _refuse_conflict(target: RequestTarget, *names: str) -> None:
     """@raise BadRequest: two parameters exclude each other."""
     if len(target.query.keys() & names) > 1:
         pairs = [(name, parameter) for name, values in sorted(target.query.items()) for parameter in values]
@@ -125,7 +125,7 @@ def _refuse_conflict(target: Target, *names: str) -> None:
         raise BadRequest(f"Conflicting flags: {query}\n")
 
 
-def _parse_uint(target: Target, name: str) -> int:
+def _parse_uint(target: RequestTarget, name: str) -> int:
     try:
         return parse_decimal_uint(target.get(name))
     except ValueError as error:
@@ -150,7 +150,7 @@ class KeyWrite(Struct, frozen=True, gc=False):
         return KVSRequest(datacenter=self.datacenter, op=self.op, dir_ent=entry)
 
 
-def prepare_put(api: API, target: Target, key: bytes) -> KeyWrite:
+def prepare_put(api: API, target: RequestTarget, key: bytes) -> KeyWrite:
     """The write of a key, without its value."""
     options_of(api, target)  # a write ignores them, but refuses malformed ones
     BOTH.check_query(target)
@@ -168,21 +168,21 @@ def prepare_put(api: API, target: Target, key: bytes) -> KeyWrite:
     return KeyWrite(datacenter(api, target), key, op, flags, session, index)
 
 
-def _serve_put(api: API, call: Call, request: Request) -> object:
+def _serve_put(api: API, call: PreparedCall, request: Request) -> object:
     if call.control:
         check_cache_control(call)
     write: KeyWrite = call.prepared
     return api.door.call(kv.apply.name, write.with_value(request.body), call.context)
 
 
-def render_write_result(api: API, call: Call, applied: object) -> Response:
+def render_write_result(api: API, call: PreparedCall, applied: object) -> HTTPResponse:
     """Render whether a write or deletion of keys was applied, as C{true} or C{false}."""
     if applied is False or call.pretty:  # None, of changes without a condition, is true as well
         return responses.json_value(api.settings, applied is not False, call.pretty)
     return api.true_response
 
 
-def _prepare_delete(api: API, target: Target, key: bytes) -> KVSRequest:
+def _prepare_delete(api: API, target: RequestTarget, key: bytes) -> KVSRequest:
     options_of(api, target)
     BOTH.check_query(target)
     _refuse_conflict(target, "recurse", "cas")

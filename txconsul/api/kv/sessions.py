@@ -9,10 +9,10 @@ from __future__ import annotations
 import msgspec
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import (
-    Call,
+    PreparedCall,
     Route,
     calls,
     datacenter,
@@ -30,7 +30,7 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.kv import sessions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND, BadDuration, check_nanoseconds, parse_duration
 from txconsul.records.health import SERF_HEALTH
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
@@ -40,7 +40,7 @@ LOCK_DELAY_DEFAULT = 15 * SECOND
 LOCK_DELAY_SECONDS_BELOW = 1000
 
 
-def _create_request(api: API, call: Call, request: Request) -> SessionRequest:
+def _create_request(api: API, call: PreparedCall, request: Request) -> SessionRequest:
     session = Session(
         node=api.settings.node_name,
         node_checks=(SERF_HEALTH,),
@@ -126,7 +126,7 @@ def _merge_node_checks(session: Session) -> Session:
     return session
 
 
-def _destroy_request(api: API, call: Call, request: Request) -> SessionRequest:
+def _destroy_request(api: API, call: PreparedCall, request: Request) -> SessionRequest:
     return SessionRequest(
         datacenter=datacenter(api, call.target),
         op="destroy",
@@ -134,17 +134,17 @@ def _destroy_request(api: API, call: Call, request: Request) -> SessionRequest:
     )
 
 
-def _session_request(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
+def _session_request(api: API, target: RequestTarget, rest: bytes) -> SessionSpecificRequest:
     return SessionSpecificRequest(
         options=options_of(api, target), datacenter=datacenter(api, target), session_id=required_name(rest, "session")
     )
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
+def _list_request(api: API, target: RequestTarget, rest: bytes) -> SessionSpecificRequest:
     return SessionSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _render_renewal(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render_renewal(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     if not result.value:
         raise NotFound(f"Session id '{decode_path(call.path_suffix)}' not found")
     return json_value(api.settings, result.value, call.pretty)

@@ -13,13 +13,13 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import bytes_response, cache_head, gzip_meta_head, json_value
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
     Action,
-    Call,
+    PreparedCall,
     Route,
     call_door,
     calls,
@@ -38,7 +38,7 @@ from txconsul.endpoints.mesh import ca
 from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_bool
 from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -49,13 +49,13 @@ from txconsul.records.mesh.certificate_requests import IndexedCARoots, LeafReque
 _PEM = b"Content-Type: application/pem-certificate-chain\r\n"
 
 
-def _roots_request(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+def _roots_request(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:
     request = of_datacenter(api, target, rest)
     _wants_pem(target)
     return request
 
 
-def _wants_pem(target: Target) -> bool:
+def _wants_pem(target: RequestTarget) -> bool:
     """@raise BadRequest: C{?pem} is not a boolean."""
     pem = target.get("pem")
     try:
@@ -64,7 +64,7 @@ def _wants_pem(target: Target) -> bool:
         raise BadRequest("The 'pem' query parameter must be a boolean value") from None
 
 
-def _render_roots(api: API, call: Call, result: ReadResponse[IndexedCARoots]) -> Response:
+def _render_roots(api: API, call: PreparedCall, result: ReadResponse[IndexedCARoots]) -> HTTPResponse:
     if not _wants_pem(call.target):
         return render_value(api, call, result)
     roots = result.value
@@ -72,24 +72,24 @@ def _render_roots(api: API, call: Call, result: ReadResponse[IndexedCARoots]) ->
     return bytes_response(api.settings, chain.encode(), gzip_meta_head(call, result) + _PEM)
 
 
-def _cached_roots_request(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+def _cached_roots_request(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:
     """The request for the CA roots in the agent's cache, which keeps them current."""
     request = of_datacenter(api, target, rest)
     return msgspec.structs.replace(request, options=msgspec.structs.replace(request.options, use_cache=True))
 
 
-def _leaf_request(api: API, target: Target, rest: bytes) -> LeafRequest:
+def _leaf_request(api: API, target: RequestTarget, rest: bytes) -> LeafRequest:
     """The request for a leaf certificate. It is always for the agent's own datacenter."""
     return LeafRequest(service=decode_path(rest), options=options_of(api, target))
 
 
-def _with_token(api: API, call: Call, request: Request) -> LeafRequest:
+def _with_token(api: API, call: PreparedCall, request: Request) -> LeafRequest:
     leaf_request: LeafRequest = call.prepared
     token = call.context.token
     return msgspec.structs.replace(leaf_request, token=token) if token else leaf_request
 
 
-def _render_leaf(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render_leaf(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     assert result.cached is not None
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + cache_head(result.cached))
@@ -111,7 +111,7 @@ class _ConfigurationBody(Record, frozen=True):
     modify_index: int = 0
 
 
-def _set_configuration(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _set_configuration(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     body = read_body(_ConfigurationBody, request.body)
     config = CAConfiguration(
         provider=body.provider,

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head, text_response
 from txconsul.api.route_definition import (
     PARTITION,
     Action,
-    Call,
+    PreparedCall,
     Route,
     calls,
     datacenter,
@@ -35,7 +35,7 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.records.config_entry.base import ConfigEntry
@@ -51,7 +51,7 @@ from txconsul.records.config_entry.requests import (
 _STEP_VALUES = 2000
 
 
-def _with_cas_index(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, str]:
+def _with_cas_index(entry: ConfigEntry, target: RequestTarget) -> tuple[ConfigEntry, str]:
     """The entry with the index of C{?cas}, and the suffix of the operation's name for it."""
     cas = target.get("cas")
     if not cas:
@@ -65,7 +65,7 @@ def _with_cas_index(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, st
 # ---- writing ----
 
 
-def _serve_put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_put(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     entry = api.do_long(decode_entry(request.body))
     if isinstance(entry, Deferred):
         return entry.addCallback(lambda read: _write_entry(api, call, read))
@@ -82,7 +82,7 @@ def decode_entry(body: bytes) -> Steps[ConfigEntry]:
         raise BadRequest(f"Request decoding failed: {error}") from None
 
 
-def _write_entry(api: API, call: Call, entry: ConfigEntry) -> Response | Deferred[Response]:
+def _write_entry(api: API, call: PreparedCall, entry: ConfigEntry) -> HTTPResponse | Deferred[HTTPResponse]:
     entry, suffix = _with_cas_index(entry, call.target)
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"upsert{suffix}", entry=entry)
     return respond(api, call, config_entries.apply, change, render_value)
@@ -105,7 +105,7 @@ def _all_as_floats(parsed: object) -> Steps[object]:
     return whole[0]
 
 
-def _delete_request(api: API, call: Call, request: Request) -> ConfigEntryRequest:
+def _delete_request(api: API, call: PreparedCall, request: Request) -> ConfigEntryRequest:
     kind, slash, name = decode_path(call.path_suffix).partition("/")
     if not slash:
         raise NotFound("Must provide both a kind and name to delete")
@@ -118,7 +118,7 @@ def _delete_request(api: API, call: Call, request: Request) -> ConfigEntryReques
     return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{suffix}", entry=entry)
 
 
-def _render_deletion(api: API, call: Call, result: ConfigEntryDeleteResponse) -> Response:
+def _render_deletion(api: API, call: PreparedCall, result: ConfigEntryDeleteResponse) -> HTTPResponse:
     """Only with C{?cas} does the response say whether it was deleted."""
     return json_value(api.settings, result.deleted if call.target.get("cas") else {}, call.pretty)
 
@@ -126,12 +126,12 @@ def _render_deletion(api: API, call: Call, result: ConfigEntryDeleteResponse) ->
 # ---- reading ----
 
 
-def _query_request(api: API, target: Target, rest: bytes) -> ConfigEntryQuery:
+def _query_request(api: API, target: RequestTarget, rest: bytes) -> ConfigEntryQuery:
     kind, _, name = decode_path(rest).partition("/")
     return ConfigEntryQuery(options=options_of(api, target), datacenter=datacenter(api, target), kind=kind, name=name)
 
 
-def _serve_get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_get(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     query: ConfigEntryQuery = call.prepared
     if not call.path_suffix and not query.options.filter:
         # Between servers, only this method can return entries of several kinds.
@@ -142,7 +142,7 @@ def _serve_get(api: API, call: Call, request: Request) -> Response | Deferred[Re
     return respond(api, call, config_entries.get, call.prepared, _render_entry)
 
 
-def _render_entry(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render_entry(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     if result.value is not None:
         return render_value(api, call, result)
     query: ConfigEntryQuery = call.prepared

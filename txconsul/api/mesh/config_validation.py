@@ -7,13 +7,13 @@ from twisted.internet.defer import Deferred
 from txconsul.api.mesh.config_entries import decode_entry
 from txconsul.api.request_dispatch import API
 from txconsul.api.responses import json_value
-from txconsul.api.route_definition import Action, Call, Route, datacenter
+from txconsul.api.route_definition import Action, PreparedCall, Route, datacenter
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, TxconsulError
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.hcl.key_line_numbers import line_prefix
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse
@@ -48,7 +48,7 @@ async def _decode(api: API, body: bytes) -> ConfigEntry:
     raise BadRequest(lines + message)
 
 
-async def _validate(api: API, call: Call, body: bytes) -> Response:
+async def _validate(api: API, call: PreparedCall, body: bytes) -> HTTPResponse:
     entry = await _decode(api, body)
     op = "delete" if call.target.has("delete") else "upsert"
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=op, entry=entry)
@@ -62,7 +62,7 @@ async def _validate(api: API, call: Call, body: bytes) -> Response:
     return json_value(api.settings, result, call.pretty)
 
 
-def _serve_validation(api: API, call: Call, request: Request) -> Deferred[Response]:
+def _serve_validation(api: API, call: PreparedCall, request: Request) -> Deferred[HTTPResponse]:
     return Deferred.fromCoroutine(_validate(api, call, request.body))
 
 

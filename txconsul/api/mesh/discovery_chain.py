@@ -12,15 +12,24 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import consistency_head, error_response, meta_head, view_response
-from txconsul.api.route_definition import Action, Call, Route, datacenter, options_of, reads, required_name, respond
+from txconsul.api.route_definition import (
+    Action,
+    PreparedCall,
+    Route,
+    datacenter,
+    options_of,
+    reads,
+    required_name,
+    respond,
+)
 from txconsul.codec import json
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import discovery_chain
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.base import DURATION_INPUT, Duration, Record
 from txconsul.records.catalog.services import MeshGatewayConfig
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest
@@ -37,7 +46,7 @@ class _Overrides(Record, frozen=True):
     override_protocol: str = ""
 
 
-def _chain_request(api: API, target: Target, rest: bytes) -> DiscoveryChainRequest:
+def _chain_request(api: API, target: RequestTarget, rest: bytes) -> DiscoveryChainRequest:
     options = options_of(api, target)
     return DiscoveryChainRequest(
         datacenter=datacenter(api, target),
@@ -47,7 +56,7 @@ def _chain_request(api: API, target: Target, rest: bytes) -> DiscoveryChainReque
     )
 
 
-def _serve_with_overrides(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_with_overrides(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     try:
         chain_request = _with_overrides(call.prepared, request.body)
     except BadRequest as error:
@@ -67,7 +76,7 @@ def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryCha
     return replace(request, **{name: getattr(overrides, name) for name in overrides.__struct_fields__})
 
 
-def _render_chain(api: API, call: Call, result: ReadResponse[list[CompiledDiscoveryChain]]) -> Response:
+def _render_chain(api: API, call: PreparedCall, result: ReadResponse[list[CompiledDiscoveryChain]]) -> HTTPResponse:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return view_response(api, call, result, _chain_json, head)
 

@@ -7,11 +7,11 @@ Source: Consul's own agents and gateways, which use it; it has no page in the do
 from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_fields, meta_head
 from txconsul.api.route_definition import (
     IGNORED,
-    Call,
+    PreparedCall,
     Route,
     datacenter,
     of_datacenter,
@@ -22,16 +22,16 @@ from txconsul.api.route_definition import (
 from txconsul.codec.json import to_json
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import federation
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.mesh.federation import FederationState, FederationStateOf
 
 
-def _state_request(api: API, target: Target, rest: bytes) -> FederationStateOf:
+def _state_request(api: API, target: RequestTarget, rest: bytes) -> FederationStateOf:
     name = required_name(rest, "datacenter name")
     return FederationStateOf(options=options_of(api, target), datacenter=datacenter(api, target), name=name)
 
 
-def _render_state(api: API, call: Call, result: ReadResponse[FederationState | None]) -> Response:
+def _render_state(api: API, call: PreparedCall, result: ReadResponse[FederationState | None]) -> HTTPResponse:
     """Render a federation state, with the query metadata in the body as well as in the headers."""
     if result.value is None:
         return empty_response(api.settings, 404, gzip_meta_head(call, result))

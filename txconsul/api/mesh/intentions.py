@@ -14,13 +14,13 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import cache_head, consistency_head, json_value, meta_head
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
     Action,
-    Call,
+    PreparedCall,
     Route,
     calls,
     datacenter,
@@ -38,7 +38,7 @@ from txconsul.door.method_registry import ReadResponse, call_method
 from txconsul.endpoints.mesh import intentions
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.records.mesh import intentions as records
 from txconsul.records.raft.log import NO_TIME
@@ -71,7 +71,7 @@ def _parse(string: str, *, peers: bool = False) -> _ServiceName:
     return _ServiceName(rest[-1], rest[-2] if len(rest) == 2 else first) if rest else _ServiceName(first)
 
 
-def _parse_name(target: Target, parameter: str, *, peers: bool = False, required: bool = False) -> _ServiceName:
+def _parse_name(target: RequestTarget, parameter: str, *, peers: bool = False, required: bool = False) -> _ServiceName:
     """
     The service in a parameter.
 
@@ -90,19 +90,19 @@ def _parse_name(target: Target, parameter: str, *, peers: bool = False, required
 # ---- reading ----
 
 
-def _list_request(api: API, target: Target, rest: bytes) -> records.IntentionListRequest:
+def _list_request(api: API, target: RequestTarget, rest: bytes) -> records.IntentionListRequest:
     return records.IntentionListRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _query_request(api: API, target: Target) -> records.IntentionQueryRequest:
+def _query_request(api: API, target: RequestTarget) -> records.IntentionQueryRequest:
     return records.IntentionQueryRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _id_request(api: API, target: Target, rest: bytes) -> records.IntentionQueryRequest:
+def _id_request(api: API, target: RequestTarget, rest: bytes) -> records.IntentionQueryRequest:
     return replace(_query_request(api, target), intention_id=decode_path(rest))
 
 
-def _exact_request(api: API, target: Target, rest: bytes) -> records.IntentionQueryRequest:
+def _exact_request(api: API, target: RequestTarget, rest: bytes) -> records.IntentionQueryRequest:
     source, destination = _parse_name(target, "source", peers=True), _parse_name(target, "destination")
     exact = records.IntentionQueryExact(
         source_peer=source.peer,
@@ -114,7 +114,7 @@ def _exact_request(api: API, target: Target, rest: bytes) -> records.IntentionQu
     return replace(_query_request(api, target), exact=exact)
 
 
-def _match_request(api: API, target: Target, rest: bytes) -> records.IntentionQueryRequest:
+def _match_request(api: API, target: RequestTarget, rest: bytes) -> records.IntentionQueryRequest:
     by, names = target.query.get("by", []), target.query.get("name", [])
     if len(by) != 1:
         raise InvalidRequest("required query parameter 'by' not set")
@@ -132,7 +132,7 @@ def _match_request(api: API, target: Target, rest: bytes) -> records.IntentionQu
     return replace(_query_request(api, target), match=records.IntentionQueryMatch(entries=tuple(entries), type=by[0]))
 
 
-def _check_request(api: API, target: Target, rest: bytes) -> records.IntentionQueryRequest:
+def _check_request(api: API, target: RequestTarget, rest: bytes) -> records.IntentionQueryRequest:
     kind = target.get("source-type") or "consul"
     if len(target.query.get("source", [])) != 1 or len(target.query.get("destination", [])) != 1:
         _parse_name(target, "source"), _parse_name(target, "destination")
@@ -154,16 +154,18 @@ def _for_json(intention: records.Intention) -> records.Intention:
     return replace(intention, **times) if times else intention
 
 
-def render_intentions(api: API, call: Call, result: ReadResponse[Iterable[records.Intention]]) -> Response:
+def render_intentions(api: API, call: PreparedCall, result: ReadResponse[Iterable[records.Intention]]) -> HTTPResponse:
     """Render a list of intentions, with the query metadata as headers."""
     return json_value(api.settings, map_rows(_for_json, result.value), call.pretty, meta_head(result))
 
 
-def _render_intention(api: API, call: Call, result: ReadResponse[Sequence[records.Intention]]) -> Response:
+def _render_intention(api: API, call: PreparedCall, result: ReadResponse[Sequence[records.Intention]]) -> HTTPResponse:
     return json_value(api.settings, _for_json(result.value[0]), call.pretty)
 
 
-def _render_matches(api: API, call: Call, result: ReadResponse[Iterable[Iterable[records.Intention]]]) -> Response:
+def _render_matches(
+    api: API, call: PreparedCall, result: ReadResponse[Iterable[Iterable[records.Intention]]]
+) -> HTTPResponse:
     names = call.target.query["name"]
     matches = {
         name: [_for_json(intention) for intention in group] or None
@@ -173,7 +175,7 @@ def _render_matches(api: API, call: Call, result: ReadResponse[Iterable[Iterable
     return json_value(api.settings, matches, call.pretty, head)
 
 
-def _get_with_id(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _get_with_id(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     deferred = call_method(api.door.call, intentions.get, call.prepared, call.context)
     return deferred.addCallbacks(lambda result: _render_intention(api, call, result), _translate_invalid_id)
 
@@ -199,7 +201,7 @@ def _refuse_tenancy(intention: records.Intention) -> records.Intention:
     return intention
 
 
-def _create_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
+def _create_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
     try:
         intention = read_body(records.Intention, request.body, "Failed to decode request body")
     except BadRequest as error:
@@ -208,17 +210,17 @@ def _create_request(api: API, call: Call, request: Request) -> records.Intention
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="create", intention=intention)
 
 
-def _update_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
+def _update_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
     intention = replace(_refuse_tenancy(read_body(records.Intention, request.body)), id=decode_path(call.path_suffix))
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="update", intention=intention)
 
 
-def _delete_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
+def _delete_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
     intention = records.Intention(id=decode_path(call.path_suffix))
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
-def _put_exact_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
+def _put_exact_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
     source, destination = _source_and_destination(call.target)
     intention = replace(
         read_body(records.Intention, request.body), id="", source_name=source, destination_name=destination
@@ -226,13 +228,13 @@ def _put_exact_request(api: API, call: Call, request: Request) -> records.Intent
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=intention)
 
 
-def _delete_exact_request(api: API, call: Call, request: Request) -> records.IntentionRequest:
+def _delete_exact_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
     source, destination = _source_and_destination(call.target)
     intention = records.Intention(source_name=source, destination_name=destination)
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
-def _source_and_destination(target: Target) -> tuple[str, str]:
+def _source_and_destination(target: RequestTarget) -> tuple[str, str]:
     source, destination = (
         _parse_name(target, "source", required=True),
         _parse_name(target, "destination", required=True),
@@ -243,12 +245,12 @@ def _source_and_destination(target: Target) -> tuple[str, str]:
 # ---- connections ----
 
 
-def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _authorize(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     authorize_request = replace(read_body(records.ConnectAuthorizeRequest, request.body), token=call.context.token)
     return respond(api, call, intentions.authorize, authorize_request, _render_authorization)
 
 
-def _render_authorization(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render_authorization(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     head = b"" if result.cached is None else cache_head(result.cached)
     return json_value(api.settings, result.value, call.pretty, head)
 

@@ -10,13 +10,13 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import consistency_head, consistency_mode, json_value, meta_fields, meta_head, text_response
 from txconsul.api.route_definition import (
     IGNORED,
     PARTITION,
     Action,
-    Call,
+    PreparedCall,
     Route,
     calls,
     check_cache_control,
@@ -32,7 +32,7 @@ from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.operator import cluster, status
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.language.go.time import pack_time, unpack_time
@@ -42,12 +42,12 @@ from txconsul.records.operator import raft
 from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotConfiguration, AutopilotSetConfigRequest
 
 
-def _render_autopilot(api: API, call: Call, config: AutopilotConfig) -> Response:
+def _render_autopilot(api: API, call: PreparedCall, config: AutopilotConfig) -> HTTPResponse:
     body = AutopilotConfiguration(**{name: getattr(config, name) for name in AutopilotConfiguration.__struct_fields__})
     return json_value(api.settings, body, call.pretty)
 
 
-def _set_autopilot_request(api: API, call: Call, request: Request) -> AutopilotSetConfigRequest:
+def _set_autopilot_request(api: API, call: PreparedCall, request: Request) -> AutopilotSetConfigRequest:
     body = read_body(AutopilotConfiguration, request.body, "Error parsing autopilot config")
     config = AutopilotConfig(**{name: getattr(body, name) for name in _SETTINGS})
     cas = call.target.has("cas")
@@ -63,7 +63,7 @@ def _set_autopilot_request(api: API, call: Call, request: Request) -> AutopilotS
 _SETTINGS = tuple([name for name in AutopilotConfiguration.__struct_fields__ if not name.endswith("_index")])
 
 
-def _remove_peer(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _remove_peer(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     """Remove a Raft peer by C{?address} or by C{?id}; each has its own RPC method."""
     target = call.target
     by_id = target.has("id")
@@ -80,11 +80,11 @@ def _remove_peer(api: API, call: Call, request: Request) -> Response | Deferred[
     return respond(api, call, method, record, render_nothing)
 
 
-def _transfer_request(api: API, call: Call, request: Request) -> raft.TransferLeaderRequest:
+def _transfer_request(api: API, call: PreparedCall, request: Request) -> raft.TransferLeaderRequest:
     return raft.TransferLeaderRequest(id=call.target.get("id"))
 
 
-def _render_health(api: API, call: Call, reply: raft.AutopilotHealthReply) -> Response:
+def _render_health(api: API, call: PreparedCall, reply: raft.AutopilotHealthReply) -> HTTPResponse:
     """
     Render autopilot's health. If a server is not healthy, the status is 429 and the type is plain text, as in Consul.
     """
@@ -114,17 +114,17 @@ def _server_health_json(server: raft.AutopilotServerHealth) -> raft.OperatorServ
     )
 
 
-def _prepare_usage(api: API, target: Target, rest: bytes) -> OperatorUsageRequest:
+def _prepare_usage(api: API, target: RequestTarget, rest: bytes) -> OperatorUsageRequest:
     return OperatorUsageRequest(options=options_of(api, target), global_=target.has("global"))
 
 
-def _usage_request(api: API, call: Call, request: Request) -> OperatorUsageRequest:
+def _usage_request(api: API, call: PreparedCall, request: Request) -> OperatorUsageRequest:
     check_cache_control(call)
     prepared: OperatorUsageRequest = call.prepared
     return msgspec.structs.replace(prepared, token=call.context.token)
 
 
-def _render_usage(api: API, call: Call, result: ReadResponse[object]) -> Response:
+def _render_usage(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
     options = call.prepared.options
     body = {"Usage": result.value, **meta_fields(result, consistency_mode(options, result))}
     return json_value(api.settings, body, call.pretty, meta_head(result) + consistency_head(options, result))

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
-from txconsul.api.route_definition import IGNORED, Call, Route, calls, datacenter, reads
+from txconsul.api.request_target import RequestTarget
+from txconsul.api.route_definition import IGNORED, PreparedCall, Route, calls, datacenter, reads
 from txconsul.endpoints.operator import cluster
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, DiagnosisRequest, RequestCountsRequest
 
 
-def _diagnosis_request(api: API, call: Call, request: Request) -> DiagnosisRequest:
+def _diagnosis_request(api: API, call: PreparedCall, request: Request) -> DiagnosisRequest:
     return DiagnosisRequest(datacenter=datacenter(api, call.target), token=call.context.token)
 
 
-def _counts_request(api: API, target: Target, rest: bytes) -> RequestCountsRequest:
+def _counts_request(api: API, target: RequestTarget, rest: bytes) -> RequestCountsRequest:
     seconds = target.get("seconds") or "1"
     if not (seconds.isascii() and seconds.isdigit() and len(seconds) < 4 and 1 <= int(seconds) <= COUNTED_SECONDS_MAX):
         raise BadRequest(f"seconds: expected a whole number from 1 to {COUNTED_SECONDS_MAX}, got {seconds[:20]!r}")

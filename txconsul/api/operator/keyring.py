@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.request_target import Target
+from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, calls, read_body, render_nothing
+from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route, calls, read_body, render_nothing
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.operator import keyring
 from txconsul.errors import BadRequest, InvalidRequest, several
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import atoi, parse_bool
 from txconsul.records.operator.keyring import KeyBody, KeyringRequest, KeyringResponse, KeyringResponses
 
@@ -27,7 +27,7 @@ RELAY_FACTOR_MAX = 5
 def _keyring_action(operation: str) -> Action:
     """The action for a keyring operation: C{list}, C{install}, C{use} or C{remove}."""
 
-    def build(api: API, call: Call, request: Request) -> KeyringRequest:
+    def build(api: API, call: PreparedCall, request: Request) -> KeyringRequest:
         body = KeyBody() if operation == "list" else read_body(KeyBody, request.body)
         if not 0 <= body.relay_factor < 1 << 8:
             raise BadRequest(
@@ -47,7 +47,7 @@ def _keyring_action(operation: str) -> Action:
     )
 
 
-def _parse_relay_factor(target: Target) -> int | None:
+def _parse_relay_factor(target: RequestTarget) -> int | None:
     """@raise BadRequest: it is not a number, or out of range."""
     parameter = target.get("relay-factor")
     if not parameter:
@@ -61,7 +61,7 @@ def _parse_relay_factor(target: Target) -> int | None:
     return factor
 
 
-def _parse_local_only(target: Target, operation: str) -> bool:
+def _parse_local_only(target: RequestTarget, operation: str) -> bool:
     """@raise BadRequest: it is not a boolean, or is used for a change of keys."""
     parameter = target.get("local-only")
     if not parameter:
@@ -89,13 +89,13 @@ def _raise_pool_errors(responses: Sequence[KeyringResponse]) -> None:
         raise InvalidRequest(several(problems))
 
 
-def _render_keys(api: API, call: Call, result: ReadResponse[KeyringResponses]) -> Response:
+def _render_keys(api: API, call: PreparedCall, result: ReadResponse[KeyringResponses]) -> HTTPResponse:
     responses = result.value.responses or ()
     _raise_pool_errors(responses)
     return json_value(api.settings, responses, call.pretty)
 
 
-def _render_change(api: API, call: Call, result: ReadResponse[KeyringResponses]) -> Response:
+def _render_change(api: API, call: PreparedCall, result: ReadResponse[KeyringResponses]) -> HTTPResponse:
     _raise_pool_errors(result.value.responses or ())
     return render_nothing(api, call, result)
 

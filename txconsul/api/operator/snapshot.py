@@ -13,31 +13,41 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.responses import meta_head
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, V, call_door, datacenter, render_result, respond
+from txconsul.api.route_definition import (
+    IGNORED,
+    Action,
+    PreparedCall,
+    Route,
+    V,
+    call_door,
+    datacenter,
+    render_result,
+    respond,
+)
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.operator import snapshot
 from txconsul.http.request import Request
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import SnapshotDownload
 
 
-def _serve_save(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_save(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     snapshot_request = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"))
     return respond(api, call, snapshot.save, snapshot_request, _render_archive)
 
 
-def _render_archive(api: API, call: Call, saved: SnapshotDownload) -> Response:
+def _render_archive(api: API, call: PreparedCall, saved: SnapshotDownload) -> HTTPResponse:
     head = (
         meta_head(ReadResponse(saved.index, None, saved.last_contact, saved.known_leader))
         + b"Content-Type: application/x-gzip\r\n"
     )
-    return Response(200, api.settings.common_head + head, saved.pieces)
+    return HTTPResponse(200, api.settings.common_head + head, saved.pieces)
 
 
-def _serve_restore(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_restore(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     archive = request.sink.file() if request.sink is not None else BytesIO(request.body)
     target = call.target
     snapshot_request = SnapshotRequest(
@@ -58,8 +68,8 @@ def _close_archive(result: V, archive: IO[bytes]) -> V:
     return result
 
 
-def _render_restore(api: API, call: Call, _: object) -> Response:
-    return Response(200, api.settings.common_head + b"Content-Type: application/octet-stream\r\n", b"")
+def _render_restore(api: API, call: PreparedCall, _: object) -> HTTPResponse:
+    return HTTPResponse(200, api.settings.common_head + b"Content-Type: application/octet-stream\r\n", b"")
 
 
 ROUTES = [

@@ -43,7 +43,7 @@ _TIME = "%Y-%m-%dT%H-%M-%S"
 
 
 @dataclass(frozen=True)
-class Recording:
+class CapturePlan:
     """
     What to record.
 
@@ -141,7 +141,7 @@ def record(call: Call, wait: Callable[[float], object]) -> None:
     call.print(f"    Saved debug archive: {name}")
 
 
-def _prepare(call: Call, client: Client) -> tuple[Recording, str]:
+def _prepare(call: Call, client: Client) -> tuple[CapturePlan, str]:
     """
     Check the flags and the agent, and make the folder.
 
@@ -184,7 +184,7 @@ def _prepare(call: Call, client: Client) -> tuple[Recording, str]:
         os.makedirs(output, mode=0o755)
     except OSError as error:
         raise Failed(f"could not create output directory: {file_error(error, output, 'mkdir')}") from None
-    return Recording(output, targets, interval, duration + _GRACE), version
+    return CapturePlan(output, targets, interval, duration + _GRACE), version
 
 
 def pack(folder: str, name: str) -> None:
@@ -232,7 +232,7 @@ _FOLDER = "%Y-%m-%dT%H-%M-%SZ"
 _LAST_SECONDS = 2.0
 
 
-def capture_static(call: Call, client: Client, recording: Recording) -> None:
+def capture_static(call: Call, client: Client, recording: CapturePlan) -> None:
     """Record the host, the agent and the members. A request that fails is reported and left out."""
     for target, path, params in _STATIC:
         if target not in recording.targets:
@@ -247,7 +247,7 @@ def capture_static(call: Call, client: Client, recording: Recording) -> None:
             call.print_error(f"Static capture failed: {file_error(error, recording.path(f'{target}.json'))}")
 
 
-def capture_streams(call: Call, recording: Recording, wait: Callable[[float], object]) -> None:
+def capture_streams(call: Call, recording: CapturePlan, wait: Callable[[float], object]) -> None:
     """
     Record logs, metrics and profiles, for the recording's duration or until a signal.
 
@@ -283,7 +283,7 @@ def capture_streams(call: Call, recording: Recording, wait: Callable[[float], ob
         call.print_error(f"==> Error encountered during collection: {error_message}")
 
 
-def _start_profiles(call: Call, recording: Recording) -> list[_Stream]:
+def _start_profiles(call: Call, recording: CapturePlan) -> list[_Stream]:
     """Start the profiles of one interval, in a folder of its own."""
     folder = recording.path(time.strftime(_FOLDER, time.gmtime()))
     try:
@@ -297,7 +297,7 @@ def _start_profiles(call: Call, recording: Recording) -> list[_Stream]:
     return streams
 
 
-def _intervals(recording: Recording) -> Iterator[float]:
+def _intervals(recording: CapturePlan) -> Iterator[float]:
     """The lengths of the intervals in seconds. The last one may be shorter."""
     remaining = recording.duration
     while remaining > 0:
@@ -348,7 +348,7 @@ class _Stream(threading.Thread):
         self.join(_LAST_SECONDS)
 
 
-def capture_peers(call: Call, client: Client, recording: Recording) -> None:
+def capture_peers(call: Call, client: Client, recording: CapturePlan) -> None:
     """Write the table of C{txconsul operator raft list-peers}, into a file with the name that Consul gives it."""
     name = recording.path("listpeers.json")
     try:

@@ -152,7 +152,7 @@ def _run_job(call: Call, client: Client, session: str, spec: CommandSpec, filter
         "PUT", api_path("/v1/event/fire", COMMAND_EVENT), filters, body=payload, error_prefix="Failed to fire event"
     ).fields()
     call.print_verbose(f"Fired remote execution event: {event.get('ID', '')}")
-    results = Results(call, client, f"{prefix}/{session}/")
+    results = OutputPrinter(call, client, f"{prefix}/{session}/")
     started_at = time.monotonic()
     results.follow(call.flags["wait"] / SECOND, time.monotonic)
     call.print(f"{results.exited} / {results.acknowledged} node(s) completed / acknowledged")
@@ -164,7 +164,7 @@ def _run_job(call: Call, client: Client, session: str, spec: CommandSpec, filter
 _WAIT_SECONDS_MAX = 5.0
 
 
-class Results:
+class OutputPrinter:
     """
     Shows the output as it arrives.
 

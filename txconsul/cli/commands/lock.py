@@ -7,7 +7,7 @@ import subprocess
 import threading
 import time
 
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.child_process import Child, exit_message, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -156,7 +156,7 @@ def _run_program(
         if child.wait() < 0:
             child.end(signal.SIGTERM)  # a signal killed it, but perhaps not its child processes
         interruptions.ignore()
-    except CannotStart as error:
+    except CannotStartProgram as error:
         call.print_error(f"Error starting handler: {error}")
         return _PROGRAM_FAILED
     except Interrupted as interruption:

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -20,7 +20,7 @@ from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.go.strconv import parse_bool
 from txconsul.net.os_errors import file_error
 from txconsul.system.files import sync
-from txconsul.watches.change_detection import BadResponse, Change, Cursor, Progress
+from txconsul.watches.change_detection import BadResponse, ChangeDetector, Cursor, WatchUpdate
 from txconsul.watches.plan import AGENT_TYPES, BadWatch, Plan, parse
 from txconsul.watches.result_json import render
 
@@ -77,11 +77,11 @@ def run(call: Call) -> int:
     if plan.type.startswith(AGENT_TYPES):
         raise Failed(f"Type {plan.type} is not supported in the CLI tool")
     cursors = CursorFile(call.flags["cursor-file"])
-    progress = Progress(plan, cursors.load())
+    progress = ChangeDetector(plan, cursors.load())
     # a request without token and leader, to report a wrong address at once
     client.call("GET", "/v1/status/leader", error_prefix="Error querying Consul agent").read()
 
-    def handle(change: Change) -> bool:
+    def handle(change: WatchUpdate) -> bool:
         if call.rest:
             _run_program(call, change, interruptions)
         else:
@@ -101,8 +101,8 @@ def run(call: Call) -> int:
 def follow(
     client: Client,
     plan: Plan,
-    progress: Progress,
-    handle: Callable[[Change], bool],
+    progress: ChangeDetector,
+    handle: Callable[[WatchUpdate], bool],
     failed: Callable[[Exception, float], object],
     wait: Callable[[float], object],
 ) -> None:
@@ -140,10 +140,10 @@ def _parameters(call: Call) -> dict[str, object]:
     return parameters
 
 
-def _run_program(call: Call, change: Change, interruptions: Interruptions) -> None:
+def _run_program(call: Call, change: WatchUpdate, interruptions: Interruptions) -> None:
     words = shell_words(call.rest, call.environment) if call.flags["shell"] else call.rest
     environment = {**call.environment, "CONSUL_INDEX": str(change.index)}
-    with failing("Error starting handler", CannotStart):
+    with failing("Error starting handler", CannotStartProgram):
         problem = exit_message(run_child(words, environment, render(change.data) + b"\n", interruptions))
     if problem:
         raise Failed(f"Error executing handler: {problem}")

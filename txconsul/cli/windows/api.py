@@ -67,7 +67,7 @@ def _checked(result: int | None) -> int:
     return result
 
 
-class Job:
+class JobObject:
     """A job object: a program and all processes that it starts. Each method may raise L{OSError}."""
 
     def __init__(self) -> None:

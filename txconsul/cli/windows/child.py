@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from txconsul.children import CannotStart
+from txconsul.children import CannotStartProgram
 from txconsul.cli.interrupts import END_SECONDS, KILL_SECONDS, POLL_SECONDS
 from txconsul.cli.windows import api
 from txconsul.language.go.quote import quote
@@ -48,18 +48,18 @@ class Child:
         if not isinstance(words, str):  # by itself, Windows would not find scripts such as NAME.cmd
             words = [shutil.which(program, path=environment.get("PATH")) or program, *words[1:]]
         try:
-            self._job = api.Job()
+            self._job = api.JobObject()
             self._process = subprocess.Popen(words, env=environment, stdin=stdin, creationflags=_CREATION_FLAGS)
         except FileNotFoundError as error:
-            raise CannotStart(f"exec: {quote(program)}: executable file not found in %PATH%") from error
+            raise CannotStartProgram(f"exec: {quote(program)}: executable file not found in %PATH%") from error
         except OSError as error:
-            raise CannotStart(f"fork/exec {program}: {system_error(error)}") from error
+            raise CannotStartProgram(f"fork/exec {program}: {system_error(error)}") from error
         try:
             self._job.add_and_resume(self._process.pid)
         except OSError as error:  # it must not run if it cannot be ended
             self._process.kill()
             self._process.wait()
-            raise CannotStart(f"cannot run {program} in a job object: {system_error(error)}") from error
+            raise CannotStartProgram(f"cannot run {program} in a job object: {system_error(error)}") from error
         self._is_closed = False
 
     @property

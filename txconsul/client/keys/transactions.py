@@ -23,7 +23,7 @@ OperationResult = Entry | list[Entry] | None
 
 
 @runtime_checkable
-class Held(Protocol):
+class HeldLock(Protocol):
     """A lock or a semaphore."""
 
     def held_key(self) -> tuple[str, str]:
@@ -118,7 +118,7 @@ class Transaction:
         verb = "check-index" if modify_index else "check-not-exists"
         return self._add(_Operation("check", verb, key.removeprefix("/"), modify_index=modify_index))
 
-    def check_lock(self, lock: Held) -> Transaction:
+    def check_lock(self, lock: HeldLock) -> Transaction:
         """
         Fail unless the present acquisition of a lock or semaphore still lasts. The result is None.
 
@@ -126,7 +126,7 @@ class Transaction:
 
         @raise LockLost: it is not held now.
         """
-        if not isinstance(lock, Held):
+        if not isinstance(lock, HeldLock):
             raise TypeError(f"Transaction.check_lock(): argument 'lock' must be Lock, not {type(lock).__name__}")
         key, session = lock.held_key()
         return self._add(_Operation("check_lock", "check-session", key, session=session))
@@ -136,7 +136,7 @@ class Transaction:
         return self
 
 
-class Request:
+class TransactionRequest:
     """
     A transaction as it is sent. Later changes of the L{Transaction} do not affect it.
 
@@ -149,7 +149,7 @@ class Request:
         self.only_reads = all(one.name.startswith(("get", "check")) for one in self._operations)
         self.body = json.dumps([operation.to_json() for operation in self._operations]).encode()
 
-    def permission_check(self) -> Request | None:
+    def permission_check(self) -> TransactionRequest | None:
         """
         The reads to send beforehand, if any. Agents do not refuse a C{get} of a key that the token may not read: they
         leave out its result, and apply the rest. For the key of a write or a check, they do require the permission.
@@ -159,7 +159,7 @@ class Request:
         for one in self._operations:
             if one.name == "get" and one.key not in enforced:
                 reads.get(one.key)
-        return Request(reads) if reads and not self.only_reads else None
+        return TransactionRequest(reads) if reads and not self.only_reads else None
 
     def results(self, body: bytes) -> list[OperationResult]:
         """

@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
 
-from txconsul.client.runtime.call import Call
+from txconsul.client.runtime.call import ExternalTask
 from txconsul.client.runtime.tasks import Function, Runtime
 
 T = TypeVar("T")
@@ -40,7 +40,7 @@ def call_in_loop(runtime: Runtime, loop: asyncio.AbstractEventLoop | None, funct
         reactor.callFromThread(function)  # type: ignore[union-attr]
 
 
-class Result(Deferred[T], Coroutine[Any, Any, T]):
+class AwaitableResult(Deferred[T], Coroutine[Any, Any, T]):
     """
     A Deferred that can be awaited in coroutines of Twisted and of asyncio.
 
@@ -50,7 +50,7 @@ class Result(Deferred[T], Coroutine[Any, Any, T]):
 
     _steps: Generator[object, object, T] | None = None
 
-    def __init__(self, call: Call[T]) -> None:
+    def __init__(self, call: ExternalTask[T]) -> None:
         super().__init__(lambda _: call.abandon())
         self._call = call
         self._loop = running_loop()
@@ -127,7 +127,7 @@ def _chain(inner: Deferred[T]) -> Deferred[T]:
 # ---- cancelling a running coroutine ----
 
 
-class Body(Protocol):
+class BlockBody(Protocol):
     """The coroutine that runs a C{with} block."""
 
     def cancel(self) -> None:
@@ -189,7 +189,7 @@ class _Driver(Deferred[None]):
 
 
 class _CurrentBody:
-    def __await__(self) -> Generator[object, object, Body]:
+    def __await__(self) -> Generator[object, object, BlockBody]:
         task = _current_task()
         if task is not None:
             future = asyncio.get_running_loop().create_future()
@@ -213,5 +213,5 @@ def _is_run_by_task(future: asyncio.Future[None]) -> Generator[object, object, b
 
 
 def current_body() -> _CurrentBody:
-    """Await this for the L{Body} of the awaiting coroutine."""
+    """Await this for the L{BlockBody} of the awaiting coroutine."""
     return _CurrentBody()

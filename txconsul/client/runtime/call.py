@@ -13,7 +13,7 @@ from txconsul.client.runtime.tasks import Function, Runtime, Task
 T = TypeVar("T")
 
 
-class Call(Generic[T]):
+class ExternalTask(Generic[T]):
     """
     A task that was started from outside its runtime.
 
@@ -63,7 +63,7 @@ class Call(Generic[T]):
                 function()
 
 
-class BlockingCall(Call[T]):
+class BlockingCall(ExternalTask[T]):
     """A call for which a thread waits. Awaiting it blocks, so that a coroutine can serve both kinds of clients."""
 
     def __init__(self, runtime: Runtime, coroutine: Coroutine[Any, Any, T]) -> None:

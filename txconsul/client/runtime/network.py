@@ -10,11 +10,11 @@ from twisted.internet.interfaces import IProtocol
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from txconsul.client.runtime.tasks import Cancelled, Function, Future, Runtime, Stream, StreamFailed
+from txconsul.client.runtime.tasks import AgentStream, Function, Future, Runtime, StreamFailed, TaskCancelled
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import LOOPBACK, OutgoingTLS, Target, TLSOptions, as_go_error, dial, factory_for
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.dialing import LOOPBACK, DialTarget, OutgoingTLS, TLSOptions, as_go_error, dial, factory_for
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.client import tunnel
 from txconsul.net.http.proxy_settings import PORTS
 from txconsul.net.interfaces import IStreamTransport
@@ -64,7 +64,7 @@ class NetworkRuntime(Runtime):
 class NetworkConnector:
     """Connects to one agent."""
 
-    def __init__(self, runtime: NetworkRuntime, settings: Settings, proxy: SplitResult | None) -> None:
+    def __init__(self, runtime: NetworkRuntime, settings: ClientSettings, proxy: SplitResult | None) -> None:
         """@raise ValueError: the address or a file for TLS cannot be used."""
         self._runtime = runtime
         try:
@@ -75,10 +75,10 @@ class NetworkConnector:
         tls = TLSOptions(OutgoingTLS(own, name), verify=settings.verify) if settings.scheme == "https" else None
         address = proxy.netloc.rpartition("@")[2] if proxy is not None and tls is None else settings.host
         host, port = split_address(address, PORTS[settings.scheme])
-        self._target = Target(host or LOOPBACK, port, tls, settings.address if settings.unix else "")
+        self._target = DialTarget(host or LOOPBACK, port, tls, settings.address if settings.unix else "")
         self._tunnel = tunnel(runtime.network, proxy) if proxy is not None and tls is not None else None
 
-    async def connect(self) -> Stream:
+    async def connect(self) -> AgentStream:
         """@raise StreamFailed: there is no connection."""
         runtime = self._runtime
         stream, connected = _NetworkStream(runtime), Future[None](runtime)
@@ -93,14 +93,14 @@ class NetworkConnector:
         dialing = dial(runtime.network, self._target, factory, DIAL_SECONDS, self._tunnel).addBoth(finish)
         try:
             await connected
-        except Cancelled:
+        except TaskCancelled:
             dialing.cancel()
             stream.close()
             raise
         return stream
 
 
-class _NetworkStream(Stream):
+class _NetworkStream(AgentStream):
     def __init__(self, runtime: Runtime) -> None:
         super().__init__(runtime)
         self.protocol = _StreamProtocol(runtime, self)
@@ -121,7 +121,7 @@ class _NetworkStream(Stream):
 
 
 class _StreamProtocol(Protocol):
-    def __init__(self, runtime: Runtime, stream: Stream) -> None:
+    def __init__(self, runtime: Runtime, stream: AgentStream) -> None:
         self._runtime = runtime
         self._stream = stream
 

@@ -12,9 +12,9 @@ import threading
 from contextlib import suppress
 from urllib.parse import SplitResult
 
-from txconsul.client.runtime.tasks import Cancelled, Future, Stream, StreamFailed
+from txconsul.client.runtime.tasks import AgentStream, Future, StreamFailed, TaskCancelled
 from txconsul.client.runtime.thread import ThreadRuntime, thread_runtime
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import authorization
 from txconsul.net.http.response import HEADER_BYTES_MAX
@@ -31,7 +31,7 @@ _NO_LINGER = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
 class SocketConnector:
     """Connects to one agent."""
 
-    def __init__(self, settings: Settings, proxy: SplitResult | None) -> None:
+    def __init__(self, settings: ClientSettings, proxy: SplitResult | None) -> None:
         """@raise ValueError: a file for TLS cannot be used."""
         self._settings = settings
         self._proxy = proxy
@@ -47,10 +47,10 @@ class SocketConnector:
             self._context = context if settings.scheme == "https" else None
             self._would_block += (ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
-    async def connect(self) -> Stream:
+    async def connect(self) -> AgentStream:
         """@raise StreamFailed: there is no connection."""
         runtime = thread_runtime()
-        connected = Future[Stream](runtime)
+        connected = Future[AgentStream](runtime)
 
         def run() -> None:
             try:
@@ -67,13 +67,13 @@ class SocketConnector:
             run()
         try:
             return await connected
-        except Cancelled:
+        except TaskCancelled:
             connected.add_callback(lambda: connected.error or connected.result().close())
             raise
 
     def _dial(self) -> socket.socket:
         settings, proxy = self._settings, self._proxy
-        sock = dial(settings if proxy is None else Settings(proxy.netloc.rpartition("@")[2]))
+        sock = dial(settings if proxy is None else ClientSettings(proxy.netloc.rpartition("@")[2]))
         if self._context is None:
             return sock
         try:
@@ -110,7 +110,7 @@ def _open_tunnel(sock: socket.socket, proxy: SplitResult, host: str, port: int) 
         raise ValueError(f"proxy {proxy.hostname}: {status}")
 
 
-class _SocketStream(Stream):
+class _SocketStream(AgentStream):
     _runtime: ThreadRuntime
 
     def __init__(self, runtime: ThreadRuntime, sock: socket.socket, connector: SocketConnector) -> None:

@@ -21,7 +21,7 @@ Function = Callable[[], object]
 _log = logging.getLogger(__name__)
 
 
-class Cancelled(BaseException):
+class TaskCancelled(BaseException):
     """Raised where a cancelled task awaits."""
 
 
@@ -149,15 +149,15 @@ class Task(Future[T]):
         self.undo: list[Function] = []
         self._coroutine = coroutine
         self._awaited: Future[object] | None = None
-        self._cancellations: list[Cancelled] = []
+        self._cancellations: list[TaskCancelled] = []
         self._is_background = runtime.current is not None
         self._step()
 
-    def cancel(self, cancellation: Cancelled | None = None) -> None:
-        """Raise L{Cancelled} where the task awaits."""
+    def cancel(self, cancellation: TaskCancelled | None = None) -> None:
+        """Raise L{TaskCancelled} where the task awaits."""
         if self.is_done:
             return
-        self._cancellations.append(cancellation or Cancelled())
+        self._cancellations.append(cancellation or TaskCancelled())
         if self._awaited is not None and not self._awaited.is_done:  # else its next step is due anyway
             self._awaited._callbacks.remove(self._step)
             self._awaited = None
@@ -175,8 +175,8 @@ class Task(Future[T]):
                 awaited = coroutine.throw(self._cancellations.pop(0))
         except StopIteration as stop:
             self.set_result(stop.value)
-        except (Exception, Cancelled) as error:
-            if self._is_background and not self._callbacks and not isinstance(error, ClientError | Cancelled):
+        except (Exception, TaskCancelled) as error:
+            if self._is_background and not self._callbacks and not isinstance(error, ClientError | TaskCancelled):
                 _log.exception("unexpected error in a task of the client")
             self.set_error(error)
         else:
@@ -192,7 +192,7 @@ class Scope:
     def __init__(self, runtime: Runtime, seconds: float | None = None) -> None:
         """@param seconds: after which it ends with C{TimeoutError}."""
         self._task = runtime.current
-        self._cancellation: Cancelled | None = None
+        self._cancellation: TaskCancelled | None = None
         self._stop_timer = None if seconds is None else runtime.call_later(seconds, lambda: self.fail(TimeoutError()))
 
     @property
@@ -203,7 +203,7 @@ class Scope:
     def fail(self, error: Exception) -> None:
         """Cancel the block, unless it is over, and raise the error at its end."""
         if self._task is not None and self._cancellation is None:
-            self._cancellation = Cancelled(error)
+            self._cancellation = TaskCancelled(error)
             self._task.cancel(self._cancellation)
 
     def __enter__(self) -> Scope:
@@ -216,7 +216,7 @@ class Scope:
             self._stop_timer = None
         if task is not None and self._cancellation in task._cancellations:
             task._cancellations.remove(self._cancellation)
-        if isinstance(error, Cancelled) and error is self._cancellation:
+        if isinstance(error, TaskCancelled) and error is self._cancellation:
             raise error.args[0] from None
 
 
@@ -241,7 +241,7 @@ class Limit:
         self._waiting.append(turn)
         try:
             await turn
-        except Cancelled:
+        except TaskCancelled:
             if turn.is_done:
                 self._release()
             else:
@@ -262,7 +262,7 @@ class StreamFailed(Exception):
     """A connection was not made, or is lost; the message has the cause."""
 
 
-class Stream(ABC):
+class AgentStream(ABC):
     """A connection to an agent."""
 
     def __init__(self, runtime: Runtime) -> None:

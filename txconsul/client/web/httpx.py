@@ -17,7 +17,7 @@ except ModuleNotFoundError as error:
 
 from txconsul.client import Client
 from txconsul.client.web.attempts import Attempts, NoHealthyInstance, service_of, tls_name
-from txconsul.client.web.instance_lists import InstanceList, InstanceLists, Query
+from txconsul.client.web.instance_lists import InstanceList, InstanceLists, InstanceQuery
 from txconsul.dns.query_names import ParsedName
 
 __all__ = ["AsyncConsulTransport", "ConsulTransport", "NoHealthyInstance"]
@@ -104,7 +104,7 @@ class _Transport(Generic[Pool]):
         weakref.finalize(self, self._lists.close, wait=False).atexit = False
 
     def _instances(self, name: ParsedName) -> InstanceList:
-        return self._lists.get(Query(name.name, name.tag, name.datacenter))
+        return self._lists.get(InstanceQuery(name.name, name.tag, name.datacenter))
 
 
 def _connect_timeout(request: httpx.Request) -> float | None:

@@ -18,7 +18,7 @@ RETRY_SECONDS = 1.0
 Address = tuple[str, int]
 
 
-class Query(NamedTuple):
+class InstanceQuery(NamedTuple):
     """What one watch is for."""
 
     service: str
@@ -57,12 +57,12 @@ class InstanceLists:
         self._watches_max = watches_max
         self._process = os.getpid()
         self._lock = threading.Lock()
-        self._lists: OrderedDict[Query, InstanceList] = OrderedDict()
+        self._lists: OrderedDict[InstanceQuery, InstanceList] = OrderedDict()
         self._thread: _WatchThread | None = None
         #: Threads of parent processes. Closing their loops here would remove the parent's sockets from its epoll.
         self._inherited: list[_WatchThread | None] = []
 
-    def get(self, query: Query) -> InstanceList:
+    def get(self, query: InstanceQuery) -> InstanceList:
         """The list for a query. It is watched from now on."""
         self._forget_parent()
         with self._lock:
@@ -105,7 +105,7 @@ class _WatchThread:
         self._thread = threading.Thread(target=self._run, name="txconsul-instance-lists", daemon=True)
         self._thread.start()
 
-    def start_watch(self, query: Query, found: InstanceList) -> None:
+    def start_watch(self, query: InstanceQuery, found: InstanceList) -> None:
         """Keep a list current."""
 
         def start() -> None:
@@ -146,7 +146,7 @@ class _WatchThread:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _watch(self, query: Query, found: InstanceList) -> None:
+    async def _watch(self, query: InstanceQuery, found: InstanceList) -> None:
         services = self._client.services
         while True:
             try:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from txconsul.acl.name_validation import is_identity, is_policy, is_role
-from txconsul.door.acl_context import Identity
+from txconsul.door.acl_context import LoginIdentity
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import TEMPLATES
@@ -39,7 +39,7 @@ _VALID: Mapping[str, Callable[[str], bool]] = {
 }
 
 
-def validate_binding_rule(rule: ACLBindingRule, empty: Identity) -> None:
+def validate_binding_rule(rule: ACLBindingRule, empty: LoginIdentity) -> None:
     """
     Validate the selector, type and name of a new binding rule.
 
@@ -110,7 +110,7 @@ def _templated_policy(rule: ACLBindingRule, variables: Mapping[str, str]) -> ACL
     return policy
 
 
-def _selector_matches(rule: ACLBindingRule, identity: Identity) -> bool:
+def _selector_matches(rule: ACLBindingRule, identity: LoginIdentity) -> bool:
     """Whether a rule's selector matches. One that refers to an unknown field does not."""
     if not rule.selector:
         return True
@@ -120,7 +120,7 @@ def _selector_matches(rule: ACLBindingRule, identity: Identity) -> bool:
         return False
 
 
-def apply_binding_rules(store: Store, method: str, identity: Identity, datacenter: str) -> ACLToken | None:
+def apply_binding_rules(store: Store, method: str, identity: LoginIdentity, datacenter: str) -> ACLToken | None:
     """
     A token with everything that the matching binding rules give.
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from txconsul.acl.rule_explanation import Source, explain, sources_of
+from txconsul.acl.rule_explanation import RuleSource, explain, sources_of
 from txconsul.door.acl_context import require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Rule, call_method, server
+from txconsul.door.method_registry import RoutingRule, call_method, server
 from txconsul.endpoints.acl.objects import read_policies, read_roles
 from txconsul.endpoints.acl.validation import merge_service_identities
 from txconsul.errors import BadRequest
@@ -23,7 +23,7 @@ CHARACTERS_MAX = 1024 * 1024
 LINKS_MAX = 1000
 
 
-@server("ACL.Explain", ExplainRequest, Rule.AGENT, redirect=require_acls)
+@server("ACL.Explain", ExplainRequest, RoutingRule.AGENT, redirect=require_acls)
 async def explain_permissions(server: DoorContext, request: ExplainRequest, authorizer: Authorizer) -> Explanation:
     """The merged rules of a text and of all that a token links to."""
     authorizer.require("read", "acl")
@@ -35,7 +35,7 @@ async def explain_permissions(server: DoorContext, request: ExplainRequest, auth
         raise BadRequest("Cannot explain a policy or role without its ID")
     token = replace(token, service_identities=merge_service_identities(token.service_identities or ()))  # as saved
     roles, policies = await _read_linked(server, request, Context(token=authorizer.secret))
-    sources = [Source("", request.rules), *sources_of(token, roles, policies, datacenter)]
+    sources = [RuleSource("", request.rules), *sources_of(token, roles, policies, datacenter)]
     if sum(len(source.rules) for source in sources) > CHARACTERS_MAX:
         raise BadRequest(f"Cannot explain rules with more than {CHARACTERS_MAX} characters")
     explanation = await server.agent.parse_in_thread(lambda: explain(sources, datacenter))

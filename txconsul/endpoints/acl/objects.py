@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from txconsul.door import long_reads
 from txconsul.door.acl_context import require_acls, require_tokens
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import Method, ReadResponse, Redirect, Row, Rows, Rule, read, write
+from txconsul.door.method_registry import Method, ReadResponse, Redirect, RoutingRule, RowReply, Rows, read, write
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.validation import failure_prefix
 from txconsul.errors import InvalidRequest
@@ -172,7 +172,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
         watch,
         absent=lambda value: value is None,
         redirect=kind.redirect,
-        reply=Row(kind.name, kind.record),
+        reply=RowReply(kind.name, kind.record),
     )
     def read_one(store: Store, request: ReadRequest, authorizer: Authorizer) -> tuple[int, Record | None]:
         """Read one ACL object by its ID or name."""
@@ -199,7 +199,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
         kind.command[0],
         after=lambda request, result, leader: "" if kind.is_global else True,
         refusal=failure_prefix(f"{kind.words} delete"),
-        rule=Rule.PRIMARY if kind.is_global else Rule.WRITE,
+        rule=RoutingRule.PRIMARY if kind.is_global else RoutingRule.WRITE,
         redirect=kind.redirect,
         timer=f"acl.{kind.name.lower()}.delete",
         reply=str if kind.is_global else bool,

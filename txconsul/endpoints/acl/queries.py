@@ -15,7 +15,7 @@ from txconsul.acl.token_policies import policies_of, synthetic_policy
 from txconsul.door.acl_context import redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import ReadResponse, Rows, Rule, server
+from txconsul.door.method_registry import ReadResponse, RoutingRule, Rows, server
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import BadRequest, PermissionDenied
 from txconsul.language.go.quote import quote
@@ -52,7 +52,7 @@ def _request_token(store: Store, secret: str) -> ACLToken:
 @server(
     "ACL.PolicyResolve",
     ACLPolicyBatchGetRequest,
-    Rule.READ,
+    RoutingRule.READ,
     redirect=redirect_to_tokens,
     reply=Rows("Policies", ACLPolicy, True),
     reads_state=True,
@@ -77,7 +77,7 @@ def resolve_policies(
 @server(
     "ACL.RoleResolve",
     ACLRoleBatchGetRequest,
-    Rule.READ,
+    RoutingRule.READ,
     redirect=redirect_to_tokens,
     reply=Rows("Roles", ACLRole, True),
     reads_state=True,
@@ -98,7 +98,7 @@ def _select_by_id(by_id: dict[str, R | None], ids: tuple[str, ...] | None) -> li
     return [policy for policy in [by_id[id] for id in ids or ()] if policy is not None]
 
 
-@server("ACL.Authorize", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls, reads_state=True)
+@server("ACL.Authorize", RemoteACLAuthorizationRequest, RoutingRule.READ, redirect=require_acls, reads_state=True)
 def authorize(
     server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
 ) -> list[ACLAuthorizationResponse]:
@@ -106,7 +106,7 @@ def authorize(
     return _decisions(request, authorizer.may)
 
 
-@server("ACL.AuthorizeAny", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls, reads_state=True)
+@server("ACL.AuthorizeAny", RemoteACLAuthorizationRequest, RoutingRule.READ, redirect=require_acls, reads_state=True)
 def authorize_any(
     server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
 ) -> list[ACLAuthorizationResponse]:
@@ -131,7 +131,7 @@ def _decisions(
 @server(
     "ACL.ReplicationStatus",
     DCSpecificRequest,
-    Rule.WRITE,
+    RoutingRule.WRITE,
     checks_token=False,
     changes=False,
     reply=ACLReplicationStatus,
@@ -146,7 +146,7 @@ def replication_status(
 # ---- templates ----
 
 
-@server("ACL.TemplatedPolicies", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=require_acls)
+@server("ACL.TemplatedPolicies", ACLTemplatedPolicyRequest, RoutingRule.AGENT, redirect=require_acls)
 def templates(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> dict[str, Template]:
     """All templated policies, or the one with a name."""
     authorizer.require("read", "acl")
@@ -157,7 +157,7 @@ def templates(server: DoorContext, request: ACLTemplatedPolicyRequest, authorize
     return {request.name: TEMPLATES[request.name]}
 
 
-@server("ACL.TemplatedPolicyPreview", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=require_acls)
+@server("ACL.TemplatedPolicyPreview", ACLTemplatedPolicyRequest, RoutingRule.AGENT, redirect=require_acls)
 def preview(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> ACLPolicy:
     """Render a templated policy with its variables as an ordinary policy."""
     authorizer.require("read", "acl")

@@ -17,7 +17,17 @@ from txconsul.acl.token_policies import synthetic_policy, templated_policies
 from txconsul.door import long_reads
 from txconsul.door.acl_context import ACLDisabled, redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import Method, ReadResponse, Result, Rows, Rule, call_method, read, server, write
+from txconsul.door.method_registry import (
+    Method,
+    ReadResponse,
+    Result,
+    RoutingRule,
+    Rows,
+    call_method,
+    read,
+    server,
+    write,
+)
 from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.endpoints.acl.objects import stub_of
 from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
@@ -87,7 +97,7 @@ async def propose(server: ServerContext, command: Command, request: Record, acti
 @server(
     "ACL.BootstrapTokens",
     ACLInitialTokenBootstrapRequest,
-    Rule.WRITE,
+    RoutingRule.WRITE,
     redirect=require_acls,
     checks_token=False,
     timer="acl.token.bootstrap",
@@ -142,7 +152,7 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
 @server(
     "ACL.TokenRead",
     ACLTokenGetRequest,
-    Rule.READ,
+    RoutingRule.READ,
     redirect=redirect_to_tokens,
     reply=ACLTokenResponse,
     reads_state=True,
@@ -269,7 +279,7 @@ def set_token(
 @server(
     "ACL.TokenClone",
     ACLTokenSetRequest,
-    Rule.WRITE,
+    RoutingRule.WRITE,
     redirect=redirect_to_tokens,
     timer="acl.token.clone",
     reply=ACLToken,
@@ -302,7 +312,7 @@ def call_in_primary(server: ServerContext, method: Method[W, Result], request: W
 @server(
     "ACL.TokenDelete",
     ACLTokenDeleteRequest,
-    Rule.WRITE,
+    RoutingRule.WRITE,
     redirect=redirect_to_tokens,
     timer="acl.token.delete",
     reply=str,

@@ -21,15 +21,15 @@ from txconsul.door.agent_context import EventBuffer, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import ReadResponse, Rule, server
+from txconsul.door.method_registry import ReadResponse, RoutingRule, server
 from txconsul.errors import (
     InvalidRequest,
     NoKnownServers,
     NoLeader,
     PermissionDenied,
     RequestRefused,
+    ServerUnreachable,
     Unavailable,
-    Unreachable,
 )
 from txconsul.language.regexp.matching import Allowance, Pattern
 from txconsul.language.regexp.syntax import BadRegexp
@@ -72,7 +72,7 @@ def _validate_event(event: UserEvent) -> None:
             raise InvalidRequest(f"Invalid {kind} filter: {error}") from None
 
 
-@server("Event.Fire", FireRequest, Rule.AGENT)
+@server("Event.Fire", FireRequest, RoutingRule.AGENT)
 def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> UserEvent | Deferred[UserEvent]:
     """Create a user event, have a server broadcast it, and return it."""
     _validate_event(request.event)
@@ -98,7 +98,7 @@ def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> U
 
 
 #: Errors after which no server has the event.
-_NOT_SENT = (NoKnownServers, NoLeader, Unreachable)
+_NOT_SENT = (NoKnownServers, NoLeader, ServerUnreachable)
 
 
 def _may_broadcast(server: DoorContext, datacenter: str) -> bool:
@@ -115,7 +115,7 @@ def _without_details(error: PermissionDenied) -> PermissionDenied:
     return PermissionDenied() if PermissionDenied.text in str(error) else error
 
 
-@server("Internal.EventFire", EventFireRequest, Rule.READ, changes=True, reply=EventFireResponse)
+@server("Internal.EventFire", EventFireRequest, RoutingRule.READ, changes=True, reply=EventFireResponse)
 def event_fire(
     server: DoorContext, request: EventFireRequest, authorizer: Authorizer
 ) -> ReadResponse[EventFireResponse]:
@@ -160,7 +160,7 @@ def _readable_events(
     return ReadResponse(event_index(events[-1].id) if events else 1, events, hidden=authorizer.hidden)
 
 
-@server("Event.List", EventListRequest, Rule.AGENT)
+@server("Event.List", EventListRequest, RoutingRule.AGENT)
 def list_(
     server: DoorContext, request: EventListRequest, authorizer: Authorizer
 ) -> ReadResponse[list[UserEvent]] | Deferred[ReadResponse[list[UserEvent]]]:

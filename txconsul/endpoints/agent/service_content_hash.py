@@ -9,12 +9,12 @@ Source: the declaration of that structure in Consul's Go client.
 from __future__ import annotations
 
 from txconsul.codec.gohash import GoStruct, value_hash
-from txconsul.records.agent import AgentExposePath, AgentProxy, AgentService, AgentUpstream
+from txconsul.records.agent import AgentExposePath, AgentProxy, AgentServiceResponse, AgentUpstream
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import MeshGatewayConfig, ServiceAddress, ServicePort
 
 
-def content_hash(service: AgentService) -> str:
+def content_hash(service: AgentServiceResponse) -> str:
     """The hash of a service in the form of C{/v1/agent/service}."""
     addresses = (service.tagged_addresses or {}).items()
     # Without named ports, the hash is that of Consul 1.21, whose structure does not have them.

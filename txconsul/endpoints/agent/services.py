@@ -16,7 +16,7 @@ from txconsul.door.agent_context import LocalServices, Stored, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import AgentResponse, Rule, server
+from txconsul.door.method_registry import AgentResponse, RoutingRule, server
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.agent.service_content_hash import content_hash
 from txconsul.errors import NotFound
@@ -24,7 +24,7 @@ from txconsul.records.agent import (
     AgentExpose,
     AgentExposePath,
     AgentProxy,
-    AgentService,
+    AgentServiceResponse,
     AgentUpstream,
     LocalRequest,
     MaintenanceRequest,
@@ -52,12 +52,12 @@ def _local_services(server: DoorContext) -> LocalServices:
 # ---- reading ----
 
 
-def to_agent_service(service: NodeService, datacenter: str) -> AgentService:
+def to_agent_service(service: NodeService, datacenter: str) -> AgentServiceResponse:
     """A service in the form of C{/v1/agent/services}."""
     weights = service.weights or Weights(passing=1, warning=1)
     if weights.passing <= 0:
         weights = msgspec.structs.replace(weights, passing=1)
-    return AgentService(
+    return AgentServiceResponse(
         kind=service.kind,
         id=service.id,
         service=service.service,
@@ -92,10 +92,10 @@ def _convert_all(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, 
     return None if records is None else tuple([_convert(kind, record) for record in records])
 
 
-@server("Agent.Services", LocalRequest, Rule.AGENT)
+@server("Agent.Services", LocalRequest, RoutingRule.AGENT)
 def services(
     server: DoorContext, request: LocalRequest, authorizer: Authorizer
-) -> AgentResponse[dict[str, AgentService]]:
+) -> AgentResponse[dict[str, AgentServiceResponse]]:
     """All services of the agent, by ID."""
     authorizer = authorizer.for_response()
     readable = authorizer.filter_readable(
@@ -104,11 +104,11 @@ def services(
     )
     by_id = {id: to_agent_service(service, server.status.datacenter) for id, service in readable}
     expression = request.options.filter
-    by_id = filter_for(expression, AgentService).select_values(by_id) if expression else by_id
+    by_id = filter_for(expression, AgentServiceResponse).select_values(by_id) if expression else by_id
     return AgentResponse(by_id, authorizer.hidden)
 
 
-@server("Agent.Checks", LocalRequest, Rule.AGENT)
+@server("Agent.Checks", LocalRequest, RoutingRule.AGENT)
 def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse[dict[str, HealthCheck]]:
     """All checks of the agent, by ID."""
     authorizer = authorizer.for_response()
@@ -127,7 +127,7 @@ def _may_read_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bo
     return authorizer.may("read", "node", check.node)
 
 
-def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> AgentService:
+def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> AgentServiceResponse:
     registered = _local_services(server).services().get(id)
     if registered is None:
         raise NotFound(f"unknown service ID: {id}")
@@ -136,16 +136,16 @@ def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> 
     return msgspec.structs.replace(agent_service, content_hash=content_hash(agent_service))
 
 
-@server("Agent.Service", LocalRequest, Rule.AGENT)
+@server("Agent.Service", LocalRequest, RoutingRule.AGENT)
 def service(
     server: DoorContext, request: LocalRequest, authorizer: Authorizer
-) -> AgentService | Deferred[AgentService]:
+) -> AgentServiceResponse | Deferred[AgentServiceResponse]:
     """One service. With a hash, the call returns when the service no longer has that hash, or when the time is up."""
     current = _service_with_hash(server, request.id, authorizer)
     if not request.hash or request.hash != current.content_hash or server.closing:
         return current
 
-    def read_again() -> AgentService:
+    def read_again() -> AgentServiceResponse:
         """The service, if the token may still read it."""
         nonlocal authorizer
         authorizer = server.renewed(authorizer)
@@ -202,7 +202,7 @@ def _health_of_instances(local: LocalServices, datacenter: str, instances: list[
     return results
 
 
-@server("Agent.ServiceHealth", LocalRequest, Rule.AGENT)
+@server("Agent.ServiceHealth", LocalRequest, RoutingRule.AGENT)
 def service_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalServiceHealth:
     """The health of one service, by its ID."""
     local = _local_services(server)
@@ -218,7 +218,7 @@ def service_health(server: DoorContext, request: LocalRequest, authorizer: Autho
 _SEVERITY = {PASSING: 0, WARNING: 1}
 
 
-@server("Agent.ServicesHealth", LocalRequest, Rule.AGENT)
+@server("Agent.ServicesHealth", LocalRequest, RoutingRule.AGENT)
 def services_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalServiceHealth:
     """The health of all services with a name; the worst one counts."""
     authorizer.require("read", "service", request.id)
@@ -241,7 +241,7 @@ def _wait_for_sync(server: DoorContext, stored: Stored) -> Stored:
     return stored.addCallback(lambda _: server.agent.synced())
 
 
-@server("Agent.RegisterService", RegisterServiceRequest, Rule.AGENT)
+@server("Agent.RegisterService", RegisterServiceRequest, RoutingRule.AGENT)
 def register_service(server: DoorContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Stored:
     """Register a service."""
     local, definition, replace_checks = _local_services(server), request.definition, request.replace_existing_checks
@@ -249,7 +249,7 @@ def register_service(server: DoorContext, request: RegisterServiceRequest, autho
     return _wait_for_sync(server, local.register_service(definition, request.token, replace_checks))
 
 
-@server("Agent.DeregisterService", LocalRequest, Rule.AGENT)
+@server("Agent.DeregisterService", LocalRequest, RoutingRule.AGENT)
 def deregister_service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a service."""
     local = _local_services(server)
@@ -257,7 +257,7 @@ def deregister_service(server: DoorContext, request: LocalRequest, authorizer: A
     return _wait_for_sync(server, local.deregister_service(request.id))
 
 
-@server("Agent.RegisterCheck", RegisterCheckRequest, Rule.AGENT)
+@server("Agent.RegisterCheck", RegisterCheckRequest, RoutingRule.AGENT)
 def register_check(server: DoorContext, request: RegisterCheckRequest, authorizer: Authorizer) -> Stored:
     """Register a check."""
     local = _local_services(server)
@@ -265,7 +265,7 @@ def register_check(server: DoorContext, request: RegisterCheckRequest, authorize
     return _wait_for_sync(server, local.register_check(request.definition, request.token))
 
 
-@server("Agent.DeregisterCheck", LocalRequest, Rule.AGENT)
+@server("Agent.DeregisterCheck", LocalRequest, RoutingRule.AGENT)
 def deregister_check(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a check."""
     local = _local_services(server)
@@ -273,7 +273,7 @@ def deregister_check(server: DoorContext, request: LocalRequest, authorizer: Aut
     return _wait_for_sync(server, local.deregister_check(request.id))
 
 
-@server("Agent.UpdateCheck", UpdateCheckRequest, Rule.AGENT)
+@server("Agent.UpdateCheck", UpdateCheckRequest, RoutingRule.AGENT)
 def update_check(server: DoorContext, request: UpdateCheckRequest, authorizer: Authorizer) -> Stored:
     """Set the status of a TTL check."""
     local = _local_services(server)
@@ -281,7 +281,7 @@ def update_check(server: DoorContext, request: UpdateCheckRequest, authorizer: A
     return _wait_for_sync(server, local.update_check(request.check_id, request.status, request.output))
 
 
-@server("Agent.Maintenance", MaintenanceRequest, Rule.AGENT)
+@server("Agent.Maintenance", MaintenanceRequest, RoutingRule.AGENT)
 def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Authorizer) -> Stored:
     """Enable or disable maintenance mode of a service or of the node."""
     local = _local_services(server)
@@ -293,7 +293,7 @@ def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Au
     return _wait_for_sync(server, stored)
 
 
-@server("Agent.Reload", LocalRequest, Rule.AGENT)
+@server("Agent.Reload", LocalRequest, RoutingRule.AGENT)
 def reload(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Deferred[None] | None:
     """Reload the configuration."""
     authorizer.require("write", "agent", server.own_name)

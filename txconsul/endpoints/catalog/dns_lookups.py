@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import Row, read
+from txconsul.door.method_registry import RowReply, read
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.state.db.watches import table
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 K = TypeVar("K", str, tuple[str, str])
 R = TypeVar("R")
 
-_REPLY = Row("Name", CatalogName)
+_REPLY = RowReply("Name", CatalogName)
 
 
 def _first_row(keys: list[K], rows: dict[K, R], accept: Callable[[K, R], bool]) -> long_reads.Steps[R | None]:

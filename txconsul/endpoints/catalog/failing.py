@@ -16,7 +16,7 @@ from msgspec import Struct
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import STEP_ROWS, Steps, in_steps
-from txconsul.door.method_registry import Row, read
+from txconsul.door.method_registry import RowReply, read
 from txconsul.endpoints.acl import filters
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
@@ -333,7 +333,7 @@ def _check_record(cause: _Cause) -> FailingCheck:
     FailingRequest,
     lambda request: (table("nodes"), table("services"), table("checks")),
     view_index=lambda store, request: store.catalog.everything_index(),
-    reply=Row("Failing", Failing),
+    reply=RowReply("Failing", Failing),
 )
 def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> long_reads.Rows[Failing]:
     """The services and nodes that are not passing, as far as the token may read them."""

@@ -22,7 +22,7 @@ from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Instances
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import METHODS, Read, ReadResponse, Rule, call_method, server
+from txconsul.door.method_registry import METHODS, Read, ReadResponse, RoutingRule, call_method, server
 from txconsul.door.rtt_sort import distance_of, instance_node
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, readable_query
@@ -60,7 +60,7 @@ _EMPTY_RESULT = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
 @server(
     "PreparedQuery.Explain",
     PreparedQueryExecuteRequest,
-    Rule.READ,
+    RoutingRule.READ,
     timer="prepared-query.explain",
     reads_state=True,
     reply=PreparedQueryExplainResponse,
@@ -77,7 +77,7 @@ def explain(
 @server(
     "PreparedQuery.Execute",
     PreparedQueryExecuteRequest,
-    Rule.READ,
+    RoutingRule.READ,
     lambda server, request: _watch_keys(server, request),
     timer="prepared-query.execute",
     reads_state=True,
@@ -116,7 +116,7 @@ def _fail_over(
 @server(
     "PreparedQuery.ExecuteRemote",
     PreparedQueryExecuteRemoteRequest,
-    Rule.READ,
+    RoutingRule.READ,
     timer="prepared-query.execute_remote",
     reads_state=True,
     reply=PreparedQueryExecuteResponse,

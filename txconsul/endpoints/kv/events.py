@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import bounded_seconds
-from txconsul.door.method_registry import Rule, server
+from txconsul.door.method_registry import RoutingRule, server
 from txconsul.errors import IndexNotReached, InvalidRequest, NoLeader, NotCaughtUp, TxconsulError
 from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
@@ -21,7 +21,7 @@ from txconsul.state.kv_events.history import progress_line
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
-    from txconsul.state.kv_events.publisher import Feed, Group
+    from txconsul.state.kv_events.publisher import Feed, PrefixReaders
 
 #: How long a request without C{wait} waits for events. Then it gets the present index.
 QUIET_SECONDS = 10.0
@@ -33,7 +33,7 @@ class EventsDisabled(InvalidRequest):
     text = "This server keeps no events of keys. Set kv_events { enabled = true } in the configuration of all servers"
 
 
-@server("KVS.Events", KeyRequest, Rule.READ, reply=KVEvents)
+@server("KVS.Events", KeyRequest, RoutingRule.READ, reply=KVEvents)
 def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -> KVEvents | Deferred[KVEvents]:
     """
     The events of keys with a prefix, after the index in the request's options. Without an index, the response is the
@@ -112,7 +112,7 @@ class _Poll:
             self._stop_waiting()
             self.done.callback(_no_events(last))
 
-    def _on_events(self, group: Group) -> None:
+    def _on_events(self, group: PrefixReaders) -> None:
         try:
             response = self._read(group)
         except TxconsulError as error:
@@ -125,7 +125,7 @@ class _Poll:
             self._stop_waiting()
             self.done.callback(response)
 
-    def _read(self, group: Group) -> KVEvents | None:
+    def _read(self, group: PrefixReaders) -> KVEvents | None:
         """
         Read the events since the last response of this poll.
 

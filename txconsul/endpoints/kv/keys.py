@@ -29,7 +29,7 @@ from txconsul.records.kv.keys import (
 )
 from txconsul.state.db.watches import Key, kv_key, kv_prefix
 from txconsul.state.kv.empty_prefix_watches import extra_watch_keys
-from txconsul.state.kv.keys import Entries, Names, cut
+from txconsul.state.kv.keys import Entries, KeyNames, cut
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -83,14 +83,14 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     lambda request: (kv_prefix(request.prefix),),
     watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
 )
-def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | Names]:
+def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | KeyNames]:
     """The names of the keys under a prefix, cut at a separator."""
     authorizer.require_key_list(request.prefix)
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
     if authorizer.reads_all:
         index, keys = store.kv.keys(request.prefix, request.seperator)
-        if isinstance(keys, Names):
+        if isinstance(keys, KeyNames):
             yield from keys.count_in_steps()
         return index, keys
     index, keys = store.kv.keys(request.prefix)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import read
@@ -91,7 +91,7 @@ def readable_ranges(authorizer: Authorizer, prefix: bytes) -> tuple[_Span, ...]:
 
 
 @lru_cache(256)
-def _readable_ranges(decision: Decision, prefix: bytes) -> tuple[_Span, ...]:
+def _readable_ranges(decision: PolicyAuthorizer, prefix: bytes) -> tuple[_Span, ...]:
     end, edges = after(prefix), _edges(decision)
     first, last = bisect_right(edges, prefix), len(edges) if end is None else bisect_left(edges, end)
     spans: list[_Span] = []
@@ -107,7 +107,7 @@ def _readable_ranges(decision: Decision, prefix: bytes) -> tuple[_Span, ...]:
 
 
 @lru_cache(256)
-def _edges(decision: Decision) -> list[bytes]:
+def _edges(decision: PolicyAuthorizer) -> list[bytes]:
     """The keys, in order, at which other rules start to apply. Between two of them, the same rule does."""
     names, prefixes = (
         [name.encode("utf-8", "surrogateescape") for name in group] for group in decision.names_with_rules("key")

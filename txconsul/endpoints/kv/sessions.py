@@ -12,7 +12,7 @@ import msgspec
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, ReadResponse, Rows, Rule, read, server, write
+from txconsul.door.method_registry import NoCommit, ReadResponse, RoutingRule, Rows, read, server, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest
@@ -120,7 +120,9 @@ def _validate_ttl(duration: str, shortest: int) -> None:
         )
 
 
-@server("Session.Renew", SessionSpecificRequest, Rule.WRITE, timer="session.renew", reply=Rows("Sessions", Session))
+@server(
+    "Session.Renew", SessionSpecificRequest, RoutingRule.WRITE, timer="session.renew", reply=Rows("Sessions", Session)
+)
 def renew(
     server: ServerContext, request: SessionSpecificRequest, authorizer: Authorizer
 ) -> ReadResponse[list[Session]]:

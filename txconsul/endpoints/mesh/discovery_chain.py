@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from txconsul.caching.entry import CachedType
 from txconsul.connect.chain_config_entries import entries_of_chain
-from txconsul.connect.chain_targets import Setting
+from txconsul.connect.chain_targets import ChainParameters
 from txconsul.connect.compiled_chain import compile_chain
 from txconsul.connect.spiffe import trust_domain
 from txconsul.door.authorizer import Authorizer
@@ -53,7 +53,7 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
     authority = store.tables.ca_config.rows.get("")
     if authority is None:
         raise NotYetWritten("no cluster ca config setup")
-    setting = Setting(
+    setting = ChainParameters(
         datacenter=request.evaluate_in_datacenter or request.datacenter,
         trust_domain=trust_domain(authority.cluster_id),
         protocol=request.override_protocol,

@@ -20,7 +20,7 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import NoCommit, ReadResponse, Rule, call_method, read, server, write
+from txconsul.door.method_registry import NoCommit, ReadResponse, RoutingRule, call_method, read, server, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, PermissionDenied, several
 from txconsul.language.go.quote import quote
@@ -78,7 +78,7 @@ def _intention_id(request: IntentionRequest, result: object, leader: LeaderConte
     IntentionRequest,
     Command.INTENTION,
     after=_intention_id,
-    rule=Rule.PRIMARY,
+    rule=RoutingRule.PRIMARY,
     timer="intention.apply",
     reply=str,
 )
@@ -316,7 +316,7 @@ def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) 
     return store.config_entries.index, [about(entry.name) for entry in entries]
 
 
-@server("Intention.Check", IntentionQueryRequest, Rule.READ, reply=IntentionQueryCheckResponse, reads_state=True)
+@server("Intention.Check", IntentionQueryRequest, RoutingRule.READ, reply=IntentionQueryCheckResponse, reads_state=True)
 def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Authorizer) -> IntentionQueryCheckResponse:
     """
     Whether one service may connect to another. An intention with L7 permissions counts as a denial, since there is no
@@ -335,7 +335,7 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
     return IntentionQueryCheckResponse(allowed=decision.allowed)
 
 
-@server("Agent.ConnectAuthorize", ConnectAuthorizeRequest, Rule.AGENT)
+@server("Agent.ConnectAuthorize", ConnectAuthorizeRequest, RoutingRule.AGENT)
 def authorize(
     server: DoorContext, request: ConnectAuthorizeRequest, authorizer: Authorizer
 ) -> Deferred[ReadResponse[ConnectAuthorization]]:

@@ -15,7 +15,7 @@ import msgspec
 from twisted.internet.defer import Deferred, FirstError, gatherResults, succeed
 from twisted.python.failure import Failure
 
-from txconsul.door.agent_context import Pool, Pools, require_part
+from txconsul.door.agent_context import MemberPool, MemberPools, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import ReadResponse, call_method, server
 from txconsul.errors import InvalidRequest, RequestRefused
@@ -63,7 +63,7 @@ async def _gather_responses(calls: list[Deferred[list[KeyringResponse]]]) -> Rea
 
 
 def _query_pools(
-    server: ServerContext, pools: Pools, request: KeyringRequest
+    server: ServerContext, pools: MemberPools, request: KeyringRequest
 ) -> Iterator[Deferred[list[KeyringResponse]]]:
     """Start the keyring operation in each pool that the request covers, in the order of the response."""
     wan = None if request.local_only or request.forwarded else pools.wan
@@ -75,7 +75,9 @@ def _query_pools(
             yield _query_datacenter(server, name, request)
 
 
-def _query_pool(pool: Pool, request: KeyringRequest, template: KeyringResponse) -> Deferred[list[KeyringResponse]]:
+def _query_pool(
+    pool: MemberPool, request: KeyringRequest, template: KeyringResponse
+) -> Deferred[list[KeyringResponse]]:
     """
     Run a keyring operation on the members of one gossip pool.
 

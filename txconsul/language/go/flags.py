@@ -35,7 +35,7 @@ class HelpRequested(TxconsulError):
     text = "flag: help requested"
 
 
-class BadValue(ValueError):
+class BadFlagValue(ValueError):
     """The value of a flag is invalid. The message becomes the end of the user's error message."""
 
 
@@ -46,12 +46,12 @@ def _with_go_errors(read: Callable[[str], object]) -> Callable[[str], object]:
         try:
             return read(text)
         except NumError as error:
-            raise BadValue("value out of range" if error.is_range else "parse error") from None
+            raise BadFlagValue("value out of range" if error.is_range else "parse error") from None
 
     return value
 
 
-class Kind(NamedTuple):
+class FlagKind(NamedTuple):
     """
     The type of a flag's value.
 
@@ -85,7 +85,7 @@ class Kind(NamedTuple):
 def _parse_key_value(text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not equals:
-        raise BadValue(f'Missing "=" value in argument: {text}')
+        raise BadFlagValue(f'Missing "=" value in argument: {text}')
     return key, value
 
 
@@ -99,28 +99,28 @@ def _parse_duration(text: str) -> int:
         return parse_duration(text)
     except BadDuration:
         unit = " (it has no unit: write 5s for seconds)" if text.isdecimal() else ""
-        raise BadValue(f"parse error{unit}") from None
+        raise BadFlagValue(f"parse error{unit}") from None
 
 
-BOOL = Kind(_with_go_errors(parse_bool), "", zero=False, boolean=True)
-STRING = Kind(str, "string", zero="")
-INT = Kind(_with_go_errors(parse_int), "int", zero=0)
-UINT = Kind(_with_go_errors(parse_uint), "uint", zero=0)
-FLOAT = Kind(_with_go_errors(parse_float), "float", zero=0.0)
+BOOL = FlagKind(_with_go_errors(parse_bool), "", zero=False, boolean=True)
+STRING = FlagKind(str, "string", zero="")
+INT = FlagKind(_with_go_errors(parse_int), "int", zero=0)
+UINT = FlagKind(_with_go_errors(parse_uint), "uint", zero=0)
+FLOAT = FlagKind(_with_go_errors(parse_float), "float", zero=0.0)
 #: Nanoseconds.
-DURATION = Kind(_parse_duration, "duration", zero=0)
+DURATION = FlagKind(_parse_duration, "duration", zero=0)
 #: A list; the flag may be repeated.
-LIST = Kind(str, "value", zero=[], gather=lambda old, new: [*old, new])
+LIST = FlagKind(str, "value", zero=[], gather=lambda old, new: [*old, new])
 #: A dict from C{key:value}; the flag may be repeated.
-PAIRS = Kind(_parse_pair, "value", zero={}, gather=lambda old, new: {**old, new[0]: new[1]})
+PAIRS = FlagKind(_parse_pair, "value", zero={}, gather=lambda old, new: {**old, new[0]: new[1]})
 #: A dict from C{key=value}; the flag may be repeated.
-KEY_VALUES = Kind(_parse_key_value, "value", zero={}, gather=lambda old, new: {**old, new[0]: new[1]})
+KEY_VALUES = FlagKind(_parse_key_value, "value", zero={}, gather=lambda old, new: {**old, new[0]: new[1]})
 #: Flags whose value is None if they were not given.
-OPTIONAL_BOOL = Kind(parse_bool, "", boolean=True)
-OPTIONAL_STRING = Kind(str, "value")
-OPTIONAL_INT = Kind(atoi, "value")
-OPTIONAL_UINT = Kind(parse_uint, "value")
-OPTIONAL_DURATION = Kind(parse_duration, "value")
+OPTIONAL_BOOL = FlagKind(parse_bool, "", boolean=True)
+OPTIONAL_STRING = FlagKind(str, "value")
+OPTIONAL_INT = FlagKind(atoi, "value")
+OPTIONAL_UINT = FlagKind(parse_uint, "value")
+OPTIONAL_DURATION = FlagKind(parse_duration, "value")
 
 
 class Flag(NamedTuple):
@@ -135,7 +135,7 @@ class Flag(NamedTuple):
     """
 
     name: str
-    kind: Kind
+    kind: FlagKind
     usage: str
     default: object = None
     into: str = ""

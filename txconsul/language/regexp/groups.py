@@ -11,8 +11,8 @@ Source: Cox, Regular Expression Matching in the Wild (2010), on RE2's bit-state 
 from __future__ import annotations
 
 from txconsul.language.regexp.matching import TooCostly, anchor_matches
-from txconsul.language.regexp.program import Program
-from txconsul.language.regexp.syntax import Alternate, Anchor, Chars, Concat, Group, Node, Repeat, parse
+from txconsul.language.regexp.program import CompiledPattern
+from txconsul.language.regexp.syntax import Alternate, Anchor, CaptureGroup, Chars, Concat, Node, Repeat, parse
 
 #: Maximum number of instructions for one text: about 50 ms of CPU time. The names that templates match have some tens
 #: of characters.
@@ -28,7 +28,7 @@ class _Save:
         self.slot = slot
 
 
-class GroupPattern(Program[_Save]):
+class GroupPattern(CompiledPattern[_Save]):
     """
     A compiled pattern.
 
@@ -55,7 +55,7 @@ class GroupPattern(Program[_Save]):
 
     # ---- compiling, from the end to the start ----
 
-    def _compile_group(self, node: Group, after: int) -> int:
+    def _compile_group(self, node: CaptureGroup, after: int) -> int:
         self.groups = max(self.groups, node.number)
         end = self._emit(_Save(2 * node.number + 1), after)
         return self._emit(_Save(2 * node.number), self._compile(node.part, end))

@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import Never
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.regexp.program import PROGRAM_MAX, Program
+from txconsul.language.regexp.program import PROGRAM_MAX, CompiledPattern
 from txconsul.language.regexp.syntax import BadRegexp, Chars, parse
 
 #: Cached transitions, about 100 bytes each. When there are more, the cache is cleared, as in RE2.
@@ -82,7 +82,7 @@ class _State:
 _MATCHED = _State((), "")
 
 
-class Pattern(Program[Never]):
+class Pattern(CompiledPattern[Never]):
     """
     A compiled pattern.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Generic, TypeVar
 
-from txconsul.language.regexp.syntax import Alternate, Anchor, BadRegexp, Chars, Concat, Group, Node, Repeat
+from txconsul.language.regexp.syntax import Alternate, Anchor, BadRegexp, CaptureGroup, Chars, Concat, Node, Repeat
 
 #: Instructions of a pattern. C{a{1000}} has a thousand. RE2 allows three million, which is too slow in Python.
 PROGRAM_MAX = 4000
@@ -20,7 +20,7 @@ _NODES_PER_INSTRUCTION = 4
 T = TypeVar("T")
 
 
-class Program(Generic[T]):
+class CompiledPattern(Generic[T]):
     """
     The common base of compiled patterns.
 
@@ -56,11 +56,11 @@ class Program(Generic[T]):
             return after
         if isinstance(node, Alternate):
             return self._emit(None, *[self._compile(part, after) for part in node.parts])
-        if isinstance(node, Group):
+        if isinstance(node, CaptureGroup):
             return self._compile_group(node, after)
         return self._compile_repeat(node, after)
 
-    def _compile_group(self, node: Group, after: int) -> int:
+    def _compile_group(self, node: CaptureGroup, after: int) -> int:
         """Compile a group as its content, without a capture."""
         return self._compile(node.part, after)
 

@@ -33,7 +33,7 @@ class BadRegexp(TxconsulError):
         super().__init__(f"error parsing regexp: {what}: `{part}`")
 
 
-class Members(NamedTuple):
+class ClassMembers(NamedTuple):
     """
     A part of a character class: ranges (first and last character, inclusive) or a general category.
 
@@ -61,7 +61,7 @@ class Chars(NamedTuple):
     @ivar fold: ignore case. As in Go, negation applies after that.
     """
 
-    members: tuple[Members, ...]
+    members: tuple[ClassMembers, ...]
     negated: bool = False
     fold: bool = False
 
@@ -106,14 +106,14 @@ class Repeat(NamedTuple):
     lazy: bool = False
 
 
-class Group(NamedTuple):
+class CaptureGroup(NamedTuple):
     """A capturing group. Numbers start at 1."""
 
     part: Node
     number: int
 
 
-Node = Chars | Anchor | Concat | Alternate | Repeat | Group
+Node = Chars | Anchor | Concat | Alternate | Repeat | CaptureGroup
 
 #: Letters that differ only in case from another one, but that neither C{str.upper} nor C{str.lower} returns.
 _MORE_CASES = {"k": "\u212a", "s": "\u017f", "\u00e5": "\u212b", "\u03c9": "\u2126", "\u03bc": "\u00b5"}
@@ -179,7 +179,7 @@ def _product(node: Node) -> int:
     if isinstance(node, Repeat):
         times = (node.least if node.most < 0 else node.most) if node.counted else 1
         return times * _product(node.part)
-    if isinstance(node, Group):
+    if isinstance(node, CaptureGroup):
         return _product(node.part)
     if isinstance(node, (Concat, Alternate)):
         return max((_product(part) for part in node.parts), default=1)
@@ -283,7 +283,7 @@ class _Parser:
 
     def _unescaped_node(self, sign: str) -> Node:
         if sign == ".":
-            return Chars(() if self.flags.dot_all else (Members((("\n", "\n"),)),), negated=True)
+            return Chars(() if self.flags.dot_all else (ClassMembers((("\n", "\n"),)),), negated=True)
         if sign == "^":
             return Anchor("<" if self.flags.lines else "^")
         if sign == "$":
@@ -291,7 +291,7 @@ class _Parser:
         return self._literal(sign)
 
     def _literal(self, letter: str) -> Chars:
-        return Chars((Members(((letter, letter),)),), fold=self.flags.fold)
+        return Chars((ClassMembers(((letter, letter),)),), fold=self.flags.fold)
 
     def _parse_group(self, parts: list[Node]) -> None:
         start, outer, number = self.at, self.flags, 0
@@ -309,7 +309,7 @@ class _Parser:
         if self.depth > DEPTH_MAX:
             raise self._syntax_error("expression nests too deeply", 0)
         inner = self._parse_alternatives()
-        parts.append(Group(inner, number) if number else inner)
+        parts.append(CaptureGroup(inner, number) if number else inner)
         self.depth -= 1
         if self.at >= len(self.text):
             raise self._syntax_error("missing closing )", 0)
@@ -368,12 +368,12 @@ class _Parser:
             named = self._named_class()
             parts.append(self._literal(self._one_letter()) if named is None else Chars((named,), fold=self.flags.fold))
 
-    def _named_class(self) -> Members | None:
+    def _named_class(self) -> ClassMembers | None:
         r"""Parse a class such as C{\d} or C{\pL}."""
         letter = self.text[self.at + 1 : self.at + 2]
         if letter and letter in "dswDSW":
             self.at += 2
-            return Members(_PERL[letter.lower()], negated=letter.isupper())
+            return ClassMembers(_PERL[letter.lower()], negated=letter.isupper())
         if not letter or letter not in "pP":
             return None
         start = self.at
@@ -384,10 +384,10 @@ class _Parser:
         negated = (match[1] == "P") is not (match[2] == "^")
         name = match[4] or match[3]
         if name == "Any":
-            return Members(negated=not negated)
+            return ClassMembers(negated=not negated)
         if name not in self.categories:
             raise self._syntax_error("invalid character class range", start, self.at)
-        return Members((), name, negated)
+        return ClassMembers((), name, negated)
 
     def _one_letter(self) -> str:
         """Parse an escape for one character."""
@@ -418,18 +418,18 @@ class _Parser:
         self.at += 1
         negated = self.text.startswith("^", self.at)
         self.at += negated
-        members: list[Members] = []
+        members: list[ClassMembers] = []
         first = True
         while first or not self.text.startswith("]", self.at):
             if self.at >= len(self.text):
                 raise self._syntax_error("missing closing ]", start)
             named = self._parse_posix() or (self._named_class() if self.text[self.at] == "\\" else None)
-            members.append(Members((self._range(start),)) if named is None else named)
+            members.append(ClassMembers((self._range(start),)) if named is None else named)
             first = False
         self.at += 1
         return Chars(tuple(members), negated, self.flags.fold)
 
-    def _parse_posix(self) -> Members | None:
+    def _parse_posix(self) -> ClassMembers | None:
         if not self.text.startswith("[:", self.at):
             return None
         end = self.text.find(":]", self.at + 2)
@@ -439,7 +439,7 @@ class _Parser:
         if match is None or match[2] not in _POSIX:
             raise self._syntax_error("invalid character class range", self.at, end + 2)
         self.at = match.end()
-        return Members(_POSIX[match[2]], negated=bool(match[1]))
+        return ClassMembers(_POSIX[match[2]], negated=bool(match[1]))
 
     def _range(self, start: int) -> tuple[str, str]:
         """Parse one character, or two with a dash between them."""

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from txconsul.language.go.quote import unquote
 from txconsul.language.nesting import DEPTH_MAX
 from txconsul.language.template.functions import BUILTINS, BadTemplate, is_true
-from txconsul.language.template.scanner import KEYWORDS, Reader, Word
+from txconsul.language.template.scanner import KEYWORDS, ActionReader, Word
 
 
 class Caller(NamedTuple):
@@ -92,7 +92,7 @@ class _Parser:
     """Compile a template to functions."""
 
     def __init__(self, text: str, functions: Mapping[str, Callable[..., object]]) -> None:
-        self._reader = Reader(text)
+        self._reader = ActionReader(text)
         self._functions = functions
         self._words: list[Word] = []
         self._names = ["$"]

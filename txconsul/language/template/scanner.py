@@ -42,7 +42,7 @@ class Word(NamedTuple):
     beside: bool
 
 
-class Reader:
+class ActionReader:
     """Returns the actions of a template, one by one."""
 
     def __init__(self, text: str) -> None:

@@ -17,7 +17,7 @@ from txconsul.leader.catalog.member_index import MemberIndex, node_id_of
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.services import Locality, NodeService, Weights
 from txconsul.records.health import CRITICAL, PASSING, SERF_HEALTH, HealthCheck
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, build_of, server_of
 
 if TYPE_CHECKING:
@@ -185,7 +185,9 @@ def member_of(store: Store, members: MemberIndex, name: str) -> Member | None:
     node = store.tables.nodes.rows.get(name.lower())
     candidates = members.named(name)
     if node is None:
-        return max(candidates, key=lambda member: (member.status is Status.ALIVE, member.name == name), default=None)
+        return max(
+            candidates, key=lambda member: (member.status is MemberStatus.ALIVE, member.name == name), default=None
+        )
 
     def is_node(member: Member) -> bool:
         if member.name == node.node:
@@ -193,8 +195,8 @@ def member_of(store: Store, members: MemberIndex, name: str) -> Member | None:
         return node.id.lower() == node_id_of(member) if node.id else bool(_health(store, name))
 
     return max(
-        (member for member in candidates if member.status is Status.ALIVE or is_node(member)),
-        key=lambda member: (member.status is Status.ALIVE, is_node(member), member.name == node.node),
+        (member for member in candidates if member.status is MemberStatus.ALIVE or is_node(member)),
+        key=lambda member: (member.status is MemberStatus.ALIVE, is_node(member), member.name == node.node),
         default=None,
     )
 
@@ -202,7 +204,7 @@ def member_of(store: Store, members: MemberIndex, name: str) -> Member | None:
 def _has_other_alive(members: MemberIndex, node: Node, name: str) -> bool:
     """Whether a member with another name than C{name} is alive, and is this node."""
     return any(
-        member.status is Status.ALIVE and member.name == node.node != name for member in members.with_id(node.id)
+        member.status is MemberStatus.ALIVE and member.name == node.node != name for member in members.with_id(node.id)
     )
 
 
@@ -243,7 +245,7 @@ def writes_for_failed(store: Store, members: MemberIndex, datacenter: str, name:
     node = store.tables.nodes.rows.get(name.lower())
     if node is None:
         return []
-    if any(member.status is Status.ALIVE for member in members.with_id(node.id)):
+    if any(member.status is MemberStatus.ALIVE for member in members.with_id(node.id)):
         return writes_for_gone(store, datacenter, name)
     return [] if _health(store, name) == CRITICAL else [_critical_registration(datacenter, node)]
 

@@ -24,17 +24,17 @@ from twisted.python.failure import Failure
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.catalog import registration
 from txconsul.interfaces import ICaller
-from txconsul.leader.autopilot import Group
+from txconsul.leader.autopilot import ServerPool
 from txconsul.leader.catalog import member_registration
 from txconsul.leader.catalog.member_index import MemberIndex, node_id_of
 from txconsul.leader.catalog.member_registration import Write
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
-from txconsul.raft.autopilot import Change, ChangeKind, TooManyRemovals, addition, moves
+from txconsul.raft.autopilot import ChangeKind, ServerChange, TooManyRemovals, addition, moves
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.query import ITSELF
-from txconsul.serf.messages import Status
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ class Reconcile(Service):
         door: ICaller,
         consensus: Consensus,
         membership: RaftMembership,
-        group: Group,
+        group: ServerPool,
         registration: RegisterRequest,
         clock: IReactorTime,
         *,
@@ -137,7 +137,7 @@ class Reconcile(Service):
             return
         if reaped:
             self._members.remove(member.name)
-            self._enqueue(member.name, partial(self._reconcile_reaped, replace(member, status=Status.LEFT)))
+            self._enqueue(member.name, partial(self._reconcile_reaped, replace(member, status=MemberStatus.LEFT)))
         else:
             self._members.put(member)
             self._enqueue(member.name, partial(self._reconcile_member, member))
@@ -220,11 +220,11 @@ class Reconcile(Service):
         member = member_registration.member_of(store, members, name)
         if member is None or not self._is_ours(member, server_of(member)):
             return None
-        if member.status is Status.FAILED:
+        if member.status is MemberStatus.FAILED:
             return self._write(member_registration.writes_for_failed(store, self._members, datacenter, name))
-        if member.status is Status.LEFT and not self._is_own(member):  # the next leader deregisters this server
+        if member.status is MemberStatus.LEFT and not self._is_own(member):  # the next leader deregisters this server
             return self._write(member_registration.writes_for_gone(store, datacenter, name))
-        if member.status is not Status.ALIVE:
+        if member.status is not MemberStatus.ALIVE:
             return None
         if self._is_own(member) and not self._acls_enabled:
             return self._reconcile_own()
@@ -255,11 +255,11 @@ class Reconcile(Service):
         server = server_of(member)
         if server is None or not self._is_ours(member, server):
             return None
-        if member.status is Status.ALIVE:
+        if member.status is MemberStatus.ALIVE:
             return self._add(member, server)
         # A renamed server has the same ID under its new name.
-        is_renamed = any(other.status is not Status.LEFT for other in self._members.with_id(server.id))
-        if member.status is Status.LEFT and not is_renamed and not self._is_own(member):
+        is_renamed = any(other.status is not MemberStatus.LEFT for other in self._members.with_id(server.id))
+        if member.status is MemberStatus.LEFT and not is_renamed and not self._is_own(member):
             return self._remove(server)
         return None
 
@@ -277,7 +277,7 @@ class Reconcile(Service):
         ):
             return None
 
-        def join() -> list[Change]:
+        def join() -> list[ServerChange]:
             try:
                 changes = addition(self._consensus.configuration, server.id, server.address)
             except TooManyRemovals as error:
@@ -295,7 +295,7 @@ class Reconcile(Service):
         """Remove a gone server from the Raft group."""
         if all(known.id != server.id for known in self._consensus.configuration.servers):
             return None
-        change = Change(ChangeKind.REMOVE, server.id, server.address, server.short_name)
+        change = ServerChange(ChangeKind.REMOVE, server.id, server.address, server.short_name)
         return self._membership.carry_out(lambda: [change])
 
     # ---- writing ----

@@ -54,7 +54,7 @@ class KeyExpiry(StateWatcher):
         clock: IReactorTime,
     ) -> None:
         """
-        @param releases: see L{txconsul.leader.autopilot.Group}.
+        @param releases: see L{txconsul.leader.autopilot.ServerPool}.
         @param wall_ns: the time of day, in ns since 1970.
         """
         super().__init__(store, clock)

@@ -57,7 +57,7 @@ CHECK_RETRY_SECONDS = 60.0
 
 
 class CertificateAuthority(Service):
-    """Signs certificates and rotates roots while this server leads; see L{txconsul.door.server_context.Authority}."""
+    """Signs certificates and rotates roots on the leader; see L{txconsul.door.server_context.MeshAuthority}."""
 
     name = "certificate authority"
     #: Whether this is the primary datacenter, which has its own root certificates.

@@ -58,7 +58,7 @@ def _is_same(ours: ConfigEntry, theirs: ConfigEntry) -> bool:
     return replace(theirs, **local) == ours
 
 
-class ConfigEntries:
+class ReplicatedConfigEntries:
     name = "config entries"
     metric = "config-entries"
     needs_token = False

@@ -21,7 +21,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
 from txconsul.errors import BadRequest, PermissionDenied, Unavailable
 from txconsul.grpc.client import Call, UnaryConversation
-from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, Stream
+from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, ServerCall
 from txconsul.leader.peering.addresses import DIAL_KEYS, dial_addresses
 from txconsul.leader.peering.dialing import PeerDialer
 from txconsul.leader.peering.stream import HEARTBEAT_SECONDS, MESSAGE_BYTES_MAX, PeerStatus, PeerStream, StreamTransport
@@ -217,7 +217,7 @@ class Peers(StateWatcher):
 
     # ---- incoming calls ----
 
-    def accept(self, stream: Stream) -> _Caller:
+    def accept(self, stream: ServerCall) -> _Caller:
         """
         Accept a call. The caller must present the token of a peering.
 
@@ -227,7 +227,7 @@ class Peers(StateWatcher):
             raise Misplaced("cannot establish a peering stream on a follower node")
         return _Caller(self, stream)
 
-    async def admit(self, open_message: Open | None, stream: Stream) -> PeerStream:
+    async def admit(self, open_message: Open | None, stream: ServerCall) -> PeerStream:
         """
         Check the caller's secret and start the exchange.
 
@@ -301,7 +301,7 @@ class _Caller:
     An incoming call; after its secret was checked, its L{PeerStream}. See L{txconsul.grpc.framing.Conversation}.
     """
 
-    def __init__(self, peers: Peers, stream: Stream) -> None:
+    def __init__(self, peers: Peers, stream: ServerCall) -> None:
         self._peers = peers
         self._stream = stream
         self._exchange: PeerStream | None = None

@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 from txconsul.backoff import Backoff
 from txconsul.errors import TxconsulError
 from txconsul.grpc.client import CallFailed
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.leader.peering.addresses import DialAddresses
 from txconsul.leader.peering.stream import PeerStatus
 
@@ -164,7 +164,7 @@ class PeerDialer:
         try:
             await self._stream(address)
         except CallFailed as error:
-            if error.status == Status.FAILED_PRECONDITION:
+            if error.status == StatusCode.FAILED_PRECONDITION:
                 outcome, link.error = _Outcome.FOLLOWER, ""
             else:
                 problem = str(error)

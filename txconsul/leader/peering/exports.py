@@ -22,7 +22,7 @@ from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, P
 from txconsul.records.filter import filter_for
 from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING, HealthCheck
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
-from txconsul.records.peer_stream import ExportedService, ExportedServiceList, PeeringServerAddresses
+from txconsul.records.peer_stream import ExportedInstances, ExportedServiceList, PeeringServerAddresses
 from txconsul.records.peering import PeeringTrustBundle
 from txconsul.state.db.watches import Key, instances_of_kind, mesh, service, table
 from txconsul.state.mesh.ca import ROOTS
@@ -87,10 +87,10 @@ def present_state(store: Store, peer: str, resource: ExportedResource, datacente
     @raise InvalidRequest: there are no addresses for the peer to call.
     """
     if resource.way_to:
-        return ExportedService(nodes=_gateways(store, peer, resource.way_to, datacenter))
+        return ExportedInstances(nodes=_gateways(store, peer, resource.way_to, datacenter))
     if resource.kind == SERVICE:
         instances = store.catalog.check_service_nodes(resource.id)[1]
-        return ExportedService(
+        return ExportedInstances(
             nodes=tuple([_exported_instance(instance) for instance in instances if _is_exported(instance)])
         )
     if resource.kind == SERVICES:

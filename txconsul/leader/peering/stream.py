@@ -32,16 +32,16 @@ from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import (
     UPSERT,
-    ExportedService,
+    ExportedInstances,
     ExportedServiceList,
     Heartbeat,
     PeeringServerAddresses,
-    Problem,
+    RefusalReason,
     ReplicationMessage,
-    Request,
-    Resource,
-    Response,
+    ReplicationRequest,
+    ReplicationResponse,
     Terminated,
+    TypedMessage,
 )
 from txconsul.records.peering import (
     Peering,
@@ -74,7 +74,7 @@ _TERMINATED = encode(ReplicationMessage(terminated=Terminated()))
 
 
 class StreamTransport(Protocol):
-    """The gRPC call; see L{txconsul.grpc.server.Stream} and L{txconsul.grpc.client.Call}."""
+    """The gRPC call; see L{txconsul.grpc.server.ServerCall} and L{txconsul.grpc.client.Call}."""
 
     def wake(self) -> None:
         """There are messages to send."""
@@ -149,7 +149,7 @@ class PeerStream:
         link.exchange = self
         kinds = [SERVICE, SERVICES, BUNDLE, *([ADDRESSES] if peering.dials else ())]
         for kind in kinds:
-            request = Request(resource_url=kind, peer_id=peering.peer_id)
+            request = ReplicationRequest(resource_url=kind, peer_id=peering.peer_id)
             self._queue.append(encode(ReplicationMessage(request=request)))
 
     # ---- the stream ----
@@ -243,7 +243,7 @@ class PeerStream:
         except InvalidRequest as error:
             self._log.warn("Peer {name} gets no update of {id}: {error}", name=name, id=resource.id, error=str(error))
             return None
-        is_sent = self._sent.get(resource, ExportedService() if resource.way_to else None) == state
+        is_sent = self._sent.get(resource, ExportedInstances() if resource.way_to else None) == state
         if is_sent and resource not in self.refusals.exports:
             return None
         self._sent[resource] = state
@@ -256,11 +256,11 @@ class PeerStream:
             self._set_exported_services(state.services)
         self._nonce += 1
         self._link.status = replace(self._link.status, last_send=self._wall())
-        response = Response(
+        response = ReplicationResponse(
             nonce=f"{self._nonce:08x}",
             resource_url=resource.kind,
             resource_id=resource.id,
-            resource=Resource(type_url=resource.kind, value=value),
+            resource=TypedMessage(type_url=resource.kind, value=value),
             operation=UPSERT,
         )
         self.refusals.sent(resource, response.nonce)
@@ -312,7 +312,7 @@ class PeerStream:
             return Deferred.fromCoroutine(self._termination_received())
         return None
 
-    def _request_received(self, request: Request) -> None:
+    def _request_received(self, request: ReplicationRequest) -> None:
         kind = request.resource_url
         if kind not in KINDS:
             raise BadRequest(f"subscription request to unknown resource URL: {kind}")
@@ -341,15 +341,15 @@ class PeerStream:
                 "Cannot mark the peering {name} as terminated: {error}", name=self._peering.name, error=error
             )
 
-    async def _store_resource(self, response: Response) -> None:
+    async def _store_resource(self, response: ReplicationResponse) -> None:
         """Store a received resource, and report success or failure to the peer."""
         problem = None
         try:
             await self._apply_response(response)
         except (BadRequest, BadMessage) as error:
-            problem = Problem(code=_INVALID_ARGUMENT, message=str(error))
+            problem = RefusalReason(code=_INVALID_ARGUMENT, message=str(error))
         except TxconsulError as error:
-            problem = Problem(code=_INTERNAL, message=str(error))
+            problem = RefusalReason(code=_INTERNAL, message=str(error))
         if problem is None:
             self.refusals.imported(response.resource_url, response.resource_id)
         elif self.refusals.not_imported(response.resource_url, response.resource_id):
@@ -360,11 +360,11 @@ class PeerStream:
                 error=problem.message,
             )
         self._link.status = replace(self._link.status, last_receive=self._wall())
-        request = Request(resource_url=response.resource_url, response_nonce=response.nonce, error=problem)
+        request = ReplicationRequest(resource_url=response.resource_url, response_nonce=response.nonce, error=problem)
         self._queue.append(encode(ReplicationMessage(request=request)))
         self._transport.wake()
 
-    async def _apply_response(self, response: Response) -> None:
+    async def _apply_response(self, response: ReplicationResponse) -> None:
         kind, resource = response.resource_url, response.resource
         if kind not in KINDS:
             raise BadRequest(f'received response for unknown resource type "{kind}"')
@@ -385,7 +385,7 @@ class PeerStream:
             self._link.status = replace(self._link.status, imported_services=record.services)
             self.refusals.keep_imports({one.id for service in record.services for one in resources_of(service)})
             return peer_imports.of_list(store, name, record.services)
-        if isinstance(record, ExportedService):
+        if isinstance(record, ExportedInstances):
             return peer_imports.of_service(store, name, id, record.nodes)
         if isinstance(record, PeeringTrustBundle):
             bundle = replace(record, peer_name=name, partition="")

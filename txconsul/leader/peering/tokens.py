@@ -21,7 +21,7 @@ from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.grpc.client import Call, CallFailed, UnaryConversation
-from txconsul.grpc.server import Status
+from txconsul.grpc.server import StatusCode
 from txconsul.language.go.quote import quote
 from txconsul.leader.peering.addresses import advertised_addresses, dial_addresses
 from txconsul.leader.peering.connections import Peers
@@ -198,7 +198,7 @@ class PeeringTokens:
                 try:
                     return await self._exchange_with_server(address, peering, secret)
                 except TxconsulError as error:
-                    if isinstance(error, CallFailed) and error.status == Status.PERMISSION_DENIED:
+                    if isinstance(error, CallFailed) and error.status == StatusCode.PERMISSION_DENIED:
                         raise InvalidRequest(f"a new peering token must be generated: {error}") from None
                     problems.append(f"{'' if addresses is ways.direct else 'mesh gateway '}{address}: {error}")
                 await deferLater(clock, PAUSE_SECONDS)

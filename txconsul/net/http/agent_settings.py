@@ -24,7 +24,7 @@ class BadSettings(ValueError):
     """The settings cannot be used; the message is for the user."""
 
 
-class Settings(NamedTuple):
+class ClientSettings(NamedTuple):
     """
     What a client needs for its requests.
 
@@ -67,7 +67,7 @@ class Settings(NamedTuple):
         return headers
 
 
-def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable[[str], None]) -> Settings:
+def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable[[str], None]) -> ClientSettings:
     """
     The settings of one command.
 
@@ -94,7 +94,7 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
         "partition": flag_or_variable("partition", "CONSUL_PARTITION"),
     }
     user, _, password = environment.get("CONSUL_HTTP_AUTH", "").partition(":")
-    return Settings(
+    return ClientSettings(
         address=address,
         scheme=scheme,
         unix=unix,

@@ -21,11 +21,11 @@ from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dial_errors import as_cancelled
-from txconsul.net.dialing import LOOPBACK, CannotDial, Connect, Target, TLSOptions, as_go_error, dial, factory_for
+from txconsul.net.dialing import LOOPBACK, CannotDial, Connect, DialTarget, TLSOptions, as_go_error, dial, factory_for
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for
 from txconsul.net.tls.transport import TLSFactory
-from txconsul.net.tunnels import Proxy, ProxyError, open_tunnel
+from txconsul.net.tunnels import ProxyError, TunnelProxy, open_tunnel
 
 #: As many as Go's client follows.
 REDIRECTS_MAX = 10
@@ -61,7 +61,7 @@ class Request(NamedTuple):
     headers: Headers
     body: bytes
     data: bytes
-    target: Target
+    target: DialTarget
     connect: Connect | None
 
 
@@ -130,7 +130,7 @@ class HTTPClient:
             host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
         elif proxy is not None:
             connect = tunnel(self._network, proxy)
-        return Request(url, method, headers, body, data, Target(host or LOOPBACK, port, tls, self._unix), connect)
+        return Request(url, method, headers, body, data, DialTarget(host or LOOPBACK, port, tls, self._unix), connect)
 
     async def send(self, request: Request) -> Response:
         """
@@ -224,9 +224,9 @@ def tunnel(network: INetwork, proxy: SplitResult) -> Connect:
     """Return a function for L{txconsul.net.dialing.dial} that connects through an HTTP proxy, with C{CONNECT}."""
     host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
     user = None if proxy.username is None else unquote_to_bytes(proxy.username)
-    settings = Proxy("http", host, port, user, unquote_to_bytes(proxy.password or ""))
+    settings = TunnelProxy("http", host, port, user, unquote_to_bytes(proxy.password or ""))
 
-    def connect(target: Target, factory: IProtocolFactory) -> Deferred[IProtocol]:
+    def connect(target: DialTarget, factory: IProtocolFactory) -> Deferred[IProtocol]:
         return open_tunnel(network, settings, target.host, target.port, factory).addErrback(_as_go_refusal)
 
     return connect

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from txconsul.language.pem import certificate_blocks, is_plain_pem, plain_pem
-from txconsul.net.http.agent_settings import BadSettings, Settings
+from txconsul.net.http.agent_settings import BadSettings, ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.sockets import dial, host_and_port
 from txconsul.net.os_errors import file_error, system_error
@@ -26,7 +26,7 @@ _EXPIRED, _NOT_YET_VALID = 10, 9
 _NAME_MISMATCH, _ADDRESS_MISMATCH = 62, 64
 
 
-def dial_with_tls(settings: Settings, context: ssl.SSLContext) -> socket.socket:
+def dial_with_tls(settings: ClientSettings, context: ssl.SSLContext) -> socket.socket:
     """Like L{dial}, with a handshake."""
     plain = dial(settings)
     host = settings.server_name or ("localhost" if settings.unix else host_and_port(settings)[0])
@@ -46,14 +46,14 @@ def dial_with_tls(settings: Settings, context: ssl.SSLContext) -> socket.socket:
         raise TransportFailed(system_error(error) if isinstance(error, OSError) else f"tls: {error}") from None
 
 
-def tls_error_text(error: OSError, settings: Settings) -> str:
+def tls_error_text(error: OSError, settings: ClientSettings) -> str:
     """The message for an error of TLS after the handshake; empty for any other error."""
     if isinstance(error, ssl.SSLEOFError):
         return "EOF"
     return _tls_failure(error, settings.server_name or settings.host) if isinstance(error, ssl.SSLError) else ""
 
 
-def tls_context(settings: Settings) -> ssl.SSLContext:
+def tls_context(settings: ClientSettings) -> ssl.SSLContext:
     """
     The context for connections with these settings.
 
@@ -76,7 +76,7 @@ def tls_context(settings: Settings) -> ssl.SSLContext:
     return context
 
 
-def _load_certificate(context: ssl.SSLContext, settings: Settings) -> None:
+def _load_certificate(context: ssl.SSLContext, settings: ClientSettings) -> None:
     certificate, key = settings.client_cert, settings.client_key
     if not certificate and not key:
         return

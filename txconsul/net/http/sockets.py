@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import sys
 
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.os_errors import system_error
 
@@ -16,7 +16,7 @@ KEEPALIVE_SECONDS = 15
 _PORTS = {"http": "80", "https": "443"}
 
 
-def dial(settings: Settings) -> socket.socket:
+def dial(settings: ClientSettings) -> socket.socket:
     """
     Connect to the agent over TCP or a Unix socket.
 
@@ -38,7 +38,7 @@ def _dial_unix(path: str) -> socket.socket:
     return connection
 
 
-def _dial_tcp(settings: Settings) -> socket.socket:
+def _dial_tcp(settings: ClientSettings) -> socket.socket:
     """Connect to each address of the host in turn. If all fail, report the first error."""
     host, port = host_and_port(settings)
     try:  # for a string, Python would import the codec of international names
@@ -72,7 +72,7 @@ def _enable_keepalive(connection: socket.socket) -> None:
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), KEEPALIVE_SECONDS)
 
 
-def host_and_port(settings: Settings) -> tuple[str, int]:
+def host_and_port(settings: ClientSettings) -> tuple[str, int]:
     """@raise TransportFailed: the address is malformed."""
     address, default = settings.address, _PORTS[settings.scheme]
     if address.startswith("["):

@@ -53,7 +53,7 @@ class _LookupResponse(msgspec.Struct):
     data: _Token
 
 
-class Session:
+class VaultSession:
     """Sends requests with a valid token."""
 
     def __init__(self, settings: ConnectionSettings, context: CAContext) -> None:
@@ -125,15 +125,15 @@ class Session:
         return decode(_AuthResponse, body, login.path).auth.client_token
 
 
-def session_for(settings: ConnectionSettings, context: CAContext) -> Session:
+def session_for(settings: ConnectionSettings, context: CAContext) -> VaultSession:
     """Return this server's session for these settings."""
     sessions = context.cache.setdefault("sessions", [])
     assert isinstance(sessions, list)
-    session: Session | None = next((known for known in sessions if known.settings == settings), None)
+    session: VaultSession | None = next((known for known in sessions if known.settings == settings), None)
     if session is None:
         if len(sessions) >= SESSIONS_MAX:
             sessions.remove(min(sessions, key=lambda known: known.client.keeps_connections))
-        sessions.append(session := Session(settings, context))
+        sessions.append(session := VaultSession(settings, context))
     return session
 
 

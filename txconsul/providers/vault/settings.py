@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from txconsul.connect.ca_settings import VAULT_NAMES, BadSettings, is_common_setting, plain_name, settings_for
+from txconsul.connect.ca_settings import VAULT_NAMES, BadCASettings, is_common_setting, plain_name, settings_for
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import parse_bool
 
@@ -91,7 +91,7 @@ def read_settings(config: Mapping[str, object], is_primary: bool, environment: M
     """
     try:
         common = settings_for("vault", config, is_primary)
-    except BadSettings as error:
+    except BadCASettings as error:
         raise ValueError(str(error)) from None
     values = {plain_name(name): value for name, value in config.items()}
 

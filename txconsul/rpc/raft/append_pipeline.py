@@ -21,7 +21,7 @@ from txconsul.backoff import Backoff
 from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.raft.messages import Message
-from txconsul.rpc.raft.decoding import BadRaft, Response, Responses
+from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
 
 #: A connection without requests for this long is closed: a follower rarely sends any.
 IDLE_SECONDS = 60.0
@@ -49,7 +49,7 @@ class AppendPipeline:
         dial: Dial,
         clock: IReactorTime,
         encode: Callable[[Message], bytes],
-        on_response: Callable[[Message, Response, float], object],
+        on_response: Callable[[Message, RaftResponse, float], object],
         lost: Callable[[], object],
         timeout: float,
         in_flight_max: int,
@@ -140,7 +140,7 @@ class AppendPipeline:
         self._connection = connection
         self._send_queued(True)
 
-    def received(self, connection: _Connection, response: Response) -> None:
+    def received(self, connection: _Connection, response: RaftResponse) -> None:
         """A response to the oldest request was received."""
         if connection is not self._connection:
             return

@@ -7,7 +7,7 @@ length prefix:
   - request: a byte for the type, a msgpack map, and after an InstallSnapshot the raw data of C{Size} bytes;
   - response: a msgpack string (an error, empty for success), then a msgpack map, or nil after some errors.
 
-L{txconsul.rpc.raft.encoding} encodes them. Each message has a L{Header} that identifies its sender. Fields that a
+L{txconsul.rpc.raft.encoding} encodes them. Each message has a L{RaftHeader} that identifies its sender. Fields that a
 L{txconsul.raft.messages} class marks as "not on the wire" are not transmitted; in a response, they are taken from the
 request.
 
@@ -66,7 +66,7 @@ SNAPSHOT_BYTES_MAX = 64 << 30
 T = TypeVar("T")
 
 
-class Kind(IntEnum):
+class RaftRequestKind(IntEnum):
     """The type byte of a request."""
 
     APPEND_ENTRIES = 0
@@ -80,7 +80,7 @@ class BadRaft(BadMessage):
     """A server sent a message that violates the Raft protocol."""
 
 
-class Header(NamedTuple):
+class RaftHeader(NamedTuple):
     """
     The sender of a message.
 
@@ -95,10 +95,10 @@ class Header(NamedTuple):
 
 
 #: The empty header that hashicorp/raft sends in responses to snapshots and TimeoutNow.
-NOBODY = Header(version=0)
+NOBODY = RaftHeader(version=0)
 
 
-class Request(NamedTuple):
+class RaftRequest(NamedTuple):
     """
     A received request. The data of a snapshot follows in separate events.
 
@@ -106,11 +106,11 @@ class Request(NamedTuple):
     """
 
     message: Message
-    header: Header
+    header: RaftHeader
     legacy: int | None = None
 
 
-class Response(NamedTuple):
+class RaftResponse(NamedTuple):
     """
     A received response.
 
@@ -122,7 +122,7 @@ class Response(NamedTuple):
     body: dict[bytes, object] | None
 
     @property
-    def header(self) -> Header:
+    def header(self) -> RaftHeader:
         """
         Return the sender.
 
@@ -195,8 +195,8 @@ def _string_field(body: dict[bytes, object], key: bytes) -> str:
     return _raw(body, key).decode("utf-8", "backslashreplace")
 
 
-def _read_header(body: dict[bytes, object]) -> Header:
-    return Header(_string_field(body, b"ID"), _string_field(body, b"Addr"), _int(body, b"ProtocolVersion"))
+def _read_header(body: dict[bytes, object]) -> RaftHeader:
+    return RaftHeader(_string_field(body, b"ID"), _string_field(body, b"Addr"), _int(body, b"ProtocolVersion"))
 
 
 _read_entry: Callable[[object], Entry] = gomsgpack.from_wire(Entry)
@@ -279,11 +279,11 @@ def _read_snapshot(body: dict[bytes, object]) -> InstallSnapshot:
 
 
 _READERS: dict[int, Callable[[dict[bytes, object]], Message]] = {
-    Kind.APPEND_ENTRIES: _read_append,
-    Kind.REQUEST_VOTE: _read_vote,
-    Kind.INSTALL_SNAPSHOT: _read_snapshot,
-    Kind.TIMEOUT_NOW: lambda body: TimeoutNow(_uint(body, b"Term")),
-    Kind.REQUEST_PRE_VOTE: _read_pre_vote,
+    RaftRequestKind.APPEND_ENTRIES: _read_append,
+    RaftRequestKind.REQUEST_VOTE: _read_vote,
+    RaftRequestKind.INSTALL_SNAPSHOT: _read_snapshot,
+    RaftRequestKind.TIMEOUT_NOW: lambda body: TimeoutNow(_uint(body, b"Term")),
+    RaftRequestKind.REQUEST_PRE_VOTE: _read_pre_vote,
 }
 
 
@@ -372,7 +372,7 @@ class Requests:
         """The size of an incomplete request."""
         return self._added - self._returned
 
-    def feed(self, data: bytes) -> Iterator[Request | bytes]:
+    def feed(self, data: bytes) -> Iterator[RaftRequest | bytes]:
         """
         Add received data. The result must be exhausted before the next call.
 
@@ -392,7 +392,7 @@ class Requests:
         self._values.add(data)
         self._added += len(data)
         while True:
-            item: Request | bytes | None
+            item: RaftRequest | bytes | None
             if self.snapshot_left:
                 item = self._values.raw(self.snapshot_left)
                 self.snapshot_left -= len(item)
@@ -403,7 +403,7 @@ class Requests:
             self._returned = self._values.position
             yield item
 
-    def _next_request(self) -> Request | None:
+    def _next_request(self) -> RaftRequest | None:
         if self._type is None:
             byte = self._values.raw(1)
             if not byte:
@@ -430,7 +430,7 @@ class Requests:
             raise
         except BadMessage as error:
             raise BadRaft(str(error)) from None
-        return Request(message, header, legacy)
+        return RaftRequest(message, header, legacy)
 
 
 class Responses:
@@ -440,7 +440,7 @@ class Responses:
         self._values = _Values(RESPONSE_BYTES_MAX)
         self._error: str | None = None
 
-    def feed(self, data: bytes) -> Iterator[Response]:
+    def feed(self, data: bytes) -> Iterator[RaftResponse]:
         """
         Add received data. The result must be exhausted before the next call.
 
@@ -460,4 +460,4 @@ class Responses:
             if value is not None and type(value) is not dict:
                 raise BadRaft("a response is not a map")
             error, self._error = self._error, None
-            yield Response(error, value)
+            yield RaftResponse(error, value)

@@ -19,7 +19,7 @@ from txconsul.raft.messages import (
     VoteReply,
 )
 from txconsul.records.raft.log import Entry, Suffrage
-from txconsul.rpc.raft.decoding import Header, Kind
+from txconsul.rpc.raft.decoding import RaftHeader, RaftRequestKind
 
 #: Encoded batches of entries that are cached for the other followers.
 _CACHED_BATCHES = 4
@@ -43,7 +43,7 @@ def _map(fields: dict[str, bytes]) -> bytes:
 
 
 @lru_cache(16)
-def _header(header: Header) -> Mapping[str, bytes]:
+def _header(header: RaftHeader) -> Mapping[str, bytes]:
     return {
         "Addr": gomsgpack.pack(header.address or None),
         "ID": gomsgpack.pack(header.id or None),
@@ -54,7 +54,7 @@ def _header(header: Header) -> Mapping[str, bytes]:
 class RequestEncoder:
     """Encodes the requests of one server. Entries for several followers are encoded once."""
 
-    def __init__(self, header: Header) -> None:
+    def __init__(self, header: RaftHeader) -> None:
         self._header = _header(header)
         pack = gomsgpack.pack
         self._before = pack("Addr") + self._header["Addr"]
@@ -74,7 +74,7 @@ class RequestEncoder:
                 return self._encode_append(message)
             case RequestVote():
                 number, fields = (
-                    Kind.REQUEST_VOTE,
+                    RaftRequestKind.REQUEST_VOTE,
                     {
                         "Candidate": pack(message.candidate.encode()),
                         "LastLogIndex": pack(message.last_log_index),
@@ -85,7 +85,7 @@ class RequestEncoder:
                 )
             case RequestPreVote():
                 number, fields = (
-                    Kind.REQUEST_PRE_VOTE,
+                    RaftRequestKind.REQUEST_PRE_VOTE,
                     {
                         "LastLogIndex": pack(message.last_log_index),
                         "LastLogTerm": pack(message.last_log_term),
@@ -96,7 +96,7 @@ class RequestEncoder:
                 servers = message.configuration.servers
                 voters = [server.address for server in servers if server.suffrage == Suffrage.VOTER]
                 number, fields = (
-                    Kind.INSTALL_SNAPSHOT,
+                    RaftRequestKind.INSTALL_SNAPSHOT,
                     {
                         "Configuration": pack(gomsgpack.encode(message.configuration)),
                         "ConfigurationIndex": pack(message.configuration_index),
@@ -110,7 +110,7 @@ class RequestEncoder:
                     },
                 )
             case TimeoutNow():
-                number, fields = Kind.TIMEOUT_NOW, {"Term": pack(message.term)} if message.term else {}
+                number, fields = RaftRequestKind.TIMEOUT_NOW, {"Term": pack(message.term)} if message.term else {}
             case _:
                 raise TypeError(f"{type(message).__name__} is not a request")
         return bytes([number]) + _map({**self._header, **fields})
@@ -160,7 +160,7 @@ _PREV_LOG_ENTRY = gomsgpack.pack("PrevLogEntry")
 _PREV_LOG_TERM = gomsgpack.pack("PrevLogTerm")
 
 
-def encode_reply(message: Message, header: Header, error: str = "") -> bytes:
+def encode_reply(message: Message, header: RaftHeader, error: str = "") -> bytes:
     """
     Encode a response. For a L{TimeoutNow}, this is the response to it.
 

@@ -27,7 +27,7 @@ from txconsul.rpc.raft.decoding import (
     PROTOCOL_VERSION,
     PROTOCOL_VERSION_MIN,
     BadRaft,
-    Request,
+    RaftRequest,
     Requests,
 )
 from txconsul.rpc.raft.encoding import encode_error, encode_reply
@@ -166,7 +166,7 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     # ---- requests ----
 
-    def _on_request(self, request: Request) -> None:
+    def _on_request(self, request: RaftRequest) -> None:
         consensus = self._raft.consensus
         if consensus is None or not consensus.is_running:
             self.abort()  # the consensus module is not running; the other side retries

@@ -17,7 +17,7 @@ from txconsul.errors import Corrupt, PeerMisbehaved, Unavailable
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message
 from txconsul.rpc.raft.append_pipeline import Dial
-from txconsul.rpc.raft.decoding import BadRaft, Response, Responses
+from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
 
 #: The amount that is read from the file at once.
 PIECE_BYTES = 1 << 16
@@ -98,7 +98,7 @@ class SnapshotSender(Protocol):
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.end(reason)
 
-    def _handle_response(self, response: Response) -> None:
+    def _handle_response(self, response: RaftResponse) -> None:
         message = self._message
         if response.error:
             self.log.error("the other server refused the snapshot: {error}", error=response.error)

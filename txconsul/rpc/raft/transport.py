@@ -35,7 +35,7 @@ from txconsul.net.fair_quota import FairQuota
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, PreVoteReply, RequestPreVote, RequestVote
 from txconsul.rpc.raft.append_pipeline import AppendPipeline, Dial
-from txconsul.rpc.raft.decoding import REQUEST_BYTES_MAX, Header, Response
+from txconsul.rpc.raft.decoding import REQUEST_BYTES_MAX, RaftHeader, RaftResponse
 from txconsul.rpc.raft.encoding import RequestEncoder
 from txconsul.rpc.raft.responder import RaftResponder, ResponseSlot
 from txconsul.rpc.raft.snapshot_sender import SnapshotSender
@@ -56,7 +56,7 @@ _APPEND = "raft.replication.appendEntries.rpc"
 _APPENDED = "raft.replication.appendEntries.logs"
 
 
-class Receiver(Protocol):
+class RaftReceiver(Protocol):
     """The methods of a L{Consensus<txconsul.consensus.Consensus>} that the transport uses."""
 
     @property
@@ -141,10 +141,10 @@ class RaftTransport:
         @param locate: returns the current address of a server, if it is newer than the one in the configuration.
         """
         self.id = id
-        self.header = Header(id, address)
+        self.header = RaftHeader(id, address)
         self.timeout = timeout
         self.heartbeat_timeout = heartbeat_timeout
-        self.consensus: Receiver | None = None
+        self.consensus: RaftReceiver | None = None
         self.accepts: Callable[[str], bool] = lambda sender: True
         self.responders: set[RaftResponder] = set()
         self.held = FairQuota(HELD_BYTES_MAX)
@@ -215,7 +215,7 @@ class RaftTransport:
             waiting_max=waiting_max,
         )
 
-    def _on_response(self, id: str, request: Message, response: Response, seconds: float) -> None:
+    def _on_response(self, id: str, request: Message, response: RaftResponse, seconds: float) -> None:
         peer = self._peers.get(id)
         if peer is not None and isinstance(request, AppendEntries):
             peer.record_response(request, seconds)
@@ -229,7 +229,7 @@ class RaftTransport:
         if reply is not None:
             consensus.receive(id, reply)
 
-    def _on_refusal(self, consensus: Receiver, id: str, request: Message, error: str) -> None:
+    def _on_refusal(self, consensus: RaftReceiver, id: str, request: Message, error: str) -> None:
         if isinstance(request, RequestPreVote) and _UNEXPECTED_COMMAND in error:
             consensus.receive(id, PreVoteReply(request.term, True, request.round))
             return

@@ -33,7 +33,7 @@ class _Callback(Generic[K, R]):
         self.move = move
 
 
-class Instances:
+class InstanceCache:
     """The instances of one catalog, by node and id. Each is built when it is first needed."""
 
     __slots__ = ("_by_node", "_tables")

@@ -19,7 +19,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.ui import NodeInfo, ServiceSummary
-from txconsul.state.catalog.list_rows import Row
+from txconsul.state.catalog.list_rows import LazyRow
 from txconsul.state.catalog.service_summaries import Summaries, listing_summary
 from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.watches import Key
@@ -51,14 +51,14 @@ class Listing:
     """
 
     def __init__(
-        self, kinds: Collection[str], names: Callable[[], Iterable[str]], rows_of: Callable[[str], list[Row]]
+        self, kinds: Collection[str], names: Callable[[], Iterable[str]], rows_of: Callable[[str], list[LazyRow]]
     ) -> None:
         self._kinds = frozenset(kinds)
         self._names = names
         self._rows_of = rows_of
-        self._by_name: dict[str, list[Row]] = {}
+        self._by_name: dict[str, list[LazyRow]] = {}
         self._stale: set[str] = set()
-        self._rows: list[Row] | None = None
+        self._rows: list[LazyRow] | None = None
         self._places: list[str] = []
         #: The steps of the first build, shared by all requests that wait for it.
         self._start_steps: Iterator[None] | None = None
@@ -98,7 +98,7 @@ class Listing:
             yield
 
     def _start(self) -> Iterator[None]:
-        by_name: dict[str, list[Row]] = {}
+        by_name: dict[str, list[LazyRow]] = {}
         own_steps = self._start_steps
         for name in [*self._names()]:
             by_name[name] = self._rows_of(name)
@@ -108,7 +108,7 @@ class Listing:
             self._by_name, self._start_steps = by_name, None
             self._rows = self._sort_rows()
 
-    def rows(self) -> list[Row]:
+    def rows(self) -> list[LazyRow]:
         """All rows in order. The list is shared; do not change it."""
         while self._rows is None:
             if self._start_steps is None:
@@ -119,12 +119,12 @@ class Listing:
             self._rows = self._replace_outdated(self._rows.copy())
         return self._rows
 
-    def _sort_rows(self) -> list[Row]:
+    def _sort_rows(self) -> list[LazyRow]:
         rows = sorted([row for rows in self._by_name.values() for row in rows], key=_NAME)
         self._places = [row.name for row in rows]
         return rows
 
-    def _replace_outdated(self, rows: list[Row]) -> list[Row]:
+    def _replace_outdated(self, rows: list[LazyRow]) -> list[LazyRow]:
         """The rows with the outdated ones replaced. If no row was added or removed, the positions are kept."""
         same = True
         for name in self._stale:
@@ -202,22 +202,22 @@ class Listings:
             checks=tuple(checks),
         )
 
-    def _node_rows(self, name: str) -> list[Row]:
-        return [Row(name, self.node)] if name in self._tables.nodes.rows else []
+    def _node_rows(self, name: str) -> list[LazyRow]:
+        return [LazyRow(name, self.node)] if name in self._tables.nodes.rows else []
 
     def _service_names(self) -> set[str]:
         tables = self._tables
         all_names = (*tables.services_by_name.names(), *tables.services_by_mesh_name.names())
         return {str(name) for name in all_names}
 
-    def _service_rows(self, name: str) -> list[Row]:
+    def _service_rows(self, name: str) -> list[LazyRow]:
         """The services with a name; several may differ in letter case."""
         tables = self._tables
         rows = tables.services.rows
         names = {service.service for _, service in tables.services_in_order.of_name(name)}
         if name in tables.services_by_mesh_name:
             names.update([mesh_name(rows[key]) or "" for key in tables.services_by_mesh_name.keys(name)])
-        return [Row(spelling, self._service) for spelling in sorted(names)]
+        return [LazyRow(spelling, self._service) for spelling in sorted(names)]
 
     def _service(self, name: str) -> Generator[None, None, ServiceSummary | None]:
         """The summary of a service, from its instances, its proxies and its gateways."""

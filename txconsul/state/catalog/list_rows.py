@@ -12,7 +12,7 @@ from txconsul.codec import json
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 
 
-class Row:
+class LazyRow:
     """
     One row of a list, built when it is first needed.
 

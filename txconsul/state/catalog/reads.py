@@ -13,7 +13,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode, 
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import ANY, HealthCheck
 from txconsul.records.mesh.gateway_service import GatewayService
-from txconsul.state.catalog.instance_cache import Instances
+from txconsul.state.catalog.instance_cache import InstanceCache
 from txconsul.state.catalog.registrations import (
     MESH_EXTINCTION,
     NODE_EXTINCTION,
@@ -45,7 +45,7 @@ class Catalog:
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
-        self._instances = Instances(tables)
+        self._instances = InstanceCache(tables)
 
     def everything_index(self) -> int:
         """The index of a response about the whole catalog."""

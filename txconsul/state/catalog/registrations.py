@@ -26,7 +26,7 @@ from txconsul.records.catalog.services import NodeService, ServiceAddress, Weigh
 from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
 from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.catalog.virtual_ips import TAG, VirtualIPs
-from txconsul.state.kv.sessions import Sessions
+from txconsul.state.kv.sessions import SessionStore
 from txconsul.state.schema.gateways import TERMINATING
 from txconsul.state.schema.names import PEER, mesh_name
 from txconsul.state.schema.tables import NAMELESS_CHECK, Pair, Tables, kinds_and_names
@@ -100,10 +100,10 @@ def kind_indexes(kind: str) -> tuple[str, str]:
     return name, PEER + name
 
 
-class Registrations:
+class CatalogWriter:
     """Writes the catalog."""
 
-    def __init__(self, tables: Tables, sessions: Sessions, virtual_ips: VirtualIPs) -> None:
+    def __init__(self, tables: Tables, sessions: SessionStore, virtual_ips: VirtualIPs) -> None:
         self._tables = tables
         self._sessions = sessions
         self._virtual_ips = virtual_ips

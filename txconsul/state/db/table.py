@@ -40,7 +40,7 @@ def with_indexes(row: S, index: int, present: S | None) -> S:
     return replace(row, create_index=index if present is None else present.create_index, modify_index=index)
 
 
-class Follower(Protocol[K_contra, R_contra]):
+class TableFollower(Protocol[K_contra, R_contra]):
     """Receives each change of a table, like an L{Index}."""
 
     def move(self, key: K_contra, before: R_contra | None, after: R_contra | None) -> None:
@@ -166,10 +166,10 @@ class Table(Generic[K, R]):
         self.name = name
         self.rows: dict[K, R] = {}
         self.touches = touches
-        self._indexes: tuple[Follower[K, R], ...] = indexes
+        self._indexes: tuple[TableFollower[K, R], ...] = indexes
         self._journal = journal
 
-    def follow(self, follower: Follower[K, R]) -> None:
+    def follow(self, follower: TableFollower[K, R]) -> None:
         """Add a follower, which receives each change after the indexes."""
         self._indexes = (*self._indexes, follower)
 

@@ -41,7 +41,7 @@ LIST_ROWS_MAX = 500
 REPLACED_BYTES_MAX = 256 << 20
 
 
-class Names:
+class KeyNames:
     """
     The names of many keys, computed lazily.
 
@@ -85,7 +85,7 @@ def cut(names: Iterable[bytes], length: int, separator: bytes) -> dict[bytes, No
     return dict.fromkeys([name if at < 0 else name[: at + len(separator)] for name, at in places])
 
 
-class KV:
+class KVStore:
     """Reads and writes keys."""
 
     __slots__ = ("_find", "_tables")
@@ -131,17 +131,17 @@ class KV:
         entries = self._range(prefix)
         return self._index(prefix, entries), entries.rows() if len(entries) <= LIST_ROWS_MAX else entries
 
-    def keys(self, prefix: bytes, separator: bytes = b"") -> tuple[int, Keys | Names]:
+    def keys(self, prefix: bytes, separator: bytes = b"") -> tuple[int, Keys | KeyNames]:
         """
         All keys with a prefix, sorted, each cut after the first C{separator} that follows the prefix.
 
-        @return: C{(index, keys)}; the index is that of L{list}. Many keys are L{Names}.
+        @return: C{(index, keys)}; the index is that of L{list}. Many keys are L{KeyNames}.
         """
         entries = self._range(prefix)
         if len(entries) <= LIST_ROWS_MAX:
             whole = entries.names()
             return self._index(prefix, entries), [*cut(whole, len(prefix), separator)] if separator else whole
-        names = Names(entries, len(prefix), separator)
+        names = KeyNames(entries, len(prefix), separator)
         first = [*islice(names, LIST_ROWS_MAX + 1)]
         return self._index(prefix, entries), first if len(first) <= LIST_ROWS_MAX else names
 

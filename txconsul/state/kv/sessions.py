@@ -17,12 +17,12 @@ import msgspec
 from txconsul.errors import InvalidRequest
 from txconsul.records.health import CRITICAL, PASSING
 from txconsul.records.kv.sessions import LOCK_DELAY_MAX, Session
-from txconsul.state.kv.keys import KV
+from txconsul.state.kv.keys import KVStore
 from txconsul.state.prepared_queries import PreparedQueries
 from txconsul.state.schema.tables import NAMELESS_CHECK, SESSION_CHECK, Tables, session_check_ids
 
 if TYPE_CHECKING:
-    from txconsul.state.catalog.registrations import Registrations
+    from txconsul.state.catalog.registrations import CatalogWriter
 
 #: The behaviors for a session's keys.
 RELEASE = "release"
@@ -31,16 +31,16 @@ DELETE = "delete"
 Found = list[Session]
 
 
-class Sessions:
+class SessionStore:
     """
     Reads and writes sessions.
 
     @ivar registrations: set by the store, because sessions and checks change each other.
     """
 
-    registrations: Registrations
+    registrations: CatalogWriter
 
-    def __init__(self, tables: Tables, kv: KV, prepared_queries: PreparedQueries) -> None:
+    def __init__(self, tables: Tables, kv: KVStore, prepared_queries: PreparedQueries) -> None:
         self._tables = tables
         self._kv = kv
         self._prepared_queries = prepared_queries

@@ -49,7 +49,7 @@ class HistoryLimits(msgspec.Struct, frozen=True):
     seconds: float = 86400.0
 
 
-class History:
+class EventHistory:
     """
     @ivar last: the index up to which it is complete.
     """

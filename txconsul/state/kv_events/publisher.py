@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from txconsul.errors import DiskFailed, DiskFull, EventsGone, IndexNotReached, Unavailable
 from txconsul.state.db.table import Change
 from txconsul.state.kv_events.changes import TooManyEvents, events_of
-from txconsul.state.kv_events.history import History
+from txconsul.state.kv_events.history import EventHistory
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 WOKEN_AT_ONCE = 50
 
 
-class Group:
+class PrefixReaders:
     """
     Readers that wait for events of one prefix.
 
@@ -35,7 +35,7 @@ class Group:
 
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
-        self.readers: dict[Callable[[Group], object], None] = {}
+        self.readers: dict[Callable[[PrefixReaders], object], None] = {}
         self.first = 0
         self.is_over = False
         self.shared: dict[object, tuple[int, bytes]] = {}
@@ -43,7 +43,7 @@ class Group:
 
 class Feed:
     """
-    Observes a state machine; see L{txconsul.state.machine.Observer}.
+    Observes a state machine; see L{txconsul.state.machine.StateObserver}.
 
     @ivar history: the events up to now. Call L{last} before it is read.
     """
@@ -51,7 +51,7 @@ class Feed:
     def __init__(
         self,
         store: Store,
-        history: History,
+        history: EventHistory,
         applied_index: Callable[[], int],
         later: Callable[[Iterator[None]], object],
         snapshot: int = 0,
@@ -74,7 +74,7 @@ class Feed:
         self._failure = ""
         self._is_disk_full = False
         #: length of a prefix -> prefix -> readers
-        self._waiting: dict[int, dict[bytes, Group]] = {}
+        self._waiting: dict[int, dict[bytes, PrefixReaders]] = {}
 
     # ---- the state machine ----
 
@@ -163,7 +163,7 @@ class Feed:
             )
         return last
 
-    def wait(self, prefix: bytes, woken: Callable[[Group], object]) -> Group:
+    def wait(self, prefix: bytes, woken: Callable[[PrefixReaders], object]) -> PrefixReaders:
         """
         Call C{woken}, once, when there are further events of keys with a prefix, or when the readers have to look again
         for another reason. It must not raise.
@@ -173,17 +173,17 @@ class Feed:
         prefixes = self._waiting.setdefault(len(prefix), {})
         group = prefixes.get(prefix)
         if group is None:
-            group = prefixes[prefix] = Group(prefix)
+            group = prefixes[prefix] = PrefixReaders(prefix)
         group.readers[woken] = None
         return group
 
-    def cancel(self, group: Group, woken: Callable[[Group], object]) -> None:
+    def cancel(self, group: PrefixReaders, woken: Callable[[PrefixReaders], object]) -> None:
         """Do not call C{woken}."""
         group.readers.pop(woken, None)
         if not group.readers and not group.is_over:
             self._remove(group)
 
-    def _remove(self, group: Group) -> None:
+    def _remove(self, group: PrefixReaders) -> None:
         prefixes = self._waiting[len(group.prefix)]
         del prefixes[group.prefix]
         if not prefixes:
@@ -193,9 +193,9 @@ class Feed:
         """Call everything that waits."""
         self._wake([group for prefixes in self._waiting.values() for group in prefixes.values()])
 
-    def _due_groups(self, events: Sequence[tuple[int, Sequence[tuple[bytes, bytes]]]]) -> list[Group]:
+    def _due_groups(self, events: Sequence[tuple[int, Sequence[tuple[bytes, bytes]]]]) -> list[PrefixReaders]:
         """The groups that wait for any of these events."""
-        due: dict[Group, None] = {}
+        due: dict[PrefixReaders, None] = {}
         for index, batch in events:
             for key, _ in batch:
                 for length, prefixes in self._waiting.items():
@@ -205,7 +205,7 @@ class Feed:
                         group.first = index
         return [*due]
 
-    def _wake(self, due: Sequence[Group]) -> None:
+    def _wake(self, due: Sequence[PrefixReaders]) -> None:
         for group in due:
             group.is_over = True
             self._remove(group)
@@ -214,7 +214,7 @@ class Feed:
             self._later(steps)
 
     @staticmethod
-    def _wake_in_steps(due: Sequence[Group]) -> Iterator[None]:
+    def _wake_in_steps(due: Sequence[PrefixReaders]) -> Iterator[None]:
         count = 0
         for group in due:
             while group.readers:

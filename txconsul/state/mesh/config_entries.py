@@ -15,9 +15,9 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.gateway_status import Status
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
-from txconsul.state.catalog.registrations import Registrations, raise_mesh_indexes
+from txconsul.state.catalog.registrations import CatalogWriter, raise_mesh_indexes
 from txconsul.state.catalog.virtual_ips import ADDRESSED_KINDS, VirtualIPs
-from txconsul.state.mesh.config_entry_validation import Change, check_change
+from txconsul.state.mesh.config_entry_validation import EntriesAfterChange, check_change
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
@@ -29,7 +29,7 @@ INDEX = "config-entries"
 class ConfigEntries:
     """Reads and writes config entries."""
 
-    def __init__(self, tables: Tables, virtual_ips: VirtualIPs, registrations: Registrations) -> None:
+    def __init__(self, tables: Tables, virtual_ips: VirtualIPs, registrations: CatalogWriter) -> None:
         self._tables = tables
         self._registrations = registrations
         self._virtual_ips = virtual_ips
@@ -53,7 +53,7 @@ class ConfigEntries:
 
     def check(self, entry: ConfigEntry, *, deleted: bool) -> None:
         """@raise InvalidRequest: writing or deleting this entry would conflict with other entries."""
-        check_change(Change(self._tables, entry, deleted=deleted))
+        check_change(EntriesAfterChange(self._tables, entry, deleted=deleted))
 
     # ---- writing ----
 
@@ -93,7 +93,7 @@ class ConfigEntries:
             entry = entry.inherit_from(present)
         entry = replace(entry, **values)
         tables = self._tables
-        check_change(Change(tables, entry, deleted=False))
+        check_change(EntriesAfterChange(tables, entry, deleted=False))
         if _has_virtual_ip(entry) and self._virtual_ips.enabled:
             self._virtual_ips.assign(index, entry.entry_name)
         gateway_services = {*tables.gateways.services_of_entry(present)}
@@ -114,7 +114,7 @@ class ConfigEntries:
         present = tables.config_entries.rows.get(key)
         if present is None:
             return
-        check_change(Change(tables, entry, deleted=True))
+        check_change(EntriesAfterChange(tables, entry, deleted=True))
         gateway_services = tables.gateways.services_of_entry(present)
         tables.config_entries.remove(key)
         tables.indexes.put(INDEX, index)

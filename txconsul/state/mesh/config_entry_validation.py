@@ -46,7 +46,7 @@ _OUTSIDE_CHAINS = frozenset({"mesh"})
 _DEFAULTS = (ProxyConfigEntry, ServiceConfigEntry)
 
 
-class Change:
+class EntriesAfterChange:
     """
     The config entries as they would be after a change of one entry.
 
@@ -96,7 +96,7 @@ def _of_kind(entries: Iterable[ConfigEntry], kind: type[E]) -> list[E]:
     return [entry for entry in entries if isinstance(entry, kind)]
 
 
-def check_change(change: Change) -> None:
+def check_change(change: EntriesAfterChange) -> None:
     """@raise InvalidRequest: the change is inconsistent with other entries."""
     after = change.after
     if isinstance(after, _DEFAULTS):
@@ -115,7 +115,7 @@ def check_change(change: Change) -> None:
         _check_chains(change)
 
 
-def _check_mutual_tls(change: Change, mode: str) -> None:
+def _check_mutual_tls(change: EntriesAfterChange, mode: str) -> None:
     before = change.before
     if mode != "permissive" or (isinstance(before, _DEFAULTS) and before.mutual_tls_mode == mode):
         return
@@ -143,7 +143,7 @@ def _jwt_providers(entry: ServiceIntentionsConfigEntry) -> list[str]:
     return list(dict.fromkeys(named))
 
 
-def _check_providers(change: Change, entry: ServiceIntentionsConfigEntry) -> None:
+def _check_providers(change: EntriesAfterChange, entry: ServiceIntentionsConfigEntry) -> None:
     known = {provider.entry_name for provider in change.present(JWTProviderConfigEntry)}
     missing = [name for name in _jwt_providers(entry) if name not in known]
     if missing:
@@ -152,7 +152,7 @@ def _check_providers(change: Change, entry: ServiceIntentionsConfigEntry) -> Non
         )
 
 
-def _check_provider_unused(change: Change, provider: str) -> None:
+def _check_provider_unused(change: EntriesAfterChange, provider: str) -> None:
     for entry in change.present(ServiceIntentionsConfigEntry):
         if provider in _jwt_providers(entry):
             raise InvalidRequest(
@@ -164,7 +164,7 @@ def _check_provider_unused(change: Change, provider: str) -> None:
 # ---- discovery chains ----
 
 
-def _check_chains(change: Change) -> None:
+def _check_chains(change: EntriesAfterChange) -> None:
     """Check the discovery chains that Consul checks, except those that are valid and that the change does not touch."""
     summaries = change.summaries
     for _ in summaries.update_in_steps():
@@ -220,7 +220,7 @@ def _check_chains(change: Change) -> None:
             )
 
 
-def _affected_services(change: Change) -> set[str]:
+def _affected_services(change: EntriesAfterChange) -> set[str]:
     """The services, in lower case, whose cached summaries may not hold after the change."""
     if not affects_chains(change.kind, change.before, change.after):
         return set()
@@ -229,7 +229,7 @@ def _affected_services(change: Change) -> set[str]:
     return change.summaries.affected_services([change.name.lower()])
 
 
-def _check_chain(change: Change, service: str, is_touched: bool) -> ChainSummary:
+def _check_chain(change: EntriesAfterChange, service: str, is_touched: bool) -> ChainSummary:
     summary = None if is_touched else change.summaries.cached_summary(service, change.read)
     chain = None
     if summary is None:
@@ -260,7 +260,7 @@ def _check_gateway(gateway: IngressGatewayConfigEntry, chains: dict[str, ChainSu
 # ---- exported services ----
 
 
-def _is_exported(change: Change, service: str) -> bool:
+def _is_exported(change: EntriesAfterChange, service: str) -> bool:
     """Whether a service is exported to some peer after the change."""
     if service != "*" and service in change.exported:
         return True
@@ -273,7 +273,7 @@ def _is_exported(change: Change, service: str) -> bool:
     return any(entry is not None and entry.entry_name == service for entry in entries)
 
 
-def _check_exports(change: Change) -> None:
+def _check_exports(change: EntriesAfterChange) -> None:
     """@raise InvalidRequest: the chain of an exported service leads to other datacenters or peers."""
     names = change.summaries.invalid | change.summaries.not_exportable
     spellings = {entry.entry_name for kind in CHAIN_KINDS for entry in change.present_among(kind, names)}
@@ -288,7 +288,7 @@ def _export_error(service: str, problem: str) -> InvalidRequest:
     return InvalidRequest(f"peer exported service {quote(service)} contains {problem}")
 
 
-def _check_identities(change: Change, chain: Chain) -> None:
+def _check_identities(change: EntriesAfterChange, chain: Chain) -> None:
     """
     @raise InvalidRequest: a service without an HTTP protocol, which peers identify by its certificate, would get a
         target with another certificate.

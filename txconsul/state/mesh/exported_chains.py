@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, entries_of_chain
-from txconsul.connect.chain_targets import ANYWHERE, Setting
+from txconsul.connect.chain_targets import ANYWHERE, ChainParameters
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
 from txconsul.records.config_entry.base import as_kind
@@ -57,7 +57,7 @@ def is_in_mesh(store: Store, name: str) -> bool:
 def exported_chain(store: Store, name: str, datacenter: str) -> Chain | None:
     """The chain of an exported service; None if it is invalid or leads to the servers."""
     try:
-        chain = Chain(name, store.config_entries.get, Setting(datacenter=datacenter))
+        chain = Chain(name, store.config_entries.get, ChainParameters(datacenter=datacenter))
     except InvalidRequest:
         return None
     return None if any(target.service == SERVERS for target in chain.targets.values()) else chain

@@ -20,7 +20,7 @@ from txconsul.state.db.table import FollowerOfMany
 Pair = tuple[str, str]
 
 
-class Services(FollowerOfMany[Pair, NodeService]):
+class ServicesFollower(FollowerOfMany[Pair, NodeService]):
     """Follows the table of services."""
 
     __slots__ = ("_by_name", "_by_node")

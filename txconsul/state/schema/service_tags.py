@@ -11,7 +11,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator
 
 from txconsul.records.catalog.services import NodeService
-from txconsul.state.schema.catalog_order import Services
+from txconsul.state.schema.catalog_order import ServicesFollower
 
 Pair = tuple[str, str]
 
@@ -24,7 +24,7 @@ class ServiceTags:
 
     __slots__ = ("_changed", "_names", "_services", "_spellings", "_tags_by_name")
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: ServicesFollower) -> None:
         self._services = services
         self._tags_by_name: dict[str, list[str]] = {}
         #: The names, sorted.

@@ -140,7 +140,7 @@ class Tables:
             ),
             touches=self._service_watch_keys,
         )
-        self.services_in_order = catalog_order.Services()
+        self.services_in_order = catalog_order.ServicesFollower()
         self.services.follow(self.services_in_order)
         self.service_tags = ServiceTags(self.services_in_order)
         self.services.follow(self.service_tags)

@@ -20,7 +20,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 from zope.interface.verify import verifyObject
 
-from txconsul.http.response import Response
+from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 from txconsul.interfaces import INetwork
 
@@ -214,7 +214,8 @@ class NetworkContract(_TestCase):
         network = self.make_network()
         large = os.urandom(1_000_000)
         factory = HTTPFactory(
-            lambda request: Response(200, b"", large if request.target == b"/large" else request.body), network.clock
+            lambda request: HTTPResponse(200, b"", large if request.target == b"/large" else request.body),
+            network.clock,
         )
         port = yield self.listen(network, "tcp:0:interface=127.0.0.1", factory)
         destination = f"tcp:127.0.0.1:{port.getHost().port}"

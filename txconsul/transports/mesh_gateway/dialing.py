@@ -23,7 +23,7 @@ from txconsul.driver import Alarm
 from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
-from txconsul.net.dialing import Target, factory_for
+from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
@@ -103,7 +103,7 @@ class _Dialing:
         self._below = dialer.below
         self._log = dialer.log
         self._tls = tls
-        self._untried = [Target(host, port) for host, port in gateways]
+        self._untried = [DialTarget(host, port) for host, port in gateways]
         self._factory = factory
         self._attempts: dict[_Attempt, None] = {}
         self._problems: list[str] = []
@@ -168,7 +168,7 @@ class _Dialing:
 class _Attempt(ProtocolSwitch):
     """A connection through one gateway. It reports once to its L{_Dialing}, unless it is aborted."""
 
-    def __init__(self, dialing: _Dialing, gateway: Target, tls: _ClientTLS, log: ThrottledLog) -> None:
+    def __init__(self, dialing: _Dialing, gateway: DialTarget, tls: _ClientTLS, log: ThrottledLog) -> None:
         self.gateway = gateway
         self._dialing: _Dialing | None = dialing
         self._tls = tls

@@ -15,10 +15,10 @@ from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
 from txconsul.net.connecting import CONNECT_SECONDS
-from txconsul.net.dialing import Target
+from txconsul.net.dialing import DialTarget
 from txconsul.net.reactor import parse_description
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.net.tunnels import Proxy, ProxyError, open_tunnel
+from txconsul.net.tunnels import ProxyError, TunnelProxy, open_tunnel
 from txconsul.transports.context import TransportContext
 from txconsul.transports.providers import refuse_unknown_options
 from txconsul.transports.proxy.options import OPTIONS, parse_direct_networks, read_proxy
@@ -57,7 +57,7 @@ class ProxiedNetwork:
     def __init__(
         self,
         below: INetwork,
-        proxy: Proxy,
+        proxy: TunnelProxy,
         direct: Sequence[IPv4Network | IPv6Network] = (),
         *,
         connect_seconds: float = CONNECT_SECONDS,
@@ -88,7 +88,7 @@ class ProxiedNetwork:
         arguments = dict(zip(("host", "port"), positional, strict=False)) | named
         if kind != "tcp" or not {"host", "port"} <= arguments.keys():
             raise ValueError(f"cannot connect through a proxy to {description}")
-        target = Target(arguments["host"], int(arguments["port"]))
+        target = DialTarget(arguments["host"], int(arguments["port"]))
         opening: Deferred[IProtocol]
         if not self._has_tls():
             opening = fail(ProxyError(self._proxy, _NEEDS_TLS))
@@ -108,7 +108,7 @@ class ProxiedNetwork:
     def _raise_timeout(self, result: object, seconds: float) -> NoReturn:
         raise ProxyError(self._proxy, f"no tunnel within {seconds:g} s")
 
-    def _log_proxy_error(self, reason: Failure, target: Target) -> Failure:
+    def _log_proxy_error(self, reason: Failure, target: DialTarget) -> Failure:
         """Gossip treats a failed connection as a lost packet, so nothing else would name the cause."""
         if isinstance(reason.value, ProxyError):
             self._warnings.warn(

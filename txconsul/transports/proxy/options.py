@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Literal
 from urllib.parse import unquote_to_bytes, urlsplit
 
-from txconsul.net.tunnels import SOCKS_FIELD_BYTES_MAX, Proxy
+from txconsul.net.tunnels import SOCKS_FIELD_BYTES_MAX, TunnelProxy
 
 OPTIONS = ("url", "password_file", "direct")
 
@@ -20,7 +20,7 @@ _URL_FORMAT = (
 _SCHEMES: dict[str, Literal["http", "socks5"]] = {"http": "http", "socks5": "socks5"}
 
 
-def read_proxy(options: Mapping[str, str]) -> Proxy:
+def read_proxy(options: Mapping[str, str]) -> TunnelProxy:
     """
     The proxy of the options C{url} and C{password_file}.
 
@@ -56,7 +56,7 @@ def parse_direct_networks(options: Mapping[str, str]) -> list[IPv4Network | IPv6
         raise ValueError(f"direct must be networks such as 10.1.0.0/16,fd00::/8: {error}") from None
 
 
-def _parse_url(text: str) -> Proxy:
+def _parse_url(text: str) -> TunnelProxy:
     try:
         url = urlsplit(text)
         port = url.port
@@ -67,7 +67,7 @@ def _parse_url(text: str) -> Proxy:
     if url.scheme not in _SCHEMES or not url.hostname or not port or url.path not in ("", "/") or {*"?#"} & {*text}:
         raise ValueError(_URL_FORMAT)
     user = None if url.username is None else unquote_to_bytes(url.username)
-    return Proxy(_SCHEMES[url.scheme], url.hostname, port, user, unquote_to_bytes(url.password or ""))
+    return TunnelProxy(_SCHEMES[url.scheme], url.hostname, port, user, unquote_to_bytes(url.password or ""))
 
 
 def _read_password(path: str) -> bytes:

@@ -18,7 +18,7 @@ from txconsul.transports.context import TransportContext
 from txconsul.transports.tls.connection import TLSConnection
 from txconsul.transports.tls.incoming import Acceptor
 from txconsul.transports.tls.link import TLSLink
-from txconsul.transports.tls.outgoing import PacketSender
+from txconsul.transports.tls.outgoing import TLSPacketSender
 from txconsul.transports.tls.wire import PACKET_BYTES_MAX, STREAM, Address
 
 OPTIONS = ("accept_plaintext", "send_plaintext", "max_connections")
@@ -179,7 +179,7 @@ class _PacketPort:
         self._port = port
         self._link = link = port.acceptor.link
         self._receiver = receiver
-        self._sender = PacketSender(link, link.advertised or port.address, self._on_refused)
+        self._sender = TLSPacketSender(link, link.advertised or port.address, self._on_refused)
         self._plain = _PlainPackets(self)
         self._udp: IListeningPort | None = None
         self._remote: Address | None = None

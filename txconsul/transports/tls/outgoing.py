@@ -16,7 +16,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from txconsul.net.dialing import Target
+from txconsul.net.dialing import DialTarget
 from txconsul.transports.tls.connection import TLSConnection, TLSFailed
 from txconsul.transports.tls.link import TLSLink
 from txconsul.transports.tls.wire import PACKETS, Address, encode_packet, encode_sender
@@ -29,7 +29,7 @@ IDLE_SECONDS = 240.0
 RETRY_SECONDS = 0.5
 
 
-class PacketSender:
+class TLSPacketSender:
     """@ivar destinations: by address, the least recently used first."""
 
     def __init__(self, link: TLSLink, own_address: Address, on_refused: Callable[[Address], object]) -> None:
@@ -37,7 +37,7 @@ class PacketSender:
         self.link = link
         self.greeting = PACKETS + encode_sender(own_address)
         self.on_refused = on_refused
-        self.destinations: dict[Address, Destination] = {}
+        self.destinations: dict[Address, PacketQueue] = {}
 
     def send(self, data: bytes, address: Address, since: float) -> None:
         """@param since: from when the packet counts as waiting."""
@@ -46,7 +46,7 @@ class PacketSender:
             if len(self.destinations) >= self.link.outgoing_max:
                 self.link.evictions.add()
                 next(iter(self.destinations.values())).close()
-            destination = Destination(self, address)
+            destination = PacketQueue(self, address)
             self.link.outgoing.value += 1
         self.destinations[address] = destination
         destination.send(data, since)
@@ -57,14 +57,14 @@ class PacketSender:
             destination.close()
 
 
-class Destination:
+class PacketQueue:
     """
     The packets for one address, until they are confirmed or stale. If a connection is lost, the next one repeats them.
 
     @ivar waited: the seconds that the last packet waited before it was sent.
     """
 
-    def __init__(self, sender: PacketSender, address: Address) -> None:
+    def __init__(self, sender: TLSPacketSender, address: Address) -> None:
         self.waited = 0.0
         self._sender = sender
         self._link = sender.link
@@ -138,7 +138,9 @@ class Destination:
             return
         self._has_confirmed = False
         protocol = self._protocol = _SendingProtocol(self)
-        dialing = self._dialing = self._link.dial(Target(*self._address).description(), self._sender.greeting, protocol)
+        dialing = self._dialing = self._link.dial(
+            DialTarget(*self._address).description(), self._sender.greeting, protocol
+        )
         dialing.addErrback(protocol.connectionLost)
 
     def _reconnect(self) -> None:
@@ -191,8 +193,8 @@ class _SendingProtocol(Protocol):
 
     transport: TLSConnection
 
-    def __init__(self, destination: Destination) -> None:
-        self.destination: Destination | None = destination
+    def __init__(self, destination: PacketQueue) -> None:
+        self.destination: PacketQueue | None = destination
 
     def connectionMade(self) -> None:
         if self.destination is None:

@@ -29,7 +29,7 @@ _WHOLE = 10_000
 ANY_PATH: Message = {"prefix": "/"}
 
 
-class Routing(Record, frozen=True):
+class UpstreamRouting(Record, frozen=True):
     """
     Where the requests or connections for an upstream go. It does not change with the instances.
 
@@ -62,7 +62,7 @@ def any_host(name: str, routes: list[Message]) -> Message:
     return {"name": name, "domains": ["*"], "routes": routes}
 
 
-def routes_to(out: Output, routing: Routing) -> list[Message]:
+def routes_to(out: Output, routing: UpstreamRouting) -> list[Message]:
     """Envoy's C{Route}s to an HTTP service, without those that Envoy would reject."""
     for problem in _chain_problems(routing.chain):
         out.problem(f"upstream {routing.name}: {problem}")
@@ -96,7 +96,7 @@ def balancer_problems(balancer: LoadBalancer | None) -> Iterator[str]:
             yield f"a hash policy is left out: {problem}"
 
 
-def _route(routing: Routing, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> Message:
+def _route(routing: UpstreamRouting, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> Message:
     definition = route.definition
     match, action = route_match(definition.match if definition else None), _route_action(routing, next_node)
     fields: Message = {"match": match, "route": action}
@@ -107,7 +107,7 @@ def _route(routing: Routing, route: DiscoveryRoute, next_node: DiscoveryGraphNod
     return fields
 
 
-def _route_action(routing: Routing, node: DiscoveryGraphNode) -> Message:
+def _route_action(routing: UpstreamRouting, node: DiscoveryGraphNode) -> Message:
     """Envoy's C{RouteAction}: the destination of requests at a splitter or resolver node."""
     by_hash = hash_policy_fields(node.load_balancer)
     if node.resolver is not None:

@@ -34,7 +34,7 @@ from txconsul.xds.builders.custom_resources import add_custom_cluster, add_custo
 from txconsul.xds.builders.endpoints import Instances, add_endpoints
 from txconsul.xds.builders.filters import gateway_connection_manager, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.path_normalization import confined
-from txconsul.xds.builders.routes import Routing, add_route_configuration, any_host, routes_to
+from txconsul.xds.builders.routes import UpstreamRouting, add_route_configuration, any_host, routes_to
 from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.output import Output, Steps
@@ -44,7 +44,7 @@ from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings, upstream_sett
 PREPARED_QUERY = "prepared_query"
 
 
-class Target(Record, frozen=True):
+class UpstreamTarget(Record, frozen=True):
     """
     A target of a discovery chain.
 
@@ -68,8 +68,8 @@ class ResolvedUpstream(Record, frozen=True):
 
     upstream: Upstream
     settings: UpstreamSettings
-    routing: Routing
-    targets: dict[str, Target]
+    routing: UpstreamRouting
+    targets: dict[str, UpstreamTarget]
     failover_orders: dict[str, tuple[str, ...]] = {}
 
 
@@ -84,10 +84,12 @@ def upstream_name(upstream: Upstream) -> str:
     return f"{PREPARED_QUERY}:{name}" if upstream.destination_type == PREPARED_QUERY else name
 
 
-def service_target(trust_domain: str, target: DiscoveryTarget, instances: Instances) -> Target:
+def service_target(trust_domain: str, target: DiscoveryTarget, instances: Instances) -> UpstreamTarget:
     """A service of this cluster, in any datacenter."""
     identity = str(ServiceID(trust_domain, target.datacenter, target.service))
-    return Target(cluster=target.name, tls=UpstreamTLS(sni=target.sni, identities=(identity,)), instances=instances)
+    return UpstreamTarget(
+        cluster=target.name, tls=UpstreamTLS(sni=target.sni, identities=(identity,)), instances=instances
+    )
 
 
 def peer_metadata(trust: PeerTrust, imported: Sequence[CheckServiceNode]) -> PeeringServiceMeta | None:
@@ -101,13 +103,13 @@ def peer_metadata(trust: PeerTrust, imported: Sequence[CheckServiceNode]) -> Pee
 
 def peer_target(
     target: DiscoveryTarget, trust: PeerTrust, meta: PeeringServiceMeta | None, instances: Instances
-) -> Target:
+) -> UpstreamTarget:
     """A service of a peer. Without metadata it cannot be verified, so it has no instances and accepts no identity."""
     name = f"{target.service}.default.{target.peer}.external.{trust.trust_domain}"
     if meta is None:
-        return Target(cluster=name, tls=UpstreamTLS(sni="", identities=(name,)), instances=Instances())
+        return UpstreamTarget(cluster=name, tls=UpstreamTLS(sni="", identities=(name,)), instances=Instances())
     tls = UpstreamTLS(sni=next(iter(meta.sni or ()), ""), identities=meta.spiffe_id or (), roots=peer_roots_name(trust))
-    return Target(cluster=name, tls=tls, instances=instances, peer=trust)
+    return UpstreamTarget(cluster=name, tls=tls, instances=instances, peer=trust)
 
 
 def single_target_chain(target: DiscoveryTarget, protocol: str, connect_timeout: int) -> CompiledDiscoveryChain:
@@ -126,7 +128,7 @@ def single_target_chain(target: DiscoveryTarget, protocol: str, connect_timeout:
 
 
 def resolved_upstream(
-    upstream: Upstream, settings: UpstreamSettings, chain: CompiledDiscoveryChain, targets: dict[str, Target]
+    upstream: Upstream, settings: UpstreamSettings, chain: CompiledDiscoveryChain, targets: dict[str, UpstreamTarget]
 ) -> ResolvedUpstream:
     """Give an upstream and its clusters the names that they have in Consul. A customized chain has its own clusters."""
     if upstream.destination_peer:
@@ -137,7 +139,7 @@ def resolved_upstream(
         stat_prefix = f"upstream.{chain.service_name}.{chain.namespace}.{chain.partition}.{chain.datacenter}"
     prefix = f"{chain.customization_hash}~" if chain.customization_hash else ""
     clusters = {id: prefix + target.cluster for id, target in targets.items()}
-    routing = Routing(name=upstream_name(upstream), stat_prefix=stat_prefix, chain=chain, clusters=clusters)
+    routing = UpstreamRouting(name=upstream_name(upstream), stat_prefix=stat_prefix, chain=chain, clusters=clusters)
     return ResolvedUpstream(upstream=upstream, settings=settings, routing=routing, targets=targets)
 
 
@@ -152,7 +154,9 @@ def exported_upstream(
     targets = {}
     for id, target in (chain.targets or {}).items():
         tls = service_target(trust_domain, target, Instances()).tls if chain.protocol in HTTP_LIKE else None
-        targets[id] = Target(cluster=f"exported~{target.name or id}", tls=tls, instances=instances.get(id, Instances()))
+        targets[id] = UpstreamTarget(
+            cluster=f"exported~{target.name or id}", tls=tls, instances=instances.get(id, Instances())
+        )
     settings = upstream_settings(None)._replace(limits=limits)
     resolved = resolved_upstream(Upstream(destination_name=chain.service_name), settings, chain, targets)
     stat_prefix = f"mesh_gateway_local_peered.{chain.service_name}.default.default.{chain.datacenter}"
@@ -212,7 +216,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             yield
 
 
-def _allows_custom(out: Output, routing: Routing, setting: str) -> bool:
+def _allows_custom(out: Output, routing: UpstreamRouting, setting: str) -> bool:
     """Whether the user's JSON applies to an upstream. As in Consul, config entries have priority."""
     if not routing.chain.default:
         out.missing(f"upstream {routing.name}: {setting} is ignored, because it has a router, splitter or resolver")
@@ -245,7 +249,7 @@ def _add_custom_cluster(out: Output, upstream: ResolvedUpstream) -> Steps[bool]:
     return True
 
 
-def upstream_filter(out: Output, routing: Routing, *, is_for_peers: bool = False) -> Message:
+def upstream_filter(out: Output, routing: UpstreamRouting, *, is_for_peers: bool = False) -> Message:
     """
     The last filter of a filter chain to an upstream. For HTTP, this adds its routes. They are never part of the
     listener: while it drains, its connections would keep a route to a cluster that is gone.
@@ -266,7 +270,7 @@ def upstream_filter(out: Output, routing: Routing, *, is_for_peers: bool = False
     return tcp_proxy(out, routing.stat_prefix, routing.clusters[resolver.target])
 
 
-def _add_upstream_routes(out: Output, routing: Routing, is_for_peers: bool) -> None:
+def _add_upstream_routes(out: Output, routing: UpstreamRouting, is_for_peers: bool) -> None:
     """Add the routes to an HTTP upstream, by its name."""
     routes = [confined(route) if is_for_peers else route for route in routes_to(out, routing)]
     add_route_configuration(out, routing.name, [any_host(routing.name, routes)])

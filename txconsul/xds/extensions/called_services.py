@@ -13,7 +13,7 @@ from txconsul.records.config_entry.envoy.arguments import CalledService, Header,
 from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.endpoints import fixed_endpoint
-from txconsul.xds.builders.routes import Routing
+from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_protobuf import Message, declare, duration
 from txconsul.xds.output import Output
 from txconsul.xds.resource_changes import CannotApply
@@ -31,12 +31,12 @@ OpenTelemetryTracer = envoy.config.trace.v3.OpenTelemetryConfig: 1 grpc_service 
 class CalledServices:
     """Finds or adds the clusters for the extensions of one proxy."""
 
-    def __init__(self, out: Output, upstreams: Sequence[Routing]) -> None:
+    def __init__(self, out: Output, upstreams: Sequence[UpstreamRouting]) -> None:
         self._out = out
         self._upstreams = upstreams
         self._added: dict[str, list[tuple[Target, str]]] = {}
 
-    def upstreams_of(self, service: str) -> list[Routing]:
+    def upstreams_of(self, service: str) -> list[UpstreamRouting]:
         """The upstreams with this destination. One in this datacenter comes first."""
         found = [routing for routing in self._upstreams if routing.chain.service_name == service]
         return sorted(found, key=lambda routing: routing.name != service)

@@ -18,7 +18,7 @@ from txconsul.records.config_entry.envoy.arguments import AccessLogging, ExtAuth
 from txconsul.records.config_entry.envoy.extensions import LAMBDA, read_arguments
 from txconsul.records.config_entry.envoy.property_override import PropertyOverride
 from txconsul.xds.builders.custom_resources import LOCAL, LOCAL_CLUSTER, parse_setting
-from txconsul.xds.builders.routes import Routing
+from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_protobuf import prebuilt
 from txconsul.xds.extensions.access_logging import otel_access_logging
 from txconsul.xds.extensions.called_services import CalledServices
@@ -28,7 +28,7 @@ from txconsul.xds.extensions.versions import satisfies
 from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import ProxySettings, settings
 from txconsul.xds.proxy_options import ProxyOptions
-from txconsul.xds.resource_changes import INBOUND, OUTBOUND, CannotApply, Extension, Extensions, Failed
+from txconsul.xds.resource_changes import INBOUND, OUTBOUND, CannotApply, Extension, Extensions, FailedExtension
 
 SIDECAR, _API_GATEWAY = "connect-proxy", "api-gateway"
 #: Extensions that can refuse requests or connections.
@@ -41,7 +41,7 @@ def customized_options(
     extensions: Sequence[EnvoyExtension],
     config: ProxySettings,
     envoy_version: str,
-    upstreams: Sequence[Routing],
+    upstreams: Sequence[UpstreamRouting],
 ) -> ProxyOptions:
     """The options of a proxy with its tracing and its extensions."""
     tracing = parse_setting(out, "Config.envoy_listener_tracing_json", "Tracing", config.tracing_json)
@@ -56,7 +56,11 @@ def customized_options(
 
 
 def _prepare_all(
-    out: Output, extensions: Sequence[EnvoyExtension], kind: str, envoy_version: str, upstreams: Sequence[Routing]
+    out: Output,
+    extensions: Sequence[EnvoyExtension],
+    kind: str,
+    envoy_version: str,
+    upstreams: Sequence[UpstreamRouting],
 ) -> tuple[Extension, ...]:
     """
     Return the extensions for a kind of proxy, and add the clusters that they call.
@@ -80,7 +84,7 @@ def _prepare_all(
             is_known = extension.name in FILTERS and kind == SIDECAR and chosen in (INBOUND, OUTBOUND)
             if extension.required or extension.name in FILTERS:
                 directions = (str(chosen),) if is_known else (INBOUND, OUTBOUND)
-                prepared.append(Failed(name=extension.name, directions=directions, why=why))
+                prepared.append(FailedExtension(name=extension.name, directions=directions, why=why))
             else:
                 out.missing(f"extension {extension.name} is skipped: {why}")
     return tuple(prepared)

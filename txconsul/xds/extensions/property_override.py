@@ -23,7 +23,7 @@ from txconsul.xds.envoy_protobuf import (
     ROUTE,
     URLS,
     WRAPPERS,
-    Field,
+    EnvoyField,
     Message,
     duration,
     encode,
@@ -115,7 +115,7 @@ def _patched(api: EnvoyAPI, kind: str, place: Place, message: Message, path: Seq
 
 
 def _patched_field(
-    api: EnvoyAPI, field: Field, place: Place, present: object, path: list[str], value: object
+    api: EnvoyAPI, field: EnvoyField, place: Place, present: object, path: list[str], value: object
 ) -> object:
     is_single = not (field.is_list or field.is_map)
     if is_single and field.type == "Duration":

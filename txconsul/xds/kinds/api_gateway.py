@@ -23,7 +23,7 @@ from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.filters import gateway_connection_manager
 from txconsul.xds.builders.gateway_tls import gateway_tls
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
-from txconsul.xds.builders.routes import Routing
+from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots, secret_config
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.config_snapshot import ConfigSnapshot
@@ -112,7 +112,7 @@ def _add_certificate(out: Output, reference: ResourceReference, certificate: Cer
 
 
 def _add_port(
-    out: Output, gateway: str, port: GatewayPort, services: dict[str, Routing], hosts: list[str]
+    out: Output, gateway: str, port: GatewayPort, services: dict[str, UpstreamRouting], hosts: list[str]
 ) -> Steps[None]:
     first = port.listeners[0]
     certificates = [*dict.fromkeys(one for listener in port.listeners for one in listener.tls.certificates or ())]

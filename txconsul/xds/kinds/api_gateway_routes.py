@@ -26,7 +26,7 @@ from txconsul.connect.envoy_validation import header_filters_problem, header_pro
 from txconsul.records.config_entry.api_gateway_routes import HTTPMatch, HTTPRouteConfigEntry, HTTPRouteRule, HTTPService
 from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import (
-    Routing,
+    UpstreamRouting,
     add_route_configuration,
     destination_options,
     header_fields,
@@ -61,7 +61,7 @@ def add_http_routes(
     port: int,
     hostname: str,
     routes: Sequence[HTTPRouteConfigEntry],
-    services: Mapping[str, Routing],
+    services: Mapping[str, UpstreamRouting],
 ) -> Steps[None]:
     """
     Add the route configuration of a port. Of matches with equal precedence, that of the older route comes first.
@@ -95,7 +95,9 @@ def add_http_routes(
     add_route_configuration(out, str(port), virtual_hosts)
 
 
-def _rule_routes(out: Output, where: str, rule: HTTPRouteRule, routings: dict[str, Routing]) -> Steps[list[_Ranked]]:
+def _rule_routes(
+    out: Output, where: str, rule: HTTPRouteRule, routings: dict[str, UpstreamRouting]
+) -> Steps[list[_Ranked]]:
     if problem := http_rule_problem(rule):
         out.problem(f"{where} is left out: {problem}")
         return []

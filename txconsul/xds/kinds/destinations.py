@@ -44,7 +44,7 @@ _SERVER_NAME_BYTES_MAX = 255
 _LOOKUP_SECONDS = 10
 
 
-class Destination(Record, frozen=True):
+class ExternalDestination(Record, frozen=True):
     """A destination as a sidecar knows it. @ivar gateways: the terminating gateways that are linked to it."""
 
     name: str
@@ -114,7 +114,7 @@ def external_clusters(out: Output, destination: str, config: DestinationConfig) 
 # ---- at a sidecar ----
 
 
-def add_destination_clusters(out: Output, destination: Destination) -> Steps[list[Egress]]:
+def add_destination_clusters(out: Output, destination: ExternalDestination) -> Steps[list[Egress]]:
     """Add the clusters that lead to the destination's gateways, and return its addresses."""
     settings, port = destination.settings, destination.config.port
     identity = str(ServiceID(out.options.trust_domain, out.options.datacenter, destination.name))

@@ -16,7 +16,7 @@ from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.filters import gateway_connection_manager
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.builders.path_normalization import confined
-from txconsul.xds.builders.routes import Routing, add_route_configuration, header_fields, routes_to
+from txconsul.xds.builders.routes import UpstreamRouting, add_route_configuration, header_fields, routes_to
 from txconsul.xds.builders.secrets import add_leaf, add_roots
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.config_snapshot import ConfigSnapshot
@@ -69,7 +69,7 @@ def _add_port(
     out: Output,
     listener: IngressListener,
     tls: GatewayTLSConfig,
-    services: list[tuple[IngressService, Routing]],
+    services: list[tuple[IngressService, UpstreamRouting]],
     hosts: list[str],
 ) -> Steps[None]:
     port, protocol = listener.port, listener.protocol
@@ -101,7 +101,7 @@ def _add_port(
 def _http_chains(
     out: Output,
     listener: IngressListener,
-    services: list[tuple[IngressService, Routing]],
+    services: list[tuple[IngressService, UpstreamRouting]],
     socket: Message | None,
     own_sockets: dict[str, Message | None],
 ) -> Steps[list[Message]]:
@@ -113,7 +113,7 @@ def _http_chains(
     """
     port = listener.port
 
-    def chain(name: str, members: list[tuple[IngressService, Routing]], tls: Message | None) -> Steps[Message]:
+    def chain(name: str, members: list[tuple[IngressService, UpstreamRouting]], tls: Message | None) -> Steps[Message]:
         yield from out.part_in_steps(_add_routes, f"routes {name}", name, port, members)
         last_filter = gateway_connection_manager(out, f"ingress_upstream_{name}", listener.protocol, name)
         return {"filters": [last_filter], "transport_socket": tls}
@@ -136,7 +136,9 @@ def _http_chains(
     return chains if default is None else [*chains, default]
 
 
-def _add_routes(out: Output, name: str, port: int, services: list[tuple[IngressService, Routing]]) -> Steps[None]:
+def _add_routes(
+    out: Output, name: str, port: int, services: list[tuple[IngressService, UpstreamRouting]]
+) -> Steps[None]:
     """
     Clients may include the port in the host name.
 
@@ -159,7 +161,7 @@ def _add_routes(out: Output, name: str, port: int, services: list[tuple[IngressS
     add_route_configuration(out, name, virtual_hosts)
 
 
-def _virtual_host(out: Output, service: IngressService, routing: Routing, domains: list[str]) -> Message:
+def _virtual_host(out: Output, service: IngressService, routing: UpstreamRouting, domains: list[str]) -> Message:
     if problem := modifiers_problem(service):
         out.problem(f"service {service.name}: a header is not changed: {problem}")
     headers = header_fields(service.request_headers, service.response_headers)

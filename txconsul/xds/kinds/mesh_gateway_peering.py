@@ -17,7 +17,7 @@ from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.clusters import Cluster
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.listeners import usable_server_names
-from txconsul.xds.builders.routes import Routing
+from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.builders.secrets import LEAF, add_caller_roots, add_leaf, add_roots, downstream_tls
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.envoy_protobuf import Message, prebuilt
@@ -116,7 +116,7 @@ def _add_chain(out: Output, exported: ExportedChain, callers: Sequence[PeerTrust
     return out.part(_filter_chain, f"filter chain of {routing.name}", routing, exported.peers, callers)
 
 
-def _filter_chain(out: Output, routing: Routing, peers: Sequence[str], callers: Sequence[PeerTrust]) -> Message:
+def _filter_chain(out: Output, routing: UpstreamRouting, peers: Sequence[str], callers: Sequence[PeerTrust]) -> Message:
     """
     The header with the caller's certificate replaces any that the caller has sent.
 

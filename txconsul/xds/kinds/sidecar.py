@@ -19,7 +19,7 @@ from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted
 from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.rate_limits import limited_routes, rate_limit_filters
-from txconsul.xds.builders.routes import Routing, inline_routes
+from txconsul.xds.builders.routes import UpstreamRouting, inline_routes
 from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
 from txconsul.xds.builders.upstreams import (
     ResolvedUpstream,
@@ -72,7 +72,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
             name = f"upstream {upstream.routing.name} at port {upstream.upstream.local_bind_port}"
             yield from out.part_in_steps(_add_upstream, name, upstream)
 
-    def routings(self) -> Sequence[Routing]:
+    def routings(self) -> Sequence[UpstreamRouting]:
         implicit = [upstream.resolved for upstream in self.outbound.upstreams] if self.outbound else []
         return [upstream.routing for upstream in (*self.upstreams, *implicit)]
 
@@ -150,6 +150,6 @@ def _add_upstream(out: Output, upstream: ResolvedUpstream) -> Steps[None]:
         out.part(_add_upstream_listener, f"listener {routing.name}", upstream.upstream, routing, exact_balance)
 
 
-def _add_upstream_listener(out: Output, upstream: Upstream, routing: Routing, exact_balance: bool) -> None:
+def _add_upstream_listener(out: Output, upstream: Upstream, routing: UpstreamRouting, exact_balance: bool) -> None:
     chain = {"filters": [upstream_filter(out, routing)]}
     add_listener(out, routing.name, upstream_address(upstream), [chain], OUTBOUND, exact_balance=exact_balance)

@@ -42,7 +42,7 @@ from txconsul.xds.proxy_config import HTTP_LIKE, GatewaySettings, HostPort
 from txconsul.xds.unsupported_listeners import INBOUND
 
 
-class LinkedService(Record, frozen=True):
+class RepresentedService(Record, frozen=True):
     """
     A service outside the mesh that a terminating gateway represents.
 
@@ -72,7 +72,7 @@ class TerminatingGateway(ConfigSnapshot, frozen=True):
     @ivar refused: the services that it does not serve, since its token has no permission.
     """
 
-    linked: Sequence[LinkedService]
+    linked: Sequence[RepresentedService]
     refused: Sequence[str] = ()
 
     def build(self, out: Output) -> Steps[None]:
@@ -102,7 +102,7 @@ def _add_listener(out: Output, name: str, host_port: HostPort, chains: list[Mess
 
 
 def _add_service(
-    out: Output, linked: LinkedService, roots: IndexedCARoots, settings: GatewaySettings
+    out: Output, linked: RepresentedService, roots: IndexedCARoots, settings: GatewaySettings
 ) -> Steps[dict[str, Message]]:
     """Add the resources for a service and its subsets, and return their filter chains by server name."""
     service, resolver = linked.service, linked.service.resolver
@@ -140,7 +140,7 @@ def _add_service(
 
 
 def _add_destination(
-    out: Output, linked: LinkedService, destination: DestinationConfig, inbound: Inbound, settings: GatewaySettings
+    out: Output, linked: RepresentedService, destination: DestinationConfig, inbound: Inbound, settings: GatewaySettings
 ) -> Steps[dict[str, Message]]:
     """Likewise for the addresses of a destination. Requests keep their Host header, which has selected the address."""
     link, resolver, chains = replace(linked.link, auto_host_rewrite=False), linked.service.resolver, {}

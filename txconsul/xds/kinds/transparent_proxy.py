@@ -17,13 +17,13 @@ from txconsul.xds.builders.addresses import THIS_HOST, address
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.filters import tcp_proxy
 from txconsul.xds.builders.listeners import add_listener
-from txconsul.xds.builders.routes import Routing
+from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.builders.secrets import UpstreamTLS
 from txconsul.xds.builders.upstreams import add_custom_upstream_listener, add_upstream_clusters, upstream_filter
 from txconsul.xds.envoy_protobuf import Message, prebuilt
 from txconsul.xds.kinds.destinations import (
-    Destination,
     Egress,
+    ExternalDestination,
     add_destination_clusters,
     destination_chains,
     tls_inspectors,
@@ -48,7 +48,7 @@ class Outbound(Record, frozen=True):
 
     port: int = 0
     upstreams: Sequence[ImplicitUpstream] = ()
-    destinations: Sequence[Destination] = ()
+    destinations: Sequence[ExternalDestination] = ()
 
 
 class _Reachable(NamedTuple):
@@ -58,7 +58,7 @@ class _Reachable(NamedTuple):
     @ivar connect_timeouts: of the targets in ns, by the names of their services.
     """
 
-    routing: Routing
+    routing: UpstreamRouting
     claims: dict[str, Claim]
     connect_timeouts: dict[str, int]
 
@@ -134,7 +134,7 @@ def _ports_to_repeat(out: Output, egresses: Sequence[Egress], addresses: int) ->
     return ports[:count]
 
 
-def _upstream_filter(out: Output, routing: Routing) -> Message:
+def _upstream_filter(out: Output, routing: UpstreamRouting) -> Message:
     return prebuilt("Filter", upstream_filter(out, routing))
 
 

@@ -8,7 +8,7 @@ import math
 from collections.abc import Mapping
 from typing import Annotated
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.setting_declaration import (
     Networks,
     Port,
@@ -22,7 +22,7 @@ from txconsul.agent.configuration.setting_declaration import (
     computed_field,
     setting,
 )
-from txconsul.agent.configuration.value_types import STRING, UINT32, Block, BlockList
+from txconsul.agent.configuration.value_types import STRING, UINT32, BlockKind, BlockList
 from txconsul.language.go.quote import quote
 from txconsul.sized_cache import CLIENT_BYTES, SERVER_BYTES
 
@@ -35,11 +35,11 @@ _RPC_SUMMARY = "rpc.server.call"
 #: The paths that the UI's graphs request.
 _PROMETHEUS_PATHS = ("/api/v1/query", "/api/v1/query_range")
 _Headers = Annotated[
-    tuple[Mapping[str, str], ...], Type(BlockList(Block({"name": STRING, "value": STRING})), Values.strings)
+    tuple[Mapping[str, str], ...], Type(BlockList(BlockKind({"name": STRING, "value": STRING})), MergedValues.strings)
 ]
 
 
-class Ports(Section, frozen=True, kw_only=True):
+class PortsSection(Section, frozen=True, kw_only=True):
     """C{ports}: -1 where nothing listens."""
 
     dns: Port = setting("Port for DNS.", "DNSPort", 8600, flag="dns-port")
@@ -64,7 +64,7 @@ class Ports(Section, frozen=True, kw_only=True):
     expose_max: Port = setting("Last port for exposed checks.", "ExposeMaxPort", 21755, key="ports.expose_max_port")
 
 
-class Log(Section, frozen=True, kw_only=True):
+class LogSection(Section, frozen=True, kw_only=True):
     """C{log_*}."""
 
     level: str = setting(
@@ -130,7 +130,7 @@ class CacheLimits(Section, frozen=True, kw_only=True):
     entry_fetch_max_burst: int = setting("Burst size for `entry_fetch_rate`.", "Cache.EntryFetchMaxBurst", 2)
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         is_server = values.flag("server")
         return {
             "entry_fetch_rate": values.rate("cache.entry_fetch_rate") or math.inf,
@@ -139,7 +139,7 @@ class CacheLimits(Section, frozen=True, kw_only=True):
         }
 
 
-class Limits(Section, frozen=True, kw_only=True):
+class LimitsSection(Section, frozen=True, kw_only=True):
     """C{limits}. A rate is infinite where it is not limited."""
 
     http_max_conns_per_client: int = setting(
@@ -198,7 +198,7 @@ class Limits(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         key = "limits.request_limits.mode"
         mode = values.string(key)
         values.add_error_if(
@@ -207,7 +207,7 @@ class Limits(Section, frozen=True, kw_only=True):
         return {"request_mode": mode}
 
 
-class Telemetry(Section, frozen=True, kw_only=True):
+class TelemetrySection(Section, frozen=True, kw_only=True):
     """
     C{telemetry}.
 
@@ -236,7 +236,7 @@ class Telemetry(Section, frozen=True, kw_only=True):
     enable_host_metrics: bool = setting("Also report the host's CPU, memory and disk usage.", "EnableHostMetrics")
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         allowed: list[str] = []
         blocked: list[str] = []
         for rule in values.strings("telemetry.prefix_filter"):
@@ -261,7 +261,7 @@ class SOA(Section, frozen=True, kw_only=True):
     min_ttl: int = 0
 
 
-_SOA = Annotated[SOA, Type(Block(dict.fromkeys(SOA.__struct_fields__, UINT32), whole=True))]
+_SOA = Annotated[SOA, Type(BlockKind(dict.fromkeys(SOA.__struct_fields__, UINT32), whole=True))]
 
 
 class DNS(Section, frozen=True, kw_only=True):
@@ -300,13 +300,13 @@ class DNS(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         key = "dns_config.recursor_strategy"
         strategy = values.string(key) or "sequential"
         values.add_error_if(
             strategy not in ("sequential", "random"), key, f"{key}: invalid strategy: {quote(strategy)}"
         )
-        silent = Values({}, {})  # errors were collected already
+        silent = MergedValues({}, {})  # errors were collected already
         ttls = values.mapping("dns_config.service_ttl").items()
         return {
             "recursor_strategy": strategy,
@@ -341,7 +341,7 @@ class UI(Section, frozen=True, kw_only=True):
     metrics_headers: _Headers = setting("Headers for the metrics server.", key="ui_config.metrics_proxy.add_headers")
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         path = values.string("ui_config.content_path")
         fields: dict[str, object] = {"content_path": f"/{path.strip('/')}/" if path else "/ui/"}
         if values.string("ui_config.metrics_provider") == "prometheus":

@@ -11,14 +11,14 @@ from typing import Annotated, Any
 
 import msgspec
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.setting_declaration import Section, Type, setting
-from txconsul.agent.configuration.value_types import DURATION, INT, STRING, Block, BlockMap
+from txconsul.agent.configuration.value_types import DURATION, INT, STRING, BlockKind, BlockMap
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.language.go.quote import quote
 
 _KEY = "audit.sink"
-_SINK = Block(
+_SINK = BlockKind(
     dict.fromkeys(("type", "format", "path", "delivery_guarantee", "mode"), STRING)
     | {"rotate_bytes": INT, "rotate_max_files": INT, "rotate_duration": DURATION}
 )
@@ -60,7 +60,7 @@ class Audit(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         if not values.flag("audit.enabled"):
             return {"sinks": ()}
         sinks = values.mapping(_KEY)
@@ -70,7 +70,7 @@ class Audit(Section, frozen=True, kw_only=True):
         return {"sinks": tuple([sink for sink in usable if sink is not None])}
 
 
-def _parse_sink(values: Values, name: str, raw: Mapping[str, Any]) -> AuditSink | None:
+def _parse_sink(values: MergedValues, name: str, raw: Mapping[str, Any]) -> AuditSink | None:
     """Parse a block of C{audit.sink}. An invalid one gives None and a warning: earlier releases ignored the block."""
     label = f"{_KEY}[{quote(name)}]"
     path, mode, duration = raw.get("path") or "", raw.get("mode") or _MODE, raw.get("rotate_duration") or "0s"

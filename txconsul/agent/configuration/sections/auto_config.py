@@ -6,7 +6,7 @@ Source: Consul's "Agent configuration file reference".
 
 from collections.abc import Mapping
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.cluster import valid_addresses
 from txconsul.agent.configuration.setting_declaration import Section, setting
 
@@ -33,7 +33,7 @@ class AutoConfig(Section, frozen=True, kw_only=True):
     ip_sans: tuple[str, ...] = setting("Additional IP addresses in the client's certificate.", "IPSANs")
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         return {"ip_sans": valid_addresses(values.strings("auto_config.ip_sans"))}
 
 
@@ -87,7 +87,7 @@ class AutoConfigAuthorization(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         if values.flag("auto_config.authorization.enabled"):
             return {}
         # Earlier releases accepted any text for these, and such files must still work.

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import Any
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.transports import federates_through_gateways
 from txconsul.agent.configuration.setting_declaration import (
     CommaSeparated,
@@ -73,7 +73,7 @@ class Performance(Section, frozen=True, kw_only=True):
     )
 
 
-class KVEvents(Section, frozen=True, kw_only=True):
+class KVEventsSection(Section, frozen=True, kw_only=True):
     """C{kv_events}."""
 
     enabled: bool = setting("Record a history of KV changes, for `/v1/txconsul/kv/events`.", default=False)
@@ -82,7 +82,7 @@ class KVEvents(Section, frozen=True, kw_only=True):
     max_age: SecondOrMore = setting("Maximum age of the changes in the history.", default="24h")
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         for key, minimum in (("kv_events.max_entries", 1), ("kv_events.max_bytes", _MIB)):
             values.add_error_if(
                 values.number(key) < minimum, key, f"{key} cannot be {values.number(key)}. Must be at least {minimum}"
@@ -130,7 +130,7 @@ class RaftSettings(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         multiplier = values.number("performance.raft_multiplier")
         timeouts = ("election_timeout", "heartbeat_timeout", "leader_lease_timeout")
         return {
@@ -173,7 +173,7 @@ class TLS(Section, frozen=True, kw_only=True):
     )
 
 
-class Autopilot(Section, frozen=True, kw_only=True):
+class AutopilotSection(Section, frozen=True, kw_only=True):
     """C{autopilot}: the initial settings of a new cluster."""
 
     cleanup_dead_servers: bool = setting("Remove failed servers from Raft.", "CleanupDeadServers", True)
@@ -236,7 +236,7 @@ class ACL(Section, frozen=True, kw_only=True):
         return self.enabled or bool(self.tokens)
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         tokens = values.mapping("acl.tokens")
         tokens.pop("managed_service_provider", None)
         return {"tokens": {name: token for name, token in tokens.items() if token}}
@@ -260,7 +260,7 @@ class Connect(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         implied = values.flag("auto_encrypt.allow_tls") or values.flag("auto_config.enabled")
         settings = values.mapping("connect.ca_config").items()
         return {
@@ -279,7 +279,7 @@ class AutoEncrypt(Section, frozen=True, kw_only=True):
     ip_san: tuple[str, ...] = setting("Additional IP addresses in the client's certificate.", "AutoEncryptIPSAN")
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         return {"ip_san": valid_addresses(values.strings("auto_encrypt.ip_san"))}
 
 

@@ -15,20 +15,20 @@ from txconsul.agent.configuration.value_types import (
     STRING_LISTS,
     STRING_MAP,
     STRINGS,
-    Block,
+    BlockKind,
     BlockList,
     BlockMap,
-    Kind,
+    ValueKind,
 )
 
 
-def _keys(kind: Kind, words: str) -> dict[str, Kind]:
+def _keys(kind: ValueKind, words: str) -> dict[str, ValueKind]:
     return dict.fromkeys(words.split(), kind)
 
 
-LOCALITY = Block(_keys(STRING, "region zone"), whole=True)
+LOCALITY = BlockKind(_keys(STRING, "region zone"), whole=True)
 
-CHECK = Block(
+CHECK = BlockKind(
     _keys(
         STRING,
         "id name notes service_id token status http method body tcp udp docker_container_id shell grpc tls_server_name"
@@ -48,8 +48,8 @@ CHECK = Block(
     whole=True,
 )
 
-_MESH_GATEWAY = Block({"mode": STRING})
-_UPSTREAM = Block(
+_MESH_GATEWAY = BlockKind({"mode": STRING})
+_UPSTREAM = BlockKind(
     _keys(
         STRING,
         "destination_type destination_namespace destination_partition destination_peer destination_name datacenter"
@@ -57,41 +57,43 @@ _UPSTREAM = Block(
     )
     | {"local_bind_port": INT, "config": OPAQUE, "mesh_gateway": _MESH_GATEWAY}
 )
-_PROXY = Block(
+_PROXY = BlockKind(
     _keys(
         STRING, "destination_service_name destination_service_id local_service_address local_service_socket_path mode"
     )
     | {
         "local_service_port": INT,
-        "transparent_proxy": Block({"outbound_listener_port": INT, "dialed_directly": BOOL}),
+        "transparent_proxy": BlockKind({"outbound_listener_port": INT, "dialed_directly": BOOL}),
         "config": OPAQUE,
         "upstreams": BlockList(_UPSTREAM),
         "mesh_gateway": _MESH_GATEWAY,
-        "expose": Block(
+        "expose": BlockKind(
             {
                 "checks": BOOL,
                 "port": INT,
-                "paths": BlockList(Block(_keys(INT, "listener_port local_path_port") | _keys(STRING, "path protocol"))),
+                "paths": BlockList(
+                    BlockKind(_keys(INT, "listener_port local_path_port") | _keys(STRING, "path protocol"))
+                ),
             }
         ),
     }
 )
-_SERVICE_FIELDS: dict[str, Kind] = (
+_SERVICE_FIELDS: dict[str, ValueKind] = (
     _keys(STRING, "kind id name address socket_path token")
     | _keys(STRINGS, "tags")
     | {
-        "tagged_addresses": BlockMap(Block({"address": STRING, "port": INT})),
+        "tagged_addresses": BlockMap(BlockKind({"address": STRING, "port": INT})),
         "meta": STRING_MAP,
         "port": INT,
-        "ports": BlockList(Block({"name": STRING, "port": INT, "default": BOOL})),
+        "ports": BlockList(BlockKind({"name": STRING, "port": INT, "default": BOOL})),
         "check": CHECK,
         "checks": BlockList(CHECK),
-        "weights": Block(_keys(INT, "passing warning")),
+        "weights": BlockKind(_keys(INT, "passing warning")),
         "enable_tag_override": BOOL,
         "proxy": _PROXY,
         "locality": LOCALITY,
     }
 )
-SERVICE = Block(_SERVICE_FIELDS, whole=True)
+SERVICE = BlockKind(_SERVICE_FIELDS, whole=True)
 # A sidecar is a service within a service, to any depth: the description must contain itself.
-_SERVICE_FIELDS["connect"] = Block({"native": BOOL, "sidecar_service": SERVICE})
+_SERVICE_FIELDS["connect"] = BlockKind({"native": BOOL, "sidecar_service": SERVICE})

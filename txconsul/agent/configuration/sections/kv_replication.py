@@ -6,13 +6,13 @@ import re
 from collections.abc import Sequence
 from typing import TypedDict
 
-from txconsul.agent.configuration.value_types import STRING, STRINGS, Block, BlockList
+from txconsul.agent.configuration.value_types import STRING, STRINGS, BlockKind, BlockList
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.kv.replication import KeyReplication
 
 ROWS = BlockList(
-    Block(dict.fromkeys(("prefix", "source_datacenter", "destination", "token"), STRING) | {"exclude": STRINGS})
+    BlockKind(dict.fromkeys(("prefix", "source_datacenter", "destination", "token"), STRING) | {"exclude": STRINGS})
 )
 _DATACENTER = re.compile(r"[a-z0-9_-]+")
 

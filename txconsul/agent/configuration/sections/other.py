@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.configuration.sections.cluster import TLSProtocol
 from txconsul.agent.configuration.sections.definitions import CHECK, SERVICE
-from txconsul.agent.configuration.setting_declaration import Group, Setting, Type, iter_settings
+from txconsul.agent.configuration.setting_declaration import Setting, SettingGroup, Type, iter_settings
 from txconsul.agent.configuration.value_types import (
     BOOL,
     DURATION,
@@ -21,13 +21,13 @@ from txconsul.agent.configuration.value_types import (
     INT,
     STRING,
     STRINGS,
-    Block,
+    BlockKind,
     BlockList,
-    Kind,
+    ValueKind,
 )
 
 
-def _settings(kind: Kind, keys: str, **options: Any) -> Iterator[Setting]:
+def _settings(kind: ValueKind, keys: str, **options: Any) -> Iterator[Setting]:
     """Settings that differ in nothing but their keys."""
     for key in keys.split():
         yield Setting(key=key, type=Type(kind), **options)
@@ -37,13 +37,15 @@ def _token(name: str, debug: str, help: str) -> Setting:
     return Setting(help, debug, key=f"acl.tokens.{name}", reload=True)
 
 
-_SEGMENT = Block(dict.fromkeys(("advertise", "bind", "name"), STRING) | {"port": INT, "rpc_listener": BOOL})
-_CLOUD = Block(
+_SEGMENT = BlockKind(dict.fromkeys(("advertise", "bind", "name"), STRING) | {"port": INT, "rpc_listener": BOOL})
+_CLOUD = BlockKind(
     dict.fromkeys(("resource_id", "client_id", "client_secret", "hostname", "auth_url", "scada_address"), STRING),
     whole=True,
 )
 
-_TLS_DEFAULTS = Group("tls.defaults.", reload=True, defaults={"tls_min_version": "TLSv1_2"}, unused=("use_auto_cert",))
+_TLS_DEFAULTS = SettingGroup(
+    "tls.defaults.", reload=True, defaults={"tls_min_version": "TLSv1_2"}, unused=("use_auto_cert",)
+)
 
 OTHER_SETTINGS: tuple[Setting, ...] = (
     # ---- parts of other values ----
@@ -106,7 +108,9 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
     ),
     *_settings(STRINGS, "ui_config.metrics_provider_files"),
     *_settings(_CLOUD, "cloud"),
-    *_settings(BlockList(Block({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"),
+    *_settings(
+        BlockList(BlockKind({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"
+    ),
     *_settings(BOOL, "disable_anonymous_signature", debug="DisableAnonymousSignature", dev=True, neutral=True),
     *_settings(STRINGS, "experiments", debug="Experiments"),
     *_settings(STRING, "segment", debug="SegmentName", flag="segment"),

@@ -12,9 +12,9 @@ from typing import Annotated, Any
 
 import msgspec
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.setting_declaration import Section, Type, Unsigned, setting
-from txconsul.agent.configuration.value_types import BOOL, STRING, Block, BlockList
+from txconsul.agent.configuration.value_types import BOOL, STRING, BlockKind, BlockList
 
 _SCHEDULE, _AWS = "snapshot_agent.snapshot.", "snapshot_agent.aws_storage."
 _LOCAL_LIST, _AWS_LIST = (f"snapshot_agent.backup_destinations.{kind}_storage" for kind in ("local", "aws"))
@@ -37,7 +37,9 @@ class S3Storage(msgspec.Struct, frozen=True, kw_only=True):
     session_token: str = ""
 
 
-_S3_BLOCK = Block({field.name: BOOL if field.type is bool else STRING for field in msgspec.structs.fields(S3Storage)})
+_S3_BLOCK = BlockKind(
+    {field.name: BOOL if field.type is bool else STRING for field in msgspec.structs.fields(S3Storage)}
+)
 
 
 class SnapshotAgent(Section, frozen=True, kw_only=True):
@@ -77,14 +79,14 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
     secret_access_key: str = setting("Secret of the access key for S3.", key=f"{_AWS}secret_access_key")
     session_token: str = setting("Session token, if the access key is temporary.", key=f"{_AWS}session_token")
     local_destinations: Annotated[
-        tuple[Mapping[str, str], ...], Type(BlockList(Block({"path": STRING})), Values.strings)
+        tuple[Mapping[str, str], ...], Type(BlockList(BlockKind({"path": STRING})), MergedValues.strings)
     ] = setting("Directories for scheduled snapshots: a list of blocks with a `path`.", key=_LOCAL_LIST)
-    aws_destinations: Annotated[tuple[Mapping[str, Any], ...], Type(BlockList(_S3_BLOCK), Values.strings)] = setting(
-        "Buckets for scheduled snapshots: a list of blocks with the keys of `aws_storage`.", key=_AWS_LIST
+    aws_destinations: Annotated[tuple[Mapping[str, Any], ...], Type(BlockList(_S3_BLOCK), MergedValues.strings)] = (
+        setting("Buckets for scheduled snapshots: a list of blocks with the keys of `aws_storage`.", key=_AWS_LIST)
     )
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         key = f"{_SCHEDULE}interval"
         seconds = values.duration(key)
         values.add_error_if(

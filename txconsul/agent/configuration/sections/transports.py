@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.setting_declaration import Section, setting
 
 #: The keys of the block.
@@ -87,7 +87,7 @@ def installed_transports(plugins: Iterable[object] = ()) -> str:
     return f"installed transports: {', '.join(TRANSPORTS.including(plugins).names())}"
 
 
-def federates_through_gateways(values: Values) -> bool:
+def federates_through_gateways(values: MergedValues) -> bool:
     """Whether L{FEDERATION_KEY} takes effect. Gateways route only TLS, so it needs a certificate and a CA."""
 
     def is_set(key: str) -> bool:
@@ -97,7 +97,7 @@ def federates_through_gateways(values: Values) -> bool:
     return values.flag(FEDERATION_KEY) and is_set("cert_file") and (is_set("ca_file") or is_set("ca_path"))
 
 
-def _transport_of_federation(values: Values) -> dict[str, object]:
+def _transport_of_federation(values: MergedValues) -> dict[str, object]:
     key = "transports.wan"
     name = parse_choice(values.string(key)).name
     if name == FEDERATION_TRANSPORT:
@@ -119,7 +119,7 @@ class Transports(Section, frozen=True, kw_only=True):
     clients: str = setting("Transport of the listeners for HTTP, DNS and gRPC.", default=DEFAULT_TRANSPORT)
 
     @staticmethod
-    def derive_fields(values: Values) -> dict[str, object]:
+    def derive_fields(values: MergedValues) -> dict[str, object]:
         for link in LINKS:
             key = f"transports.{link}"
             if values.string(key) == DEFAULT_TRANSPORT:

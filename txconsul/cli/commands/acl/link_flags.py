@@ -7,7 +7,7 @@ from typing import Any
 
 from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed
-from txconsul.cli.commands.acl.object_requests import Item, Resource
+from txconsul.cli.commands.acl.object_requests import ACLObjectKind, Item
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import LIST, STRING, Flag
@@ -73,7 +73,7 @@ def require_link(call: Call, noun: str, flags: Sequence[str], last: str) -> None
         raise Failed("Cannot combine the use of templated-policy flag with templated-policy-file")
 
 
-def links(client: Client, resource: Resource, names: Iterable[str], ids: Iterable[str]) -> list[Item]:
+def links(client: Client, resource: ACLObjectKind, names: Iterable[str], ids: Iterable[str]) -> list[Item]:
     """
     Links to policies or roles. The agent looks up the names.
 

@@ -40,7 +40,7 @@ def get_optional(client: Client, path: str, error_prefix: str) -> Item | None:
     return None if response.status == 404 else response.fields()
 
 
-class Resource(NamedTuple):
+class ACLObjectKind(NamedTuple):
     """
     One kind of ACL objects. Its methods raise L{Failed} if the agent refuses the request.
 
@@ -125,10 +125,10 @@ class Resource(NamedTuple):
         call.print(f"{self.name.capitalize()} {go_quoted(id)} deleted successfully")
 
 
-TOKEN = Resource(
+TOKEN = ACLObjectKind(
     "token", "tokens", id_field="AccessorID", aliases={"anonymous": "00000000-0000-0000-0000-000000000002"}
 )
-POLICY = Resource(
+POLICY = ACLObjectKind(
     "policy",
     "policies",
     aliases={
@@ -136,9 +136,11 @@ POLICY = Resource(
         "builtin/global-read-only": "00000000-0000-0000-0000-000000000002",
     },
 )
-ROLE = Resource("role", "roles")
-AUTH_METHOD = Resource("auth method", "auth-methods", id_name="name")
-BINDING_RULE = Resource("binding rule", "binding-rules", unknown_id="no such rule ID with prefix: {id}: ACL not found")
+ROLE = ACLObjectKind("role", "roles")
+AUTH_METHOD = ACLObjectKind("auth method", "auth-methods", id_name="name")
+BINDING_RULE = ACLObjectKind(
+    "binding rule", "binding-rules", unknown_id="no such rule ID with prefix: {id}: ACL not found"
+)
 
 
 def id_or_name(call: Call, missing: str = "Must specify either the -id or -name parameters") -> tuple[str, str]:

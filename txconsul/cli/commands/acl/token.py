@@ -20,7 +20,7 @@ from txconsul.cli.commands.acl.link_flags import (
     service_identities,
     templated_policies,
 )
-from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, Item, Resource, call_api, changed_fields
+from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, ACLObjectKind, Item, call_api, changed_fields
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
@@ -183,7 +183,7 @@ def update(call: Call) -> None:
     show(call, call_api(client, "PUT", api_path(TOKEN.path, id), f"Failed to update token {id}", fields), token_lines)
 
 
-def _links_after_update(call: Call, client: Client, resource: Resource, current: list[Item] | None) -> list[Item]:
+def _links_after_update(call: Call, client: Client, resource: ACLObjectKind, current: list[Item] | None) -> list[Item]:
     flags, kind = call.flags, resource.name
     names, ids = flags[f"{kind}-name"], flags[f"{kind}-id"]
     more_names, more_ids = flags[f"append-{kind}-name"], flags[f"append-{kind}-id"]

@@ -12,7 +12,7 @@ from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.host_port import split_address
 
 if TYPE_CHECKING:
-    from txconsul.proxy.settings import Public, Settings
+    from txconsul.proxy.settings import BuiltinProxySettings, Public
 
 
 @command(
@@ -66,18 +66,18 @@ def run(call: Call) -> int:
     return 0
 
 
-def _settings_of_flags(call: Call) -> Settings:
+def _settings_of_flags(call: Call) -> BuiltinProxySettings:
     """
     The proxy's settings from the flags.
 
     @raise InvalidRequest: they are incomplete.
     """
-    from txconsul.proxy.settings import Settings, read_upstream
+    from txconsul.proxy.settings import BuiltinProxySettings, read_upstream
 
     if not call.flags["service"]:
         raise InvalidRequest("One of -sidecar-for, -proxy-id and -service says what the proxy is to do")
     upstreams = tuple(map(read_upstream, call.flags["upstream"]))
-    return Settings(call.flags["service"], _public_listener(call), upstreams)
+    return BuiltinProxySettings(call.flags["service"], _public_listener(call), upstreams)
 
 
 def _public_listener(call: Call) -> Public | None:
@@ -95,7 +95,7 @@ def _public_listener(call: Call) -> Public | None:
         raise InvalidRequest(str(error)) from None
 
 
-def _run_proxy(call: Call, id: str, settings: Settings | None) -> None:
+def _run_proxy(call: Call, id: str, settings: BuiltinProxySettings | None) -> None:
     import time
     from random import Random
 
@@ -104,16 +104,16 @@ def _run_proxy(call: Call, id: str, settings: Settings | None) -> None:
     from txconsul.net.interfaces import global_reactor
     from txconsul.process import handle_signals, monotonic, raise_file_limit
     from txconsul.proxy.agent_client import AgentClient
-    from txconsul.proxy.proxy import Proxy
-    from txconsul.proxy.registration import Registration
+    from txconsul.proxy.proxy import BuiltinProxy
+    from txconsul.proxy.registration import SelfRegistration
 
     reactor = global_reactor()
     monotonic(reactor)
     start_logging(call.flags["log-level"], call.flags["log-json"], None)
     agent = AgentClient(DirectNetwork(reactor), call.settings())
-    proxy = Proxy(agent, Random(), time.time, settings=settings, id=id, files=raise_file_limit())
+    proxy = BuiltinProxy(agent, Random(), time.time, settings=settings, id=id, files=raise_file_limit())
     if call.flags["register"] and settings is not None and settings.public is not None:
-        Registration(agent, settings.service, settings.public, call.flags["register-id"]).setServiceParent(proxy)
+        SelfRegistration(agent, settings.service, settings.public, call.flags["register-id"]).setServiceParent(proxy)
     reactor.callWhenRunning(proxy.startService)
     reactor.callWhenRunning(handle_signals, reactor, lambda: None)
     reactor.addSystemEventTrigger("before", "shutdown", proxy.stopService)

@@ -207,12 +207,12 @@ def _show_data(call: Call, directory: DataDirectory, node_id: str) -> Configurat
 
 def _write_peers_file(directory: DataDirectory, node_id: str, address: str, latest: Configuration) -> None:
     """Write the peers file, which the next start reads."""
-    from txconsul.agent.server.peers_file import Peer, PeersFile
+    from txconsul.agent.server.peers_file import PeersFile, PeersFileServer
 
     address = address or next((server.address for server in latest.servers if server.id == node_id), "")
     if not address:
         raise Failed("Its group did not know this server: say with -address where it is reached")
     try:
-        PeersFile(directory.raft).write([Peer(node_id, address)])
+        PeersFile(directory.raft).write([PeersFileServer(node_id, address)])
     except ValueError as error:
         raise Failed(str(error)) from None

@@ -50,7 +50,7 @@ _READ_BYTES = 1 << 18
 
 
 @dataclass
-class Group:
+class RecordTotals:
     """The number and size of some records."""
 
     name: str
@@ -81,8 +81,8 @@ class Survey:
     @ivar size: bytes of all records.
     """
 
-    types: dict[str, Group] = field(default_factory=dict)
-    keys: dict[str, Group] = field(default_factory=dict)
+    types: dict[str, RecordTotals] = field(default_factory=dict)
+    keys: dict[str, RecordTotals] = field(default_factory=dict)
     size: int = 0
 
     @property
@@ -121,8 +121,8 @@ def type_name(number: int) -> str:
     return _NAMES.get(number, f"Unknown({number})")
 
 
-def _count_record(groups: dict[str, Group], name: str, size: int) -> None:
-    group = groups.setdefault(name, Group(name))
+def _count_record(groups: dict[str, RecordTotals], name: str, size: int) -> None:
+    group = groups.setdefault(name, RecordTotals(name))
     group.size += size
     group.count += 1
 
@@ -204,12 +204,12 @@ def run(call: Call) -> None:
         call.print(_format_json(meta, statistics) if call.wants_json() else _format_pretty(meta, statistics))
 
 
-def _sort_by_size(groups: Iterable[Group]) -> list[Group]:
+def _sort_by_size(groups: Iterable[RecordTotals]) -> list[RecordTotals]:
     return sorted(groups, key=lambda group: (-group.size, group.name))
 
 
 def _format_json(meta: SnapshotMeta, statistics: Survey) -> str:
-    def rows(groups: Iterable[Group]) -> list[dict[str, str | int]]:
+    def rows(groups: Iterable[RecordTotals]) -> list[dict[str, str | int]]:
         return [{"Name": group.name, "Sum": group.size, "Count": group.count} for group in _sort_by_size(groups)]
 
     output = {
@@ -237,7 +237,7 @@ def _format_pretty(meta: SnapshotMeta, statistics: Survey) -> bytes:
     return align(to_bytes("\n".join(lines)), width_min=_WIDTH_MIN, padding=_PADDING)
 
 
-def _table_lines(title: str, groups: Iterable[Group], total: int) -> list[str]:
+def _table_lines(title: str, groups: Iterable[RecordTotals], total: int) -> list[str]:
     rule = f" {_RULE}\t{_RULE}\t{_RULE}"
     rows = [f" {group.name}\t{group.count}\t{_format_size(group.size)}" for group in _sort_by_size(groups)]
     return [f" {title}\tCount\tSize", rule, *rows, rule, f" Total\t\t{_format_size(total)}"]

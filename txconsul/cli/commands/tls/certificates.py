@@ -106,7 +106,7 @@ def new_authority(common_name: str, days: int, domains: Sequence[str], uri: str)
     return Pair(builder.sign(key, hashes.SHA256()), key)
 
 
-class Authority:
+class SigningAuthority:
     """Signs certificates."""
 
     def __init__(self, certificate: x509.Certificate, key: SigningKey) -> None:
@@ -162,7 +162,7 @@ class Authority:
             crypto.X509StoreContext(store, crypto.X509.from_cryptography(certificate)).verify_certificate()
 
 
-def read_authority(ca: str, key: str) -> Authority:
+def read_authority(ca: str, key: str) -> SigningAuthority:
     """
     Read an authority's files.
 
@@ -180,7 +180,7 @@ def read_authority(ca: str, key: str) -> Authority:
     key_format = Encoding.DER, PublicFormat.SubjectPublicKeyInfo
     if signing_key.public_key().public_bytes(*key_format) != certificate.public_key().public_bytes(*key_format):
         raise Failed(f"{key} is not the key of {ca}")
-    return Authority(certificate, signing_key)
+    return SigningAuthority(certificate, signing_key)
 
 
 def _read_file(name: str, error_prefix: str) -> bytes:

@@ -25,31 +25,33 @@ _NO_ENDPOINT = (
 )
 
 
-class Result(NamedTuple):
+class CheckOutcome(NamedTuple):
     """@ivar advice: what to do after a failure; empty for a success."""
 
     text: str
     advice: Sequence[str] = ()
 
 
-def check_certificates(certs: Message, config: EnvoyConfig, now: datetime) -> list[Result]:
+def check_certificates(certs: Message, config: EnvoyConfig, now: datetime) -> list[CheckOutcome]:
     """@param certs: the page C{/certs}. It has the certificates of listeners and clusters, and those of SDS."""
     contexts = certs.get("certificates", ())
     failures = [
-        Result(f"Certificate {go_quoted(name)} has not arrived", [_AGENT_LOG]) for name in config.missing_secrets
+        CheckOutcome(f"Certificate {go_quoted(name)} has not arrived", [_AGENT_LOG]) for name in config.missing_secrets
     ]
     if not contexts:
-        failures.append(Result("No certificates found", [_AGENT_LOG]))
+        failures.append(CheckOutcome("No certificates found", [_AGENT_LOG]))
     for field, what in (("ca_cert", "CA certificate"), ("cert_chain", "Certificate chain")):
         certificates = [one for context in contexts for one in context.get(field, ()) if "expiration_time" in one]
         if any(datetime.fromisoformat(one["expiration_time"]) < now for one in certificates):
-            failures.append(Result(f"{what} is expired", [_AGENT_LOG]))
+            failures.append(CheckOutcome(f"{what} is expired", [_AGENT_LOG]))
         if any(datetime.fromisoformat(one["valid_from"]) > now for one in certificates):
-            failures.append(Result(f"{what} is not valid yet", ["Compare this machine's clock with the servers'"]))
-    return failures or [Result("Certificates are valid")]
+            failures.append(
+                CheckOutcome(f"{what} is not valid yet", ["Compare this machine's clock with the servers'"])
+            )
+    return failures or [CheckOutcome("Certificates are valid")]
 
 
-def check_statistics(stats: Message) -> list[Result]:
+def check_statistics(stats: Message) -> list[CheckOutcome]:
     """@param stats: the page C{/stats}."""
     values: dict[str, int] = {one["name"]: one["value"] for one in stats.get("stats", ()) if "value" in one}
     rejected, failed = (
@@ -57,18 +59,18 @@ def check_statistics(stats: Message) -> list[Result]:
         for suffix in (".update_rejected", ".upstream_cx_connect_fail")
     )
     results = [
-        Result(
+        CheckOutcome(
             f"Envoy has {rejected} rejected configurations", [f"{_AGENT_LOG}: it has the reason"] if rejected else ()
         ),
-        Result(f"Envoy has detected {failed} connection failure(s)"),
+        CheckOutcome(f"Envoy has detected {failed} connection failure(s)"),
     ]
     if values.get("control_plane.connected_state") == 0:
         advice = ["Check that the agent runs, and Envoy's -grpc-addr and token. Envoy's log has the reason"]
-        results.append(Result("Envoy is not connected to its agent, and gets no changes", advice))
+        results.append(CheckOutcome("Envoy is not connected to its agent, and gets no changes", advice))
     return results
 
 
-def check_upstream(name: str, chains: Sequence[Message], config: EnvoyConfig, clusters: Message) -> list[Result]:
+def check_upstream(name: str, chains: Sequence[Message], config: EnvoyConfig, clusters: Message) -> list[CheckOutcome]:
     """
     Follow an upstream from its listener to its endpoints.
 
@@ -84,20 +86,24 @@ def check_upstream(name: str, chains: Sequence[Message], config: EnvoyConfig, cl
     for cluster in names:
         results += _check_cluster(cluster, upstream, config, hosts)
     if not names:
-        results.append(Result("No clusters found on route or listener", [_AGENT_LOG]))
-    return results if any(result.advice for result in results) else [*results, Result("Upstream resources are valid")]
+        results.append(CheckOutcome("No clusters found on route or listener", [_AGENT_LOG]))
+    return (
+        results
+        if any(result.advice for result in results)
+        else [*results, CheckOutcome("Upstream resources are valid")]
+    )
 
 
 def _check_cluster(
     name: str, upstream: str, config: EnvoyConfig, hosts: Mapping[str, Sequence[Message]]
-) -> Iterator[Result]:
+) -> Iterator[CheckOutcome]:
     members = config.failover_clusters(name) if name in config.clusters else []
     for cluster in (name, *members):
         yield _result(cluster in config.clusters, f"cluster {go_quoted(cluster)} {upstream}", _NO_RESOURCE)
     if name not in config.clusters:
         return
     if config.clusters[name].get("type") == "ORIGINAL_DST":
-        yield Result(f"Cluster {go_quoted(name)} is a passthrough cluster, skipping endpoint healthiness check")
+        yield CheckOutcome(f"Cluster {go_quoted(name)} is a passthrough cluster, skipping endpoint healthiness check")
         return
     is_healthy = any(_is_healthy(host) for cluster in members or [name] for host in hosts.get(cluster, ()))
     kind = "aggregate cluster" if members else "cluster"
@@ -110,5 +116,5 @@ def _is_healthy(host: Message) -> bool:
     return health.get("eds_health_status", "UNKNOWN") in ("HEALTHY", "UNKNOWN", "DEGRADED") and not has_failed
 
 
-def _result(exists: bool, what: str, advice: Sequence[str]) -> Result:
-    return Result(f"{what[0].upper()}{what[1:]} found") if exists else Result(f"No {what}", advice)
+def _result(exists: bool, what: str, advice: Sequence[str]) -> CheckOutcome:
+    return CheckOutcome(f"{what[0].upper()}{what[1:]} found") if exists else CheckOutcome(f"No {what}", advice)

@@ -12,7 +12,7 @@ from txconsul.cli.commands.troubleshoot.envoy_config import EnvoyConfig, Message
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.host_port import split_address
-from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.agent_settings import ClientSettings
 
 _VIRTUAL_ADDRESSES = ip_network("240.0.0.0/4")
 _FLAGS = (
@@ -34,7 +34,7 @@ def _admin_reader(call: Call, error_prefix: str) -> Callable[..., Message]:
     if not is_socket:
         with failing("Invalid Envoy Admin endpoint", ValueError):
             split_address(address)
-    client = call.connect(Settings(address.removeprefix("unix://"), unix=is_socket))
+    client = call.connect(ClientSettings(address.removeprefix("unix://"), unix=is_socket))
     return lambda path, **params: client.call("GET", path, params, error_prefix=error_prefix).fields()
 
 

@@ -105,7 +105,7 @@ envoy.config.core.v3.TcpKeepalive: keepalive_probes number, keepalive_time numbe
 """
 
 
-class Message(NamedTuple):
+class MessageType(NamedTuple):
     """
     @ivar name: the full name.
     @ivar fields: names and types, in the order of the API.
@@ -116,15 +116,15 @@ class Message(NamedTuple):
 
 
 @cache
-def _messages() -> dict[str, Message]:
+def _messages() -> dict[str, MessageType]:
     messages = {}
     for line in _FIELDS.strip().splitlines():
         name, _, fields = line.partition(":")
         typed = [field.split() for field in fields.split(",")]
-        messages[name.rpartition(".")[2]] = Message(name, {field: (of or ["string"])[0] for field, *of in typed})
+        messages[name.rpartition(".")[2]] = MessageType(name, {field: (of or ["string"])[0] for field, *of in typed})
     return messages
 
 
-def message(name: str) -> Message | None:
+def message(name: str) -> MessageType | None:
     """A message by its short name; None if its fields are not listed here."""
     return _messages().get(name)

@@ -11,14 +11,14 @@ from typing import Any
 
 from txconsul.language.go.quote import quote
 from txconsul.records.base import Record
-from txconsul.records.config_entry.envoy.fields import RESOURCES, Message, message
+from txconsul.records.config_entry.envoy.fields import RESOURCES, MessageType, message
 from txconsul.records.weak_decode import go_kind
 
 #: The number of fields that an error lists, unless C{Debug} is set.
 _SHOWN_FIELDS = 10
 
 
-class ServiceName(Record, frozen=True):
+class PatchedService(Record, frozen=True):
     """The service whose resources are patched."""
 
     name: str = ""
@@ -29,7 +29,7 @@ class ResourceFilter(Record, frozen=True):
 
     resource_type: str = ""
     traffic_direction: str = ""
-    services: tuple[ServiceName, ...] = ()
+    services: tuple[PatchedService, ...] = ()
 
 
 class Patch(Record, frozen=True):
@@ -98,10 +98,10 @@ def _check_choice(field: str, value: str, known: Iterable[str]) -> None:
         raise _Wrong(f"invalid {field} {quote(value)}; supported values: {', '.join(known)}")
 
 
-def _field_at(resource: Message, path: str, debug: bool) -> tuple[str, str]:
+def _field_at(resource: MessageType, path: str, debug: bool) -> tuple[str, str]:
     """Name and type of the field at a path; the type is empty if it is not listed here."""
     *parents, last = path.lstrip("/").split("/")
-    within: Message | None = resource
+    within: MessageType | None = resource
     for name in parents:
         type_ = _type_of(within, name, debug)
         if type_.endswith("*"):
@@ -116,14 +116,14 @@ def _field_at(resource: Message, path: str, debug: bool) -> tuple[str, str]:
                 " child fields"
             )
         # Google's wrapper types for numbers and booleans are messages with a value
-        within = Message(type_, {"value": type_}) if type_ in _SCALARS else message(type_)
+        within = MessageType(type_, {"value": type_}) if type_ in _SCALARS else message(type_)
     return last, _type_of(within, last, debug)
 
 
 _SCALARS = ("string", "number", "bool", "enum")
 
 
-def _type_of(within: Message | None, name: str, debug: bool) -> str:
+def _type_of(within: MessageType | None, name: str, debug: bool) -> str:
     if not name:
         raise _Wrong("empty field name in path")
     if within is None:
@@ -133,7 +133,7 @@ def _type_of(within: Message | None, name: str, debug: bool) -> str:
     return within.fields[name]
 
 
-def _format_field_names(holder: Message, debug: bool) -> str:
+def _format_field_names(holder: MessageType, debug: bool) -> str:
     names = list(holder.fields)
     listed_names = names if debug else names[:_SHOWN_FIELDS]
     more = len(names) > len(listed_names)
