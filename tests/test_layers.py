@@ -200,7 +200,7 @@ class LayerTests(SynchronousTestCase):
             for module, path in modules().items()
             if any(name.startswith("txconsul.client.") for name, _ in imports(path))
         }
-        self.assertLessEqual(users, {"client", "proxy", "testing"})  # testing: the fixture consul_client
+        self.assertLessEqual(users, {"cli", "client", "proxy", "testing"})  # testing: the fixture consul_client
 
     def test_clientDoesNotImportCommands(self) -> None:
         """Neither the Python client nor anything that it imports loads a module of the command line."""
@@ -211,6 +211,12 @@ class LayerTests(SynchronousTestCase):
         for module in loaded:
             loaded += imported.pop(module, ())
         self.assertEqual({module for module in loaded if package(module) == "cli"}, set())
+
+    def test_oneReaderOfResponses(self) -> None:
+        """One module parses HTTP/1.1 responses, and one asks a proxy for a tunnel."""
+        texts = {module: path.read_text() for module, path in modules().items()}
+        for mark, home in ("HttpResponseParser", "response_reader"), ('"CONNECT ', "proxy_handshake"):
+            self.assertEqual([name for name, text in texts.items() if mark in text], [f"txconsul.net.http.{home}"])
 
     def test_noShapelessNames(self) -> None:
         """No module has a name that fits everything."""

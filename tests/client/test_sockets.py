@@ -91,7 +91,8 @@ class SocketTests(SynchronousTestCase):
 
     def test_brokenResponses(self) -> None:
         """Each one is an error of the client."""
-        for response, cause in ((b"hello\r\n", "malformed"), (OK[:-1], "EOF"), (b"", "EOF")):
+        chunks = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ntrue\r\n"
+        for response, cause in ((b"hello\r\n", "malformed"), (OK[:-1], "EOF"), (chunks, "EOF"), (b"", "EOF")):
             self.serve(response)
             self.assertIn(cause, str(self.assertRaises(Unreachable, self.client().request, "GET", "/v1/a")))
 

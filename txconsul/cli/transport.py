@@ -2,7 +2,7 @@
 HTTP requests over sockets.
 
 A connection is used again when its response was read to the end, for commands with many requests, such as C{kv import}.
-Responses have no time limit, but a L{Watchdog} notices a paused agent. TLS is imported only if it is configured.
+Responses have no time limit, but a L{Watchdog} notices a paused agent.
 """
 
 from __future__ import annotations
@@ -10,65 +10,88 @@ from __future__ import annotations
 import select
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Iterator
 from contextlib import suppress
-from io import BufferedReader
 
 from txconsul.cli.api_client import Client, Request, Response
-from txconsul.cli.http_messages import ResponseReader, encode_request
 from txconsul.cli.watchdog import Watchdog
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.sockets import dial, endpoints
+from txconsul.net.http.response_reader import ResponseReader
+from txconsul.net.http.sockets import Dialer, endpoints
 from txconsul.net.os_errors import system_error
 
 #: Bytes to read at once.
 _READ_BYTES = 1 << 16
+_METHODS_WITH_BODY = ("PATCH", "POST", "PUT")
 _PAUSED = "the agent does not respond: it accepts connections, but its process is paused or overloaded"
 
 
 def connect(settings: ClientSettings) -> Client:
     """
-    A client that connects at its first request.
+    Make a client that connects at its first request.
 
-    @raise BadSettings: TLS files cannot be used. They are read even if the scheme is http, as in Consul.
+    @raise BadSettings: TLS files cannot be used.
     """
-    wants_tls = settings.scheme == "https"
-    if wants_tls or settings.ca_file or settings.ca_path or settings.client_cert or settings.client_key:
-        from txconsul.net.http.socket_tls import dial_with_tls, tls_context
-
-        context = tls_context(settings)
-        if wants_tls:
-            return Client(settings, _Sockets(settings, lambda: dial_with_tls(settings, context)).exchange)
-    return Client(settings, _Sockets(settings, lambda: dial(settings)).exchange)
+    return Client(settings, _Sockets(Dialer(settings)).exchange)
 
 
-def _reader_of(sock: socket.socket) -> BufferedReader:
+def encode_request(request: Request, host: str) -> Iterator[bytes]:
+    """
+    Encode a request, in pieces.
+
+    @raise TransportFailed: a header has a character that cannot be sent.
+    """
+    body, headers = request.body, {"Host": host, "User-Agent": "txconsul", **request.headers}
+    if isinstance(body, bytes) or (body is None and request.method in _METHODS_WITH_BODY):
+        headers["Content-Length"] = str(len(body or b""))
+    is_chunked = body is not None and "Content-Length" not in headers
+    if is_chunked:
+        headers["Transfer-Encoding"] = "chunked"
+    lines = [f"{request.method} {request.target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
+    if any("\r" in line or "\n" in line or max(line) > "\xff" for line in lines):
+        # without the header, which may have the token
+        raise TransportFailed("net/http: a header's value cannot be sent, such as a token of several lines")
+    head = "\r\n".join([*lines, "\r\n"]).encode("latin-1")
+    if body is None or isinstance(body, bytes):
+        yield head + (body or b"")
+        return
+    yield head
+    for piece in filter(None, body):
+        yield b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece
+    if is_chunked:
+        yield b"0\r\n\r\n"
+
+
+def _receive(sock: socket.socket, reader: ResponseReader) -> None:
+    """Wait for more of a response. @raise TransportFailed: it is malformed or cut off."""
     if sys.platform == "win32":
-        from txconsul.cli.windows.socket_reader import SocketReader
+        from txconsul.cli.windows.socket_reader import receive
 
-        return BufferedReader(SocketReader(sock))
-    return sock.makefile("rb")
+        data = receive(sock, _READ_BYTES)
+    else:
+        data = sock.recv(_READ_BYTES)
+    if data:
+        reader.feed(data)
+    else:
+        reader.connection_closed()
 
 
 class _Sockets:
     """The transport. It keeps at most one idle connection."""
 
-    def __init__(self, settings: ClientSettings, open_connection: Callable[[], socket.socket]) -> None:
-        self._settings = settings
-        self._open_connection = open_connection
+    def __init__(self, dialer: Dialer) -> None:
+        self._dialer = dialer
         self._idle: socket.socket | None = None
 
     def exchange(self, request: Request) -> Response:
         """Send a request, and return its response. See L{txconsul.cli.api_client.Transport}."""
         sock = self._get_connection()
-        file = _reader_of(sock)
         is_blocking = "&index=" in "&" + request.target.partition("?")[2]
-        watchdog = None if is_blocking else Watchdog(sock, self._open_connection, self._settings.host)
+        watchdog = None if is_blocking else Watchdog(sock, self._dialer)
         try:
-            return self._send_and_receive(sock, file, request)
+            return self._send_and_receive(sock, request)
         except BaseException as error:
-            file.close()
             sock.close()
             if watchdog is not None and watchdog.gave_up and isinstance(error, TransportFailed):
                 hint = "" if request.method == "GET" else ". It may still carry out this request"
@@ -85,7 +108,7 @@ class _Sockets:
             if not select.select([sock], [], [], 0)[0]:
                 return sock
             sock.close()
-        return self._open_connection()
+        return self._dialer.dial()
 
     def give_back(self, sock: socket.socket) -> None:
         """Keep a connection whose response was read to the end."""
@@ -93,49 +116,44 @@ class _Sockets:
             self._idle.close()
         self._idle = sock
 
-    def _send_and_receive(self, sock: socket.socket, file: BufferedReader, request: Request) -> Response:
+    def _send_and_receive(self, sock: socket.socket, request: Request) -> Response:
         route = endpoints(sock)
         write_failure: TransportFailed | None = None
         try:
-            for piece in encode_request(request, self._settings.host):
+            for piece in encode_request(request, self._dialer.settings.host):
                 sock.sendall(piece)
         except OSError as error:
             write_failure = self.failure(error, route, "write")
             # the agent may have sent a response before it stopped reading
-            if not isinstance(error, ConnectionError) and self._tls_text(error) != "EOF":
+            if not isinstance(error, ConnectionError) and self._dialer.tls_error_text(error) != "EOF":
                 raise write_failure from None
+        reader = ResponseReader()
         try:
-            reader = ResponseReader(file)
+            while not reader.status:
+                _receive(sock, reader)
         except TransportFailed as failure:
             raise write_failure or failure from None
         except OSError as error:
-            is_alert = self._tls_text(error) not in ("", "EOF")
+            is_alert = self._dialer.tls_error_text(error) not in ("", "EOF")
             raise write_failure if write_failure and not is_alert else self.failure(error, route, "read") from None
-        if write_failure:
-            reader.keeps_connection = False
-        body = _Body(self, sock, file, reader, route)
+        body = _Body(self, sock, reader, route, may_reuse=write_failure is None)
         return Response(reader.status, reader.headers, body, body.interrupt)
 
     def failure(self, error: OSError, route: str, operation: str) -> TransportFailed:
         """Convert an error of a socket."""
-        text = self._tls_text(error) or f"{operation} {route}: {operation}: {system_error(error)}".replace(" :", ":")
-        return TransportFailed(text)
-
-    def _tls_text(self, error: OSError) -> str:
-        from txconsul.net.http.socket_tls import tls_error_text
-
-        return tls_error_text(error, self._settings)
+        text = f"{operation} {route}: {operation}: {system_error(error)}".replace(" :", ":")
+        return TransportFailed(self._dialer.tls_error_text(error) or text)
 
 
 class _Body:
     """A response's body. At its end, the connection is free for the next request."""
 
     def __init__(
-        self, sockets: _Sockets, sock: socket.socket, file: BufferedReader, reader: ResponseReader, route: str
+        self, sockets: _Sockets, sock: socket.socket, reader: ResponseReader, route: str, may_reuse: bool
     ) -> None:
         self._sockets = sockets
         self._socket: socket.socket | None = sock
-        self._file = file
+        self._may_reuse = may_reuse
         self._reader = reader
         self._route = route
 
@@ -149,17 +167,21 @@ class _Body:
     def read1(self, size: int = -1, /) -> bytes:
         if self._socket is None:
             return b""
+        reader = self._reader
         try:
-            data = self._reader.read_available(size if 0 < size < _READ_BYTES else _READ_BYTES)
+            while not reader.body and not reader.is_complete:
+                _receive(self._socket, reader)
         except (OSError, TransportFailed) as error:
             self.close()
             raise self._sockets.failure(error, self._route, "read") if isinstance(error, OSError) else error from None
+        data = b"".join(reader.body)
+        reader.body[:] = [data[size:]] if 0 < size < len(data) else []
         if not data:
-            if self._reader.keeps_connection:
+            if reader.keeps_connection and self._may_reuse:
                 self._sockets.give_back(self._socket)
                 self._socket = None
             self.close()
-        return data
+        return data[:size] if size > 0 else data
 
     def interrupt(self) -> None:
         """End the body for a thread that reads it."""
@@ -169,7 +191,6 @@ class _Body:
                 sock.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        self._file.close()
         if self._socket is not None:
             self._socket.close()
             self._socket = None

@@ -9,12 +9,10 @@ from __future__ import annotations
 
 import socket
 import threading
-from collections.abc import Callable
 from contextlib import suppress
 
-from txconsul.cli.api_client import Request
-from txconsul.cli.http_messages import encode_request
 from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http.sockets import Dialer
 
 #: Seconds without a response before the agent is asked whether it runs.
 QUIET_SECONDS = 10.0
@@ -29,11 +27,9 @@ class Watchdog:
     @ivar gave_up: it has done so.
     """
 
-    def __init__(self, watched: socket.socket, open_connection: Callable[[], socket.socket], host: str) -> None:
-        """@param host: for the Host header."""
+    def __init__(self, watched: socket.socket, dialer: Dialer) -> None:
         self._watched = watched
-        self._open_connection = open_connection
-        self._host = host
+        self._dialer = dialer
         self._stopped = threading.Event()
         self.gave_up = False
         threading.Thread(target=self._watch, daemon=True).start()
@@ -52,14 +48,21 @@ class Watchdog:
                 return
 
     def _is_silent(self) -> bool:
-        """Any response is a sign of life, and so is a refusal: an agent that stops still ends its requests."""
+        """
+        Probe the agent, without the token. A refusal is a sign of life: an agent that stops still ends its requests.
+
+        The probe is that of the Python client, which is imported only now, so that commands start quickly.
+        """
+        from txconsul.client.agent import AgentAddress, AgentConnections
+        from txconsul.client.runtime.call import BlockingCall
+        from txconsul.client.runtime.sockets import SocketConnector
+        from txconsul.client.runtime.thread import thread_runtime
+
+        runtime, settings = thread_runtime(), self._dialer.settings._replace(token="", auth=None)
+        address = AgentAddress(settings, None, SocketConnector(self._dialer).connect)
+        agent = AgentConnections(runtime, address, idle_max=0, connect_seconds=None)
         try:
-            with self._open_connection() as probe:
-                probe.settimeout(PROBE_SECONDS)
-                probe.sendall(b"".join(encode_request(Request("OPTIONS", "/v1/status/leader", "", {}), self._host)))
-                probe.recv(1)
-        except TransportFailed as error:
-            return str(error).endswith("timeout")
-        except OSError as error:
-            return isinstance(error, TimeoutError)
+            BlockingCall(runtime, agent.probe("OPTIONS", PROBE_SECONDS)).wait()
+        except (TimeoutError, TransportFailed) as error:
+            return isinstance(error, TimeoutError) or str(error).endswith("timeout")
         return False

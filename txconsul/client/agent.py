@@ -12,13 +12,13 @@ from contextlib import contextmanager
 from typing import NamedTuple
 from urllib.parse import SplitResult, urljoin, urlsplit
 
-import httptools
-
 from txconsul.client.errors import Unreachable
-from txconsul.client.runtime.tasks import AgentStream, Runtime, Scope, StreamFailed, Task
+from txconsul.client.runtime.tasks import AgentStream, Runtime, Scope, Task
 from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import authorization
-from txconsul.net.http.response import HEADER_BYTES_MAX, Response
+from txconsul.net.http.response import Response
+from txconsul.net.http.response_reader import ResponseReader
 
 #: While blocking queries wait, the agent is asked so often whether it is still there, and has as long to respond.
 PROBE_SECONDS = 5.0
@@ -32,7 +32,7 @@ class AgentAddress(NamedTuple):
     How to reach an agent.
 
     @ivar proxy: the HTTP proxy in between.
-    @ivar connect: makes a connection, or raises L{StreamFailed}.
+    @ivar connect: makes a connection, or raises L{TransportFailed}.
     """
 
     settings: ClientSettings
@@ -93,7 +93,7 @@ class AgentConnections:
         except TimeoutError:
             cause = f"no response from {self._name} within {seconds:g} s"
             self.close_idle()
-        except StreamFailed as error:
+        except TransportFailed as error:
             cause = str(error)
         raise Unreachable(f"{what}: {cause}", exchange.was_sent)
 
@@ -109,14 +109,14 @@ class AgentConnections:
         if self._idle:
             try:
                 return await self._exchange(self._idle.pop(), exchange, data, method)
-            except StreamFailed:  # the agent may have closed the idle connection, which says nothing about its health
+            except TransportFailed:  # the agent may have closed the idle connection, and still be healthy
                 if exchange.has_received or not may_repeat:
                     raise
         try:
             with self._runtime.timeout(self._connect_seconds):
                 stream = await self._address.connect()
         except TimeoutError:
-            raise StreamFailed(f"no connection to {self._name} within {self._connect_seconds:g} s") from None
+            raise TransportFailed(f"no connection to {self._name} within {self._connect_seconds:g} s") from None
         return await self._exchange(stream, exchange, data, method)
 
     async def _exchange(self, stream: AgentStream, exchange: _Exchange, data: bytes, method: str) -> Response:
@@ -139,7 +139,7 @@ class AgentConnections:
         """
         with Scope(self._runtime) as scope:
             self._probed.append(scope)
-            self._probing = self._probing or self._runtime.spawn(self._probe())
+            self._probing = self._probing or self._runtime.spawn(self._keep_probing())
             try:
                 yield
             finally:
@@ -148,14 +148,25 @@ class AgentConnections:
                     self._probing.cancel()
                     self._probing = None
 
-    async def _probe(self) -> None:
+    async def probe(self, method: str, seconds: float) -> None:
+        """
+        Send a request that shows whether the agent runs; any status does. The system still accepts connections for a
+        process that is paused, so other requests would wait for it.
+
+        @param method: C{GET} also needs a server; the agent responds to C{OPTIONS} by itself.
+        @raise TimeoutError: the agent is silent.
+        @raise TransportFailed: the connection failed.
+        """
         target = f"{self._address.settings.prefix}/v1/status/leader?stale"
+        with self._runtime.timeout(seconds):
+            await self._send(method, target, b"", _Exchange(), may_repeat=False)
+
+    async def _keep_probing(self) -> None:
         while True:
             await self._runtime.sleep(PROBE_SECONDS)
             try:
-                with self._runtime.timeout(PROBE_SECONDS):
-                    await self._send("GET", target, b"", _Exchange(), may_repeat=False)
-            except (TimeoutError, StreamFailed) as error:
+                await self.probe("GET", PROBE_SECONDS)
+            except (TimeoutError, TransportFailed) as error:
                 self.close_idle()
                 for scope in self._probed:
                     scope.fail(Unreachable(f"no response from {self._name}: {str(error) or 'i/o timeout'}"))
@@ -163,7 +174,7 @@ class AgentConnections:
 
 class _Exchange:
     """
-    Sends a request and parses its response.
+    Sends a request and reads its response.
 
     @ivar was_sent: whether a request was written to any connection.
     @ivar has_received: whether any byte of the last response has come.
@@ -172,57 +183,15 @@ class _Exchange:
     was_sent = has_received = False
 
     async def run(self, stream: AgentStream, data: bytes, has_body: bool) -> tuple[Response, bool]:
-        """@return: the response, and whether the connection can be used again."""
-        self._parser = parser = httptools.HttpResponseParser(self)
-        self._status = self._header_bytes = 0
-        self._is_complete = self._is_reusable = self.has_received = False
-        self.on_message_begin()
-        self.was_sent = True
+        """Return the response, and whether the connection can be used again."""
+        self.was_sent, self.has_received = True, False
         stream.write(data)
-        try:
-            while not self._is_complete and (has_body or not self._status):
-                received = await stream.read()
+        reader = ResponseReader(has_body)
+        while not reader.is_complete:
+            if received := await stream.read():
                 self.has_received = True
-                parser.feed_data(received)
-                if self._header_bytes > HEADER_BYTES_MAX:
-                    raise StreamFailed("response headers are too large")
-        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            raise StreamFailed(f"malformed HTTP response: {error}") from None
-        except StreamFailed as error:  # a body without a length ends with its connection
-            if (
-                str(error) != "EOF"
-                or not self._status
-                or {"content-length", "transfer-encoding"} & self._headers.keys()
-            ):
-                raise
-        finally:
-            del self._parser  # it refers to this object
-        body = b"".join(self._body)
-        return Response(self._status, self._reason.decode("latin-1"), self._headers, body, len(body)), self._is_reusable
-
-    # ---- called by httptools ----
-
-    def on_message_begin(self) -> None:
-        if self._is_complete:
-            raise StreamFailed("two responses to one request")
-        self._reason = b""
-        self._headers: dict[str, str] = {}
-        self._body: list[bytes] = []
-
-    def on_status(self, text: bytes) -> None:
-        self._reason += text
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        self._header_bytes += len(name) + len(value)
-        self._headers[name.decode("latin-1").lower()] = value.decode("latin-1")
-
-    def on_headers_complete(self) -> None:
-        status = self._parser.get_status_code()
-        self._status = status if status >= 200 else 0  # others are interim responses
-
-    def on_body(self, data: bytes) -> None:
-        self._body.append(data)
-
-    def on_message_complete(self) -> None:
-        if self._status:
-            self._is_complete, self._is_reusable = True, self._parser.should_keep_alive()
+                reader.feed(received)
+            else:
+                reader.connection_closed()
+        body = b"".join(reader.body)
+        return Response(reader.status, reader.reason, reader.headers, body, len(body)), reader.keeps_connection

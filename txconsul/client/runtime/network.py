@@ -10,12 +10,13 @@ from twisted.internet.interfaces import IProtocol
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from txconsul.client.runtime.tasks import AgentStream, Function, Future, Runtime, StreamFailed, TaskCancelled
+from txconsul.client.runtime.tasks import AgentStream, Function, Future, Runtime, TaskCancelled
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import LOOPBACK, DialTarget, OutgoingTLS, TLSOptions, as_go_error, dial, factory_for
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.client import tunnel
+from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import PORTS
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import TLSUnusable, identity
@@ -79,13 +80,13 @@ class NetworkConnector:
         self._tunnel = tunnel(runtime.network, proxy) if proxy is not None and tls is not None else None
 
     async def connect(self) -> AgentStream:
-        """@raise StreamFailed: there is no connection."""
+        """@raise TransportFailed: there is no connection."""
         runtime = self._runtime
         stream, connected = _NetworkStream(runtime), Future[None](runtime)
 
         def finish(result: IProtocol | Failure) -> None:
             if isinstance(result, Failure):
-                runtime.submit(lambda: connected.set_error(StreamFailed(result.getErrorMessage())))
+                runtime.submit(lambda: connected.set_error(TransportFailed(result.getErrorMessage())))
             else:
                 runtime.submit(lambda: connected.set_result(None))
 

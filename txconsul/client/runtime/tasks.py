@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from txconsul.client.errors import ClientError
+from txconsul.net.http.errors import TransportFailed
 
 T = TypeVar("T")
 Function = Callable[[], object]
@@ -258,10 +259,6 @@ class Limit:
             self._free += 1
 
 
-class StreamFailed(Exception):
-    """A connection was not made, or is lost; the message has the cause."""
-
-
 class AgentStream(ABC):
     """A connection to an agent."""
 
@@ -289,12 +286,16 @@ class AgentStream(ABC):
         return not self._end and not self._received
 
     async def read(self) -> bytes:
-        """@raise StreamFailed: no more data will come. The message is C{EOF} if the agent closed the connection."""
+        """
+        Wait for data. The result is empty if the agent has closed the connection.
+
+        @raise TransportFailed: the connection is lost in another way.
+        """
         if self.is_idle:
             self._readable = Future(self._runtime)
             await self._readable
-        if not self._received:
-            raise StreamFailed(self._end)
+        if not self._received and self._end != "EOF":
+            raise TransportFailed(self._end)
         received, self._received = self._received, []
         return b"".join(received)
 

@@ -1,5 +1,5 @@
 """
 HTTP as a client: for checks, watches and auth methods, the command line and the Python client.
 
-The last two load no Twisted, so only C{client}, C{http1} and C{http2} may import it.
+The last two load no Twisted, so only C{client}, C{http1}, C{http2} and C{tunnels} may import it.
 """

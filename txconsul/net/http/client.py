@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
-from urllib.parse import SplitResult, unquote_to_bytes, urljoin, urlsplit
+from urllib.parse import SplitResult, urljoin, urlsplit
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IProtocol, IProtocolFactory
@@ -23,9 +23,10 @@ from txconsul.language.host_port import split_address
 from txconsul.net.dial_errors import as_cancelled
 from txconsul.net.dialing import LOOPBACK, CannotDial, Connect, DialTarget, TLSOptions, as_go_error, dial, factory_for
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
+from txconsul.net.http.proxy_handshake import TunnelProxy
 from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for
+from txconsul.net.http.tunnels import ProxyError, open_tunnel
 from txconsul.net.tls.transport import TLSFactory
-from txconsul.net.tunnels import ProxyError, TunnelProxy, open_tunnel
 
 #: As many as Go's client follows.
 REDIRECTS_MAX = 10
@@ -222,9 +223,7 @@ class HTTPClient:
 
 def tunnel(network: INetwork, proxy: SplitResult) -> Connect:
     """Return a function for L{txconsul.net.dialing.dial} that connects through an HTTP proxy, with C{CONNECT}."""
-    host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
-    user = None if proxy.username is None else unquote_to_bytes(proxy.username)
-    settings = TunnelProxy("http", host, port, user, unquote_to_bytes(proxy.password or ""))
+    settings = TunnelProxy.of_url(proxy)
 
     def connect(target: DialTarget, factory: IProtocolFactory) -> Deferred[IProtocol]:
         return open_tunnel(network, settings, target.host, target.port, factory).addErrback(_as_go_refusal)

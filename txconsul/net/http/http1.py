@@ -7,15 +7,16 @@ Source: RFC 9110 and RFC 9112.
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 
-import httptools
 from twisted.internet.defer import Deferred
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
 from txconsul.errors import PeerMisbehaved
-from txconsul.net.http.response import HEADER_BYTES_MAX as HEADER_BYTES_MAX
+from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.response import Response as Response
+from txconsul.net.http.response_reader import ResponseReader
 
 
 class HTTPClientProtocol(Protocol):
@@ -30,7 +31,6 @@ class HTTPClientProtocol(Protocol):
         self.usable = False
         self.has_received = False
         self._response: Deferred[Response] | None = None
-        self._parser: httptools.HttpResponseParser = None  # type: ignore[assignment]  # each request sets it
         self._lost = connectionDone
 
     def connectionMade(self) -> None:
@@ -50,14 +50,10 @@ class HTTPClientProtocol(Protocol):
             response.errback(self._lost)
             return response
         self._response = response
-        self._parser = httptools.HttpResponseParser(self)
-        self._head_only = head_only
+        self._reader = ResponseReader(has_body=not head_only)
         self._body_size_max = body_size_max
-        self._reason = b""
-        self._headers: dict[str, str] = {}
-        self._header_bytes = self._body_size = 0
         self._body = bytearray()
-        self._is_final = False
+        self._body_size = 0
         self.has_received = False
         assert self.transport is not None
         self.transport.write(data)
@@ -74,67 +70,38 @@ class HTTPClientProtocol(Protocol):
         if self._response is None:
             self.close()  # there is no request that this could be the response to
             return
+        reader, failure = self._reader, None
         try:
-            self._parser.feed_data(data)
-        except httptools.HttpParserUpgrade:
-            self._finish(keep=False)
-        except httptools.HttpParserError as error:
-            self._fail(PeerMisbehaved(f"malformed HTTP response: {error}"))
+            reader.feed(data)
+        except TransportFailed as error:
+            failure = PeerMisbehaved(str(error))
+        if reader.body:
+            piece = b"".join(reader.body)
+            reader.body.clear()
+            self._body_size += len(piece)
+            self._body += piece
+            if len(self._body) > self._body_size_max:
+                del self._body[: -self._body_size_max or None]
+        if reader.is_complete or failure is not None:
+            self._finish(failure)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.usable = False
         self._lost = reason
         if self._response is not None:
-            if self._is_final and not {"content-length", "transfer-encoding"} & self._headers.keys():
-                self._finish(keep=False)  # a body without a length ends with its connection
-            else:
-                self._fail(reason)
-        self._parser = None  # type: ignore[assignment]  # it refers to this object: break the cycle
+            with suppress(TransportFailed):  # the reason says more
+                self._reader.connection_closed()
+            self._finish(reason)
 
-    # ---- called by httptools ----
-
-    def on_status(self, text: bytes) -> None:
-        """The status line's text, or a part of it."""
-        self._reason += text
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        """One header."""
-        self._header_bytes += len(name) + len(value)
-        if self._header_bytes > HEADER_BYTES_MAX:
-            self._fail(PeerMisbehaved("response headers are too large"))
-        self._headers[name.decode("latin-1").lower()] = value.decode("latin-1")
-
-    def on_headers_complete(self) -> None:
-        """The end of the headers."""
-        status = self._parser.get_status_code()
-        self._is_final = not 100 <= status < 200  # interim responses: RFC 9110, section 15.2
-        if self._is_final and self._head_only:
-            self._finish(keep=False)
-
-    def on_body(self, data: bytes) -> None:
-        """A piece of the body."""
-        self._body_size += len(data)
-        self._body += data
-        if len(self._body) > self._body_size_max:
-            del self._body[: -self._body_size_max or None]
-
-    def on_message_complete(self) -> None:
-        """The end of a response, final or interim."""
-        if self._is_final:
-            self._finish(keep=self._parser.should_keep_alive())
-        else:
-            self._reason, self._headers = b"", {}
-
-    def _finish(self, keep: bool) -> None:
-        waiting, self._response = self._response, None
-        status, reason = self._parser.get_status_code(), self._reason.decode("latin-1")
-        if not keep:
+    def _finish(self, failure: Exception | Failure | None) -> None:
+        """Fire the Deferred: with the response if it is complete, whatever follows it, and else with the failure."""
+        waiting, self._response, reader = self._response, None, self._reader
+        reader.close()
+        if not reader.keeps_connection:
             self.close()
-        if waiting is not None and not waiting.called:
-            waiting.callback(Response(status, reason, self._headers, bytes(self._body), self._body_size))
-
-    def _fail(self, error: Exception | Failure) -> None:
-        waiting, self._response = self._response, None
-        self.close()
-        if waiting is not None and not waiting.called:
-            waiting.errback(error)
+        if waiting is None or waiting.called:
+            return
+        if reader.is_complete:
+            waiting.callback(Response(reader.status, reader.reason, reader.headers, bytes(self._body), self._body_size))
+        else:
+            waiting.errback(failure)

@@ -7,9 +7,6 @@ from typing import Any
 
 import msgspec
 
-#: A response whose headers are longer is refused.
-HEADER_BYTES_MAX = 64 * 1024
-
 
 class Response(msgspec.Struct, frozen=True):
     """

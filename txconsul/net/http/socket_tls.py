@@ -16,33 +16,28 @@ from contextlib import contextmanager
 from txconsul.language.pem import certificate_blocks, is_plain_pem, plain_pem
 from txconsul.net.http.agent_settings import BadSettings, ClientSettings
 from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.sockets import dial, host_and_port
 from txconsul.net.os_errors import file_error, system_error
 
-#: Seconds to wait for a handshake, as Consul's client does.
-HANDSHAKE_SECONDS = 10.0
 #: X509_V_ERR codes of OpenSSL (x509_vfy.h).
 _EXPIRED, _NOT_YET_VALID = 10, 9
 _NAME_MISMATCH, _ADDRESS_MISMATCH = 62, 64
 
 
-def dial_with_tls(settings: ClientSettings, context: ssl.SSLContext) -> socket.socket:
-    """Like L{dial}, with a handshake."""
-    plain = dial(settings)
-    host = settings.server_name or ("localhost" if settings.unix else host_and_port(settings)[0])
+def start_tls(plain: socket.socket, context: ssl.SSLContext, host: str) -> socket.socket:
+    """
+    Make the handshake within the socket's time limit, and return a socket without one.
+
+    @raise TransportFailed: the handshake failed.
+    """
     try:
-        plain.settimeout(HANDSHAKE_SECONDS)
         tls_socket = context.wrap_socket(plain, server_hostname=host)
         tls_socket.settimeout(None)
         return tls_socket
     except TimeoutError:
-        plain.close()
         raise TransportFailed("net/http: TLS handshake timeout") from None
     except ssl.SSLError as error:
-        plain.close()
         raise TransportFailed(_tls_failure(error, host)) from None
     except (OSError, ValueError) as error:
-        plain.close()
         raise TransportFailed(system_error(error) if isinstance(error, OSError) else f"tls: {error}") from None
 
 

@@ -4,26 +4,91 @@ from __future__ import annotations
 
 import socket
 import sys
+from typing import TYPE_CHECKING
+from urllib.parse import SplitResult
 
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.os_errors import system_error
 
-#: Seconds to wait for a connection, as Consul's client does.
+if TYPE_CHECKING:
+    from ssl import SSLContext
+
+#: Seconds to wait for a connection and for a handshake, as Consul's client does.
 DIAL_SECONDS = 30.0
+HANDSHAKE_SECONDS = 10.0
 #: Seconds without data before the first keepalive probe, and between probes; as in Go.
 KEEPALIVE_SECONDS = 15
 _PORTS = {"http": "80", "https": "443"}
 
 
-def dial(settings: ClientSettings) -> socket.socket:
+class Dialer:
     """
-    Connect to the agent over TCP or a Unix socket.
+    Makes connections to one agent. TLS is imported only if it is configured.
 
-    @return: a socket without a time limit.
-    @raise TransportFailed: the connection failed.
+    @ivar context: None without TLS.
     """
-    return _dial_unix(settings.address) if settings.unix else _dial_tcp(settings)
+
+    def __init__(self, settings: ClientSettings, proxy: SplitResult | None = None) -> None:
+        """
+        @param proxy: an HTTP proxy. With TLS it is asked for a tunnel; otherwise it gets the requests.
+        @raise BadSettings: TLS files cannot be used. They are read even if the scheme is http, as in Consul.
+        """
+        self.settings = settings
+        self.context: SSLContext | None = None
+        self._proxy = proxy
+        files = (settings.ca_file, settings.ca_path, settings.client_cert, settings.client_key)
+        if settings.scheme == "https" or any(files):
+            from txconsul.net.http.socket_tls import tls_context
+
+            context = tls_context(settings)
+            self.context = context if settings.scheme == "https" else None
+
+    def dial(self) -> socket.socket:
+        """
+        Connect to the agent.
+
+        @return: a socket without a time limit.
+        @raise TransportFailed: the connection failed.
+        """
+        settings, proxy = self.settings, self._proxy
+        first = settings if proxy is None else ClientSettings(proxy.netloc.rpartition("@")[2])
+        sock = _dial_unix(first.address) if first.unix else _dial_tcp(first)
+        if self.context is None:
+            return sock
+        from txconsul.net.http.socket_tls import start_tls
+
+        with sock:  # TLS takes its descriptor over
+            sock.settimeout(HANDSHAKE_SECONDS)
+            if proxy is not None:
+                _open_tunnel(sock, proxy, *_host_and_port(settings))
+            name = settings.server_name or ("localhost" if settings.unix else _host_and_port(settings)[0])
+            return start_tls(sock, self.context, name)
+
+    def tls_error_text(self, error: OSError) -> str:
+        """Return the message for an error of TLS after the handshake; empty for any other error."""
+        if self.context is None:
+            return ""
+        from txconsul.net.http.socket_tls import tls_error_text
+
+        return tls_error_text(error, self.settings)
+
+
+def _open_tunnel(sock: socket.socket, url: SplitResult, host: str, port: int) -> None:
+    from txconsul.net.http.proxy_handshake import RESPONSE_BYTES_MAX, Handshake, TunnelProxy, TunnelRefused
+
+    try:
+        handshake = Handshake(TunnelProxy.of_url(url), host, port)
+        handshake.start(sock.sendall)
+        while data := sock.recv(RESPONSE_BYTES_MAX):
+            if handshake.feed(data):  # nothing follows before the handshake of TLS begins
+                return
+        problem = "EOF"
+    except TunnelRefused as error:
+        problem = error.args[0]
+    except OSError as error:
+        problem = "i/o timeout" if isinstance(error, TimeoutError) else system_error(error)
+    raise TransportFailed(f"proxy {url.hostname}: {problem}")
 
 
 def _dial_unix(path: str) -> socket.socket:
@@ -40,7 +105,7 @@ def _dial_unix(path: str) -> socket.socket:
 
 def _dial_tcp(settings: ClientSettings) -> socket.socket:
     """Connect to each address of the host in turn. If all fail, report the first error."""
-    host, port = host_and_port(settings)
+    host, port = _host_and_port(settings)
     try:  # for a string, Python would import the codec of international names
         addresses = socket.getaddrinfo(host.encode() if host.isascii() else host, port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):
@@ -72,8 +137,8 @@ def _enable_keepalive(connection: socket.socket) -> None:
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), KEEPALIVE_SECONDS)
 
 
-def host_and_port(settings: ClientSettings) -> tuple[str, int]:
-    """@raise TransportFailed: the address is malformed."""
+def _host_and_port(settings: ClientSettings) -> tuple[str, int]:
+    """Split the agent's address. @raise TransportFailed: it is malformed."""
     address, default = settings.address, _PORTS[settings.scheme]
     if address.startswith("["):
         host, _, rest = address[1:].partition("]")

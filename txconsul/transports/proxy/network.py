@@ -16,9 +16,10 @@ from zope.interface import implementer
 from txconsul.interfaces import INetwork
 from txconsul.net.connecting import CONNECT_SECONDS
 from txconsul.net.dialing import DialTarget
+from txconsul.net.http.proxy_handshake import TunnelProxy
+from txconsul.net.http.tunnels import ProxyError, open_tunnel
 from txconsul.net.reactor import parse_description
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.net.tunnels import ProxyError, TunnelProxy, open_tunnel
 from txconsul.transports.context import TransportContext
 from txconsul.transports.providers import refuse_unknown_options
 from txconsul.transports.proxy.options import OPTIONS, parse_direct_networks, read_proxy

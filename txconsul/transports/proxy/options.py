@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Literal
 from urllib.parse import unquote_to_bytes, urlsplit
 
-from txconsul.net.tunnels import SOCKS_FIELD_BYTES_MAX, TunnelProxy
+from txconsul.net.http.proxy_handshake import SOCKS_FIELD_BYTES_MAX, TunnelProxy
 
 OPTIONS = ("url", "password_file", "direct")
 

@@ -12,9 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.protocols import HalfSide, Side, Sides
 from txconsul.net.dial_errors import dial_error
+from txconsul.net.http.proxy_handshake import RESPONSE_BYTES_MAX, TunnelProxy
+from txconsul.net.http.tunnels import ProxyError, open_tunnel
 from txconsul.net.memory import Wire
 from txconsul.net.protocol_switch import ProtocolSwitch
-from txconsul.net.tunnels import RESPONSE_BYTES_MAX, ProxyError, TunnelProxy, open_tunnel
 from txconsul.testing.clock import SimulatedClock
 
 HTTP = TunnelProxy("http", "proxy", 3128)
@@ -122,7 +123,7 @@ class TunnelTests(SynchronousTestCase):
     def test_httpRefusals(self) -> None:
         """The error has the status at once, with only a short and printable phrase, and without the password."""
         for line, problem in (
-            (b"407 Proxy Authentication Required", "407 Proxy Authentication Required"),
+            (b"407 TunnelProxy Authentication Required", "407 TunnelProxy Authentication Required"),
             (b"403 Denied\x1b[2J", "403 Denied"),
             (b"502 " + b"x" * 200, "502 " + "x" * 100),
             (b"401 wrong password secret", "401"),

@@ -1,0 +1,27 @@
+"""Requests of the commands, as bytes."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.cli.api_client import Request
+from txconsul.cli.transport import encode_request
+from txconsul.net.http.errors import TransportFailed
+
+
+def encode(method, body, **headers):
+    return b"".join(encode_request(Request(method, "/a", "", headers, body), "agent"))
+
+
+class RequestTests(SynchronousTestCase):
+    def test_bodies(self):
+        """Pieces are sent as chunks unless their length is known."""
+        self.assertEqual(encode("GET", None), b"GET /a HTTP/1.1\r\nHost: agent\r\nUser-Agent: txconsul\r\n\r\n")
+        self.assertTrue(encode("PUT", None).endswith(b"Content-Length: 0\r\n\r\n"))
+        self.assertTrue(encode("PUT", [b"a", b"", b"b"]).endswith(b"chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n0\r\n\r\n"))
+        self.assertTrue(encode("PUT", [b"a", b"b"], **{"Content-Length": "2"}).endswith(b": 2\r\n\r\nab"))
+
+    def test_header_stays_text(self):
+        """A token cannot add a header, and is not shown."""
+        for token in "secret\r\nA: b", "secret\n", "secret\N{SNOWMAN}":
+            self.assertNotIn("secret", str(self.assertRaises(TransportFailed, encode, "GET", None, Token=token)))
