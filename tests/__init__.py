@@ -3,6 +3,7 @@ The tests. Those that search (random input, random schedules, simulated worlds, 
 small sample that is the same in each run, and the longest ones are skipped. C{tox -e search} tries new and larger ones.
 """
 
+import gc
 import os
 import sys
 from pathlib import Path
@@ -56,6 +57,9 @@ if not SEED_BASE:
     # Hypothesis takes constants from the modules that are loaded, so its examples would depend on the earlier tests of
     # this process. It has no setting for that.
     providers._get_local_constants = providers.Constants
+
+# With Python's thresholds, collections take a sixth of the CPU time of tests with clusters.
+gc.set_threshold(50_000, 5, 10)
 
 # In this process, a read fails if it uses a part of the state that its watch keys do not cover.
 check_reads()

@@ -82,27 +82,32 @@ def server_of(member: Member) -> ServerParts | None:
 
     @return: None if it is not a server, or if its tags are invalid.
     """
-    tags = member.tags
-    if tags.get("role") != "consul":
+    if member.tags.get("role") != "consul":
         return None
+    return _parse(member.name, member.addr, member.port, member.status, tuple(member.tags.items()))
+
+
+@lru_cache(maxsize=256)  # autopilot reads every server again for each other one, every two seconds
+def _parse(name: str, addr: bytes, port: int, status: Status, items: tuple[tuple[str, str], ...]) -> ServerParts | None:
+    tags = dict(items)
     try:
-        grpc_ports = [_int_or_zero(tags.get(name)) for name in ("grpc_port", "grpc_tls_port")]
+        grpc_ports = [_int_or_zero(tags.get(tag)) for tag in ("grpc_port", "grpc_tls_port")]
         if ("grpc_port" in tags or "grpc_tls_port" in tags) and max(grpc_ports) < 1:
             return None
-        for name, value in tags.items():
-            if name.startswith("sl_"):
+        for tag, value in items:
+            if tag.startswith("sl_"):
                 _number(value.rpartition(":")[2])
         datacenter = tags.get("dc", "")
         return ServerParts(
-            name=member.name,
-            short_name=member.name.removesuffix(f".{datacenter}"),
+            name=name,
+            short_name=name.removesuffix(f".{datacenter}"),
             id=tags.get("id", ""),
             datacenter=datacenter,
             segment=tags.get("segment", ""),
-            host=str(ip_address(member.addr)),
+            host=str(ip_address(addr)),
             port=_number(tags.get("port", "")),
             wan_join_port=_number(tags.get("wan_join_port", "0")),
-            lan_join_port=member.port,
+            lan_join_port=port,
             grpc_port=grpc_ports[0],
             grpc_tls_port=grpc_ports[1],
             bootstrap="bootstrap" in tags,
@@ -110,7 +115,7 @@ def server_of(member: Member) -> ServerParts | None:
             build=build_of(tags.get("build", "")),
             version=_number(tags.get("vsn", "")),
             raft_version=_number(tags.get("raft_vsn", "0")),
-            status=member.status,
+            status=status,
             read_replica="nonvoter" in tags or "read_replica" in tags,
             use_tls="use_tls" in tags,
             flags=_features_of(tags),
