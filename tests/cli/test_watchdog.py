@@ -11,7 +11,7 @@ from tests.cli.echo_server import Handler, ServedTestCase
 from txconsul.cli import transport, watchdog
 from txconsul.cli.api_client import ApiError
 from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.sockets import Dialer
+from txconsul.net.http.sockets import AgentDialer
 
 
 class WatchdogTests(ServedTestCase):
@@ -36,7 +36,7 @@ class WatchdogTests(ServedTestCase):
         listener = socket.create_server(("127.0.0.1", 0))
         self.addCleanup(listener.close)
 
-        dialer = Dialer(ClientSettings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
+        dialer = AgentDialer(ClientSettings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         with context.wrap_socket(dialer.dial(), server_hostname="localhost", do_handshake_on_connect=False) as watched:
             self.addCleanup(watchdog.Watchdog(watched, dialer).stop)

@@ -18,7 +18,7 @@ from txconsul.cli.watchdog import Watchdog
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.response_reader import ResponseReader
-from txconsul.net.http.sockets import Dialer, endpoints
+from txconsul.net.http.sockets import AgentDialer, endpoints
 from txconsul.net.os_errors import system_error
 
 #: Bytes to read at once.
@@ -33,7 +33,7 @@ def connect(settings: ClientSettings) -> Client:
 
     @raise BadSettings: TLS files cannot be used.
     """
-    return Client(settings, _Sockets(Dialer(settings)).exchange)
+    return Client(settings, _Sockets(AgentDialer(settings)).exchange)
 
 
 def encode_request(request: Request, host: str) -> Iterator[bytes]:
@@ -80,7 +80,7 @@ def _receive(sock: socket.socket, reader: ResponseReader) -> None:
 class _Sockets:
     """The transport. It keeps at most one idle connection."""
 
-    def __init__(self, dialer: Dialer) -> None:
+    def __init__(self, dialer: AgentDialer) -> None:
         self._dialer = dialer
         self._idle: socket.socket | None = None
 

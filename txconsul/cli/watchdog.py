@@ -12,7 +12,7 @@ import threading
 from contextlib import suppress
 
 from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.sockets import Dialer
+from txconsul.net.http.sockets import AgentDialer
 
 #: Seconds without a response before the agent is asked whether it runs.
 QUIET_SECONDS = 10.0
@@ -27,7 +27,7 @@ class Watchdog:
     @ivar gave_up: it has done so.
     """
 
-    def __init__(self, watched: socket.socket, dialer: Dialer) -> None:
+    def __init__(self, watched: socket.socket, dialer: AgentDialer) -> None:
         self._watched = watched
         self._dialer = dialer
         self._stopped = threading.Event()

@@ -16,7 +16,7 @@ from txconsul.client.runtime.thread import thread_runtime
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.proxy_settings import authorization, proxy_for
 from txconsul.net.http.response import Response
-from txconsul.net.http.sockets import Dialer
+from txconsul.net.http.sockets import AgentDialer
 
 if TYPE_CHECKING:
     from txconsul.client.runtime.network import NetworkRuntime
@@ -126,7 +126,7 @@ class Connection:
             settings = settings._replace(address=url.netloc.rpartition("@")[2], auth=auth)
         proxy = None if settings.unix else proxy_for(url, environment)
         if self._network_runtime is None:
-            return AgentAddress(settings, proxy, SocketConnector(Dialer(settings, proxy)).connect)
+            return AgentAddress(settings, proxy, SocketConnector(AgentDialer(settings, proxy)).connect)
         from txconsul.client.runtime.network import NetworkConnector
 
         return AgentAddress(settings, proxy, NetworkConnector(self._network_runtime, settings, proxy).connect)

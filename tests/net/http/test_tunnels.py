@@ -123,7 +123,7 @@ class TunnelTests(SynchronousTestCase):
     def test_httpRefusals(self) -> None:
         """The error has the status at once, with only a short and printable phrase, and without the password."""
         for line, problem in (
-            (b"407 TunnelProxy Authentication Required", "407 TunnelProxy Authentication Required"),
+            (b"407 Proxy Authentication Required", "407 Proxy Authentication Required"),
             (b"403 Denied\x1b[2J", "403 Denied"),
             (b"502 " + b"x" * 200, "502 " + "x" * 100),
             (b"401 wrong password secret", "401"),

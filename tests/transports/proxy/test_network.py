@@ -185,9 +185,9 @@ class ClusterTests(Files):
     def test_refusedJoin(self) -> None:
         """The user sees the proxy's response, or that it has sent none."""
         cluster = self.make_cluster(1, 0, ("dc1", "dc2"), wan="proxy url=http://me:secret@proxy:3128")
-        self.proxy.refusal = b"HTTP/1.1 407 TunnelProxy Authentication Required\r\n\r\n"
+        self.proxy.refusal = b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n"
         response = cluster.start()["server1"].ask("PUT", "/v1/agent/join/dc2-server1?wan=1")
-        self.assertIn("proxy http://proxy:3128: 407 TunnelProxy Authentication Required", response.text)
+        self.assertIn("proxy http://proxy:3128: 407 Proxy Authentication Required", response.text)
         self.assertNotIn("me:secret", response.text + cluster["server1"].ask("GET", "/v1/agent/self").text)
         self.proxy.refusal = b"HTTP/1.1"
         response = cluster["server1"].ask("PUT", "/v1/agent/join/dc2-server1?wan=1")

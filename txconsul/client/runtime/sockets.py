@@ -14,7 +14,7 @@ from contextlib import suppress
 from txconsul.client.runtime.tasks import AgentStream, Future, TaskCancelled
 from txconsul.client.runtime.thread import ThreadRuntime, thread_runtime
 from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.sockets import Dialer
+from txconsul.net.http.sockets import AgentDialer
 from txconsul.net.os_errors import system_error
 
 #: Bytes to read or write at once: more than a record of TLS, so that none stays half read.
@@ -25,7 +25,7 @@ _NO_LINGER = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
 class SocketConnector:
     """Connects to one agent."""
 
-    def __init__(self, dialer: Dialer) -> None:
+    def __init__(self, dialer: AgentDialer) -> None:
         self._dialer = dialer
         self._would_block: tuple[type[OSError], ...] = (BlockingIOError,)
         if dialer.context is not None:

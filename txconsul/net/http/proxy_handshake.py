@@ -69,7 +69,7 @@ class TunnelRefused(Exception):
     """There is no tunnel. The arguments are the problem and, if an HTTP proxy has refused, its reason phrase."""
 
 
-class Handshake:
+class ProxyHandshake:
     """
     The conversation with a proxy until the tunnel is open.
 

@@ -22,7 +22,7 @@ KEEPALIVE_SECONDS = 15
 _PORTS = {"http": "80", "https": "443"}
 
 
-class Dialer:
+class AgentDialer:
     """
     Makes connections to one agent. TLS is imported only if it is configured.
 
@@ -75,10 +75,10 @@ class Dialer:
 
 
 def _open_tunnel(sock: socket.socket, url: SplitResult, host: str, port: int) -> None:
-    from txconsul.net.http.proxy_handshake import RESPONSE_BYTES_MAX, Handshake, TunnelProxy, TunnelRefused
+    from txconsul.net.http.proxy_handshake import RESPONSE_BYTES_MAX, ProxyHandshake, TunnelProxy, TunnelRefused
 
     try:
-        handshake = Handshake(TunnelProxy.of_url(url), host, port)
+        handshake = ProxyHandshake(TunnelProxy.of_url(url), host, port)
         handshake.start(sock.sendall)
         while data := sock.recv(RESPONSE_BYTES_MAX):
             if handshake.feed(data):  # nothing follows before the handshake of TLS begins

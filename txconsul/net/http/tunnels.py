@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import as_cancelled, dial_error
 from txconsul.net.dialing import DialTarget, factory_for
-from txconsul.net.http.proxy_handshake import Handshake, TunnelProxy, TunnelRefused
+from txconsul.net.http.proxy_handshake import ProxyHandshake, TunnelProxy, TunnelRefused
 from txconsul.net.protocol_switch import ProtocolSwitch
 
 
@@ -45,7 +45,7 @@ def open_tunnel(
         connection.
     """
     try:
-        tunnel = _Tunnel(proxy, Handshake(proxy, host, port), factory)
+        tunnel = _Tunnel(proxy, ProxyHandshake(proxy, host, port), factory)
     except TunnelRefused as error:
         return fail(ProxyError(proxy, *error.args))
     address = DialTarget(proxy.host, proxy.port)
@@ -67,7 +67,7 @@ class _Tunnel(ProtocolSwitch):
     @ivar opened: fires with the protocol inside.
     """
 
-    def __init__(self, proxy: TunnelProxy, handshake: Handshake, factory: IProtocolFactory) -> None:
+    def __init__(self, proxy: TunnelProxy, handshake: ProxyHandshake, factory: IProtocolFactory) -> None:
         self.opened: Deferred[IProtocol] = Deferred(lambda _: self.transport.abortConnection())
         self._proxy = proxy
         self._factory = factory
