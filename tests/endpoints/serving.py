@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 
+from txconsul.door.agent_context import AgentContext
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.dispatcher import Door
 from txconsul.door.leader_context import LeaderContext, LockDelays
@@ -221,7 +222,7 @@ class Served:
             max_query_time=600.0,
             hold_timeout=7.0,
             node_name=lambda id: "a",
-            introspection=NoIntrospection(),
+            agent=AgentContext(introspection=NoIntrospection()),
             snapshots=None,
             autopilot=NobodyLooks(),
         )

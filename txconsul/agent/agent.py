@@ -1,24 +1,52 @@
-"""The life of an agent, server or client: its start, its reloads and its stop."""
+"""
+The life of an agent, server or client: its construction, its start, its reloads and its stop.
+
+Everything that touches the machine is an argument: the data directory, the network, randomness and the time of day.
+"""
 
 from __future__ import annotations
 
-from functools import cached_property
+from collections.abc import Callable
+from functools import cached_property, partial
+from typing import TYPE_CHECKING
 
 import msgspec
 from twisted.internet.defer import Deferred, DeferredList
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul import CONSUL_VERSION, __version__
 from txconsul.agent import reloading
 from txconsul.agent.catalog_sync import registration_of
+from txconsul.agent.certificates.mesh_roots import MeshRoots
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.environment import Environment
+from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import agent_info
 from txconsul.agent.joining.retry_join_setup import configured_joins
+from txconsul.agent.local.check_settings import check_identity
 from txconsul.agent.logs.file import LogFile
-from txconsul.agent.parts import AgentParts
+from txconsul.agent.parts.basic import BasicParts
+from txconsul.agent.parts.cluster import ClusterParts
+from txconsul.agent.parts.local import LocalParts
+from txconsul.agent.parts.requests import RequestParts
+from txconsul.agent.parts.serving import ServingParts
 from txconsul.agent.requests.cache_settings import fetch_limits
-from txconsul.agent.watches.watch_definitions import configured_watches
+from txconsul.agent.server.stores import Stores
+from txconsul.agent.timers import ReportingMultiService
+from txconsul.agent.watches.actions import handler_of
+from txconsul.agent.watches.last_reported_state import Cursors
+from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
+from txconsul.agent.watches.watcher import Watcher, Watchers
+from txconsul.driver import TimeSlicer
+from txconsul.interfaces import INetwork
+from txconsul.metrics.jobs import Job
+from txconsul.process import PidFile
 from txconsul.storage.disk_thread import Worker
+
+if TYPE_CHECKING:
+    from txconsul.agent.auto_config.client import ReceivedConfiguration
+    from txconsul.agent.server.server import ServerService
 
 
 def reopen_log(log_file: LogFile | None, worker: Worker) -> None:
@@ -29,10 +57,94 @@ def reopen_log(log_file: LogFile | None, worker: Worker) -> None:
         )
 
 
-class Agent(AgentParts):
-    """One agent, as a Twisted service. See L{AgentParts} for its arguments and attributes."""
+class Agent(ReportingMultiService):
+    """One agent, as a Twisted service. The groups in L{txconsul.agent.parts} describe its public attributes."""
 
+    _log = Logger("txconsul.agent")
     _is_stopping = False
+
+    def __init__(
+        self,
+        configuration: AgentConfiguration,
+        stores: Stores,
+        network: INetwork,
+        environment: Environment,
+        failed: Callable[[Failure], object],
+        reread: Callable[[], AgentConfiguration] | None = None,
+        change_log_level: Callable[[str], object] | None = None,
+        ended: Callable[[], object] = lambda: None,
+        received: ReceivedConfiguration | None = None,
+    ) -> None:
+        """
+        @param environment: randomness, the time of day and the process.
+        @param failed: called once if the agent cannot continue; it must stop the process.
+        @param reread: reads the configuration again, for a reload.
+        @param change_log_level: changes the log level; None if another part decides that.
+        @param ended: called when the agent has left; it must stop the process.
+        @param received: with C{auto_config}, the response of the servers. Its settings are in C{configuration}.
+        """
+        super().__init__()
+        clock = network.clock
+        self._configuration = configuration
+        self._received = received
+        self._change_log_level = change_log_level
+        #: Fires when all services and checks are loaded, from the configuration and the data directory.
+        self._loaded: Deferred[None] = Deferred()
+        self._pid_file = PidFile(configuration.pid_file)
+        self._reload_job = Job("reload", clock.seconds)
+        self.reloading = reloading.Reloading(
+            configuration, reread, self._reloadable, stores.configuration, TimeSlicer(clock).run, self._reload_job
+        )
+
+        self._basic = basic = BasicParts(self, configuration, stores, network, environment, failed)
+        self._cluster = cluster = ClusterParts(basic)
+        self._requests = requests = RequestParts(basic, cluster)
+        self._local_parts = local = LocalParts(basic, cluster, requests)
+        departing = requests.delegate.departing
+        self.leaving = GracefulLeave(configuration, cluster.pools, clock, ended, departing, local.catalog.leave)
+        self._serving = serving = ServingParts(basic, cluster, requests, local, self.reloading, self.leaving)
+
+        self.local, self.tokens, self.budget = basic.local, basic.tokens, basic.budget
+        self.pools, self.tls, self.routing = cluster.pools, cluster.tls, cluster.routing
+        self.delegate, self.door, self.context = requests.delegate, requests.door, requests.context
+        self.cache, self.leaves = requests.cache, requests.leaves
+        self.listeners, self.job_registry = serving.listeners, basic.job_registry
+
+        self._certificate = None
+        if configuration.tls.automatic:
+            from txconsul.agent.parts.certificate import add_certificate
+
+            self._certificate = add_certificate(
+                basic, cluster, requests, local, self.reloading, received, self._certificate_users
+            )
+        elif self.tls.is_mutual and not configuration.server:
+            MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, clock).setServiceParent(self)
+        if configuration.connect.enable_mesh_gateway_wan_federation:
+            cluster.federate_by_gateways(self.server.store, local.check_environment.start)
+        cursors = Cursors(configuration.data_dir or None, basic.file_writer)
+        self._watchers = Watchers(cursors, partial(self._make_watcher, cursors))
+        self._watchers.change(configured_watches(configuration.watches))
+        if configuration.auto_reload_config:
+            from txconsul.agent.auto_reload_config import ChangedFiles, files_of
+
+            ChangedFiles(
+                lambda: files_of(self.reloading.current), self.reloading.hang_up, clock, stores.configuration
+            ).setServiceParent(self)
+
+    def _make_watcher(self, cursors: Cursors, watch: ConfiguredWatch) -> Watcher:
+        if watch.shell:
+            self._log.warn("The 'handler' field in watches has been deprecated and replaced with the 'args' field")
+        handler = handler_of(watch, self._local_parts.check_environment.start, self._basic.network)
+        return Watcher(watch, self._serving.api, handler, cursors, self._basic.clock)
+
+    def _other_jobs(self) -> list[Job]:
+        return [self._reload_job, *self._serving.auditing.jobs, *self.listeners.jobs]
+
+    @property
+    def server(self) -> ServerService:
+        """The server of a server agent."""
+        assert self._requests.server is not None, "a client agent has no server"
+        return self._requests.server
 
     @cached_property
     def listening(self) -> Deferred[None]:
@@ -49,23 +161,26 @@ class Agent(AgentParts):
     def hang_up(self, log_file: LogFile | None) -> None:
         """Handle SIGHUP. Logs that were moved are reopened first, since the reload may fail."""
         if self.running:
-            reopen_log(log_file, self._stores.configuration)
-        self._auditing.reopen()
+            reopen_log(log_file, self._basic.stores.configuration)
+        self._serving.auditing.reopen()
         self.reloading.hang_up()
 
     def _reloadable(self) -> list[reloading.Part]:
+        """Return the parts that a reload changes, in their order."""
         parts = [
             # This comes first, since a definition may still be refused when it is applied.
             reloading.at_once(
-                lambda configuration: self._registrations.reload_in_steps(configuration.services, configuration.checks)
+                lambda configuration: self._local_parts.registrations.reload_in_steps(
+                    configuration.services, configuration.checks
+                )
             ),
             self.tls.prepare,
             self._check_identities,
             self._configured_watches,
             reloading.at_once(lambda configuration: self.cache.limit(fetch_limits(configuration))),
-            reloading.at_once(self._cache_budget.change),
+            reloading.at_once(self._basic.cache_budget.change),
             reloading.at_once(self.routing.change),
-            reloading.metric_rules(self._telemetry),
+            reloading.metric_rules(self._basic.telemetry),
             reloading.check_output(self.local),
             *self.delegate.reloadable(),
             reloading.at_once(self._change_node_meta),
@@ -76,6 +191,13 @@ class Agent(AgentParts):
             parts.append(reloading.log_level(self._change_log_level))
         return parts
 
+    def _check_identities(self, configuration: AgentConfiguration) -> reloading.Change:
+        identity = check_identity(configuration, self.tls.issued_identity)
+        return lambda: self._local_parts.check_environment.tls.change(*identity)
+
+    def _certificate_users(self) -> list[reloading.Part]:
+        return [self._check_identities, *self.listeners.certificates()]
+
     def _configured_watches(self, configuration: AgentConfiguration) -> reloading.Change:
         watches = configured_watches(configuration.watches)
         return lambda: self._watchers.change(watches)
@@ -83,8 +205,8 @@ class Agent(AgentParts):
     def _change_node_meta(self, configuration: AgentConfiguration) -> None:
         if configuration.node_meta != self._configuration.node_meta:
             now = self._configuration = msgspec.structs.replace(self._configuration, node_meta=configuration.node_meta)
-            self._introspection.info = agent_info(now, self._stores.node_id)
-            self.catalog.change(registration_of(now, self._stores.node_id))
+            self._serving.introspection.info = agent_info(now, self._basic.stores.node_id)
+            self._local_parts.catalog.change(registration_of(now, self._basic.stores.node_id))
 
     # ---- starting and stopping ----
 
@@ -96,11 +218,11 @@ class Agent(AgentParts):
         try:
             self._start()
         except Exception:
-            self._failed(Failure())
+            self._basic.failed(Failure())
 
     def _start(self) -> None:
         configuration = self._configuration
-        self._network.divide(self._environment.begin())
+        self._basic.network.divide(self._basic.environment.begin())
         self._pid_file.write()
         for warning in configuration.warnings:
             self._log.warn("{text}", text=warning)
@@ -109,50 +231,50 @@ class Agent(AgentParts):
             version=__version__,
             consul=CONSUL_VERSION,
             node=configuration.node_name,
-            id=self._stores.node_id,
+            id=self._basic.stores.node_id,
             dc=configuration.datacenter,
             data=configuration.data_dir or "in memory",
         )
         super().startService()
         self.delegate.ready.addCallback(self._servers_ready)
         DeferredList([self.delegate.ready, self._loaded]).addCallback(self._write_to_catalog)
-        Deferred.fromCoroutine(self._open()).addErrback(self._failed)
+        Deferred.fromCoroutine(self._open()).addErrback(self._basic.failed)
 
     async def _open(self) -> None:
         if not self._configuration.telemetry.retry_failed_connection:
-            await self._telemetry.connect()
+            await self._basic.telemetry.connect()
         await self.pools.when_open()
         if self._certificate is not None:
             await self._certificate.first
         if self._is_stopping:
             return
         configuration = self.reloading.current
-        self._registrations.load(configuration.services, configuration.checks)
+        self._local_parts.registrations.load(configuration.services, configuration.checks)
         self._loaded.callback(None)
         await self.listeners.open()
-        self._cache_budget.measure()
+        self._basic.cache_budget.measure()
         if self.running:
             joins = configured_joins(
                 self._configuration,
                 self.pools,
-                self._network,
-                self._check_environment.start,
+                self._basic.network,
+                self._local_parts.check_environment.start,
                 has_leader=lambda: (
                     not configuration.server or self.pools.waits_as_replica or self.server.context.status.leader_known
                 ),
-                exhausted=self._failed,
+                exhausted=self._basic.failed,
             )
             joins.setServiceParent(self)
             self.listening.callback(None)
 
     def _servers_ready(self, _: object) -> None:
-        if not self._configuration.retry_join:  # otherwise that calls this
-            self._notify_ready()
+        if not self._configuration.retry_join:  # otherwise the first join does
+            self._basic.environment.notify("READY=1")
 
     def _write_to_catalog(self, _: object) -> None:
         if self.running and not self.leaving.has_started:
             self._watchers.setServiceParent(self)
-            self.catalog.setServiceParent(self)
+            self._local_parts.catalog.setServiceParent(self)
 
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """See L{GracefulLeave.leave_at<txconsul.agent.graceful_leave.GracefulLeave.leave_at>}."""
@@ -161,7 +283,7 @@ class Agent(AgentParts):
     def stopService(self) -> Deferred[None]:
         """Close the ports, finish the requests under way, and close everything else."""
         self._is_stopping = True
-        self._environment.notify("STOPPING=1")
+        self._basic.environment.notify("STOPPING=1")
         self._log.info("Stopping")
         return Deferred.fromCoroutine(self._stop())
 
@@ -170,11 +292,11 @@ class Agent(AgentParts):
         try:
             if self.running:
                 await self._stop_parts()
-            await self._file_writer.flush()
+            await self._basic.file_writer.flush()
             if self._received is not None:
                 await self._received.flush()
         finally:
-            await self._stores.close()
+            await self._basic.stores.close()
         self._log.info("Stopped")
 
     async def _stop_parts(self) -> None:
@@ -185,11 +307,11 @@ class Agent(AgentParts):
         self.cache.close()
         self.delegate.door.close()
         self.local.wake_watchers()
-        self._user_events.wake()
-        self._introspection.end()
+        self._local_parts.user_events.wake()
+        self._serving.introspection.end()
         await self.listeners.finish()
         if not self.leaving.has_started:  # a leave has already given the other agents time
             await self.delegate.finish()
-        self._coalescer.close()
+        self._requests.coalescer.close()
         await super().stopService()
         self._pid_file.remove()

@@ -18,7 +18,6 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import ReportingMultiService
-from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
 from txconsul.door.request_routing import AgentStatus
@@ -53,11 +52,9 @@ class ClientDelegate(ReportingMultiService):
         pools: Pools,
         routing: Routing,
         forwarder: RequestForwarder,
-        introspection: AgentIntrospection,
         metrics: Metrics,
         budget: Budget,
         is_proxy_token: Callable[[str], bool],
-        get_agent: Callable[[], AgentContext],
     ) -> None:
         super().__init__()
         self._pools = pools
@@ -68,13 +65,11 @@ class ClientDelegate(ReportingMultiService):
         self.context = DoorContext(
             status=AgentStatus(configuration.datacenter, False, False, False, False),
             ask=self._call_door,
-            get_agent=get_agent,
             clock=network.clock,
             rng=environment.fork_random(),
             default_query_time=configuration.default_query_time,
             max_query_time=configuration.max_query_time,
             hold_timeout=configuration.performance.rpc_hold_timeout,
-            introspection=introspection,
             own_name=configuration.node_name,
             initial_position=None if configuration.disable_coordinates else ORIGIN,
             metrics=metrics,
@@ -116,10 +111,6 @@ class ClientDelegate(ReportingMultiService):
     def _count_servers(self) -> int:
         servers = (server_of(member) for member in self._pools.lan.core.members)
         return sum(server is not None and server.datacenter == self._datacenter for server in servers)
-
-    def leader_address(self) -> str:
-        """Empty: a client does not know the leader."""
-        return ""
 
     def register(self, registration: RegisterRequest) -> None:
         """Do nothing: the leader registers the node when it joins, and anti-entropy updates it."""

@@ -40,9 +40,6 @@ class Delegate(Protocol):
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """Handle a gossip event of one of the pools."""
 
-    def leader_address(self) -> str:
-        """The Raft address of the leader; empty if it is not known."""
-
     def register(self, registration: RegisterRequest) -> None:
         """Change the catalog registration of the agent's own node."""
 

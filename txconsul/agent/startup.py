@@ -109,7 +109,7 @@ def agent_service(
 ) -> Agent | PendingAgent:
     """
     Make the service that starts and stops an agent: the agent itself, or with C{auto_config} one that makes it later.
-    See L{AgentParts<txconsul.agent.parts.AgentParts>} for the parameters.
+    See L{Agent} for the parameters.
 
     @param made: called with the agent before its start.
     @param reread: C{auto_config} needs it.

@@ -45,7 +45,7 @@ class AgentTokens:
     """
     @param configured: the tokens of C{acl.tokens}, by name.
     @param file: stores the tokens that were set by the HTTP API; None to store none.
-    @param changed: called after a token has changed.
+    @ivar changed: called after a token has changed.
     """
 
     _log = Logger("txconsul.agent")
@@ -61,7 +61,7 @@ class AgentTokens:
         self._file = file
         self._writer = writer or FileWriter()
         self._set = self._read()
-        self._changed = changed
+        self.changed = changed
         for name in sorted(self._set.keys() & self._configured.keys()):
             self._log.warn(
                 '"{name}" token present in both the configuration and persisted token store, using the persisted token',
@@ -115,7 +115,7 @@ class AgentTokens:
         changed = self._set.get(kind) != token
         self._set[kind] = token
         if changed:
-            self._changed()
+            self.changed()
         self._log.info("Updated agent's ACL token: token={name}", name=name)
         return self._write()
 
@@ -123,13 +123,13 @@ class AgentTokens:
         """Use the tokens of a reloaded configuration. Tokens that are stored in the file still take precedence."""
         self._configured = dict(configured)
         self._set = {} if self._file is None else self._tokens_to_store()
-        self._changed()
+        self.changed()
 
     def replace_configured(self, name: str, old: str, new: str) -> None:
         """Replace one configured token if it is C{old}, as a reload would. The others stay as they are."""
         if self._configured.get(name, "") == old != new:
             self._configured[name] = new
-            self._changed()
+            self.changed()
 
     # ---- the file ----
 

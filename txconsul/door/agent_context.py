@@ -336,6 +336,7 @@ class AgentContext:
     tokens: OwnTokens | None = None
     cache: ICaller | None = None
     leaves: Leaves | None = None
+    introspection: AgentIntrospection | None = None
     introduction: Callable[[], Introduction] | None = None
     intention_policy: str = ""
     synced: Callable[[], Deferred[None] | None] = lambda: None

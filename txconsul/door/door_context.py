@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import cached_property
 from random import Random
 from typing import TYPE_CHECKING, Any
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.door.agent_context import AgentContext, AgentIntrospection
+from txconsul.door.agent_context import AgentContext, AgentIntrospection, require_part
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.cached_reads import View
 from txconsul.door.method_registry import Endpoint, ReadResponse, T
@@ -64,7 +63,7 @@ class DoorContext:
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
     @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are
         disabled.
-    @ivar get_agent: returns L{agent}. Those parts use the door, so they are made after this context.
+    @ivar agent: the other parts of the agent. They use the door, so this is replaced when they are made.
     @ivar slices: runs long reads in time slices.
     @ivar token_watches: calls back when the permissions of a token change.
     @ivar log: for lines that a request can cause.
@@ -81,7 +80,6 @@ class DoorContext:
     default_query_time: float
     max_query_time: float
     hold_timeout: float
-    introspection: AgentIntrospection
     own_name: str = ""
     initial_position: Position | None = field(default_factory=lambda: ORIGIN)
     metrics: Metrics = field(default_factory=Metrics)
@@ -91,7 +89,7 @@ class DoorContext:
     other_datacenters: Callable[[], list[str]] = list
     token_resolver: TokenResolver | None = None
     acl_default_allow: bool = True
-    get_agent: Callable[[], AgentContext] = AgentContext
+    agent: AgentContext = field(default_factory=AgentContext)
 
     def __post_init__(self) -> None:
         self.slices = TimeSlicer(self.clock, SLICE_SECONDS)
@@ -106,10 +104,10 @@ class DoorContext:
         """This context, if it is a server's. Client agents do not load that class."""
         return None
 
-    @cached_property
-    def agent(self) -> AgentContext:
-        """The other parts of the agent."""
-        return self.get_agent()
+    @property
+    def introspection(self) -> AgentIntrospection:
+        """The data about the agent and its machine."""
+        return require_part(self.agent.introspection, "The agent is starting")
 
     @property
     def position(self) -> Position | None:

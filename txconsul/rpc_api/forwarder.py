@@ -118,7 +118,7 @@ class Forwarder:
         self._peer_of = peer_of
         #: The last server that was called, its peer, and whether it has frames.
         self._last: tuple[RoutableServer, Peer, bool] | None = None
-        self._leader_address = leader_address
+        self.leader_address = leader_address
         self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str], Deferred[Any]]] = {}
         if snapshots is not None:
             self._snapshot_calls = {snapshot.save.name: snapshots.save, snapshot.restore.name: snapshots.restore}
@@ -227,7 +227,7 @@ class Forwarder:
             server = router.remote_server(request.datacenter)
             self._cross_dc_calls.add(request.datacenter)
             return server
-        address = self._leader_address()
+        address = self.leader_address()
         if not address:
             raise errors.NoLeader()
         leader = router.at(address)

@@ -245,7 +245,9 @@ class AutoEncryptTests(Files):
         self.assertNotEqual(self.shown(), first)
         self.assertEqual(self.presented(), self.shown())
         assert client.agent is not None
-        self.assertEqual(client.agent._check_environment.tls._identity.chain, client.agent.tls.issued_identity.chain)
+        self.assertEqual(
+            client.agent._local_parts.check_environment.tls._identity.chain, client.agent.tls.issued_identity.chain
+        )
 
     def presented(self) -> str:
         """Return the serial number of the certificate at the client's HTTPS port."""

@@ -248,7 +248,7 @@ class AuditTests(SynchronousTestCase):
         self.assertEqual(self.path.read_text(), "")
         agent = server.agent
         assert agent is not None
-        self.assertIs(agent.listeners._http.application, agent._api)  # type: ignore[union-attr]
+        self.assertIs(agent.listeners._http.application, agent._serving.api)  # type: ignore[union-attr]
         other = self.path.with_name("other.json")
         self.reload(server, str(other))
         server.ask("GET", "/v1/status/leader")

@@ -256,7 +256,7 @@ class DoctorTests(SynchronousTestCase):
         assert server.agent is not None
         http = server.agent.listeners._http
         assert http is not None
-        self.assertIs(http.application, server.agent._api)
+        self.assertIs(http.application, server.agent._serving.api)
         watch.addErrback(lambda reason: reason.trap(CancelledError))
         watch.cancel()
         for bad in ("0", "61", "x", "1.5", "-1"):

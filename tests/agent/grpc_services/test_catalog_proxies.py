@@ -230,7 +230,7 @@ class SpreadingTests(GRPCTestCase):
     def metric(self, agent: MemoryAgent, name: str) -> float:
         """The value of a metric of the xDS server."""
         assert agent.agent is not None
-        metrics = agent.agent._introspection.exposed_metrics()
+        metrics = agent.agent.context.introspection.exposed_metrics()
         return next(metric.value for metric in metrics if metric.name == f"consul.xds.server.{name}")
 
     def test_refused(self) -> None:

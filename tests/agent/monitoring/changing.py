@@ -74,7 +74,7 @@ class MetricsTestCase(SynchronousTestCase):
             )
             for name, agent in (self.cluster.agents if hasattr(self, "cluster") else {}).items()
             if agent.agent is not None
-            for metric in agent.agent._introspection.exposed_metrics()
+            for metric in agent.agent.context.introspection.exposed_metrics()
         }
         self.seen.append(found)
         return found

@@ -110,7 +110,7 @@ class BudgetTests(SynchronousTestCase):
         self.start(max_bytes=SMALL)
         proxy = {"Name": "p", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "api"}}
         self.client.ask("PUT", "/v1/agent/service/register", proxy)
-        self.client.agent._proxy_tokens.add("p", ROOT)
+        self.client.agent._requests.proxy_tokens.add("p", ROOT)
         self.cluster.result(self.read_as_proxy())
         leaf = self.client.ask("GET", "/v1/agent/connect/ca/leaf/api").json()
         self.flood(self.client)

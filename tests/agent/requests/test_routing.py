@@ -81,9 +81,8 @@ class RoutingTests(SynchronousTestCase):
         self.pools = FakePools()
         self.leader = ""
         pools: Any = self.pools
-        self.routing = Routing(
-            configuration, here, Dialer(here), pools, Random(1), lambda: self.leader, Metrics(), Inline(), Budget()
-        )
+        self.routing = Routing(configuration, here, Dialer(here), pools, Random(1), Metrics(), Inline(), Budget())
+        self.routing.forwarder.leader_address = lambda: self.leader
         self.routing.startService()
 
     def pass_time(self, seconds: float = 1.0) -> None:

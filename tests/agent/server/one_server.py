@@ -8,7 +8,6 @@ from typing import Any
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
-from tests.endpoints.serving import NoIntrospection
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.server import ServerService
 from txconsul.agent.server.settings import ServerSettings
@@ -70,7 +69,6 @@ class OneServer:
             transport=Transport(Network(self.clock, Random(1), lambda line: None), ID),
             clock=self.clock,
             ca_plugins=CAPlugins(Wire(self.clock, Random(1)).host("a", "10.0.0.1"), Inline()),
-            introspection=NoIntrospection(),
             failed=self.failures.append,
         )
         self.server.startService()

@@ -80,7 +80,7 @@ class ScheduleTests(SynchronousTestCase):
         agent = self.leader().agent
         assert agent is not None
         (found,) = [
-            one for one in agent._introspection.exposed_metrics() if one.name == f"consul.snapshot_agent.{name}"
+            one for one in agent.context.introspection.exposed_metrics() if one.name == f"consul.snapshot_agent.{name}"
         ]
         return found.count if found.kind == "summary" else found.value
 

@@ -7,6 +7,7 @@ permission.
 
 from __future__ import annotations
 
+import dataclasses
 from random import Random
 from typing import Any
 
@@ -20,7 +21,6 @@ from txconsul.agent.local.permissions import Permissions
 from txconsul.agent.local_state import LocalState
 from txconsul.connect.peering_token import encode_token
 from txconsul.connect.spiffe import ServiceID
-from txconsul.door.agent_context import AgentContext
 from txconsul.door.method_registry import AgentResponse, ReadResponse, Write
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import PermissionDenied, TxconsulError
@@ -364,7 +364,7 @@ class RightsTests(SynchronousTestCase):
         served.token("all", 7, policies=(7,))
         served.token("nothing", 8)
         around: Any = _Running()
-        served.context.agent = AgentContext(services=around, events=around, tokens=around)
+        served.context.agent = dataclasses.replace(served.context.agent, services=around, events=around, tokens=around)
         served.context.authority = _Signing()  # type: ignore[assignment]
         served.context.peering = _Showing()  # type: ignore[assignment]
         served.context.own_name = "hush-node"

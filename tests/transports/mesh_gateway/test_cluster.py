@@ -146,10 +146,10 @@ class SingleServerTests(FederationTestCase):
         self.register_gateway("dc1", "dc1-gateway1", "10.9.1.1", "warning", TaggedAddresses=tagged)
         self.cluster.advance(5)
         own, primary = ("10.9.2.1", GATEWAY_PORT), ("10.9.1.1", GATEWAY_PORT)
-        gateways_to = self.secondary.agent._gateways_to  # type: ignore[union-attr]
+        gateways_to = self.secondary.agent._cluster.gateways_to  # type: ignore[union-attr]
         self.assertEqual(gateways_to("dc1"), [own, ("198.51.100.1", 443), ("dc1-gateway1", GATEWAY_PORT)])
         self.assertEqual(gateways_to("dc3"), [own])
-        self.assertEqual(self.primary.agent._gateways_to("dc2"), [primary])  # type: ignore[union-attr]
+        self.assertEqual(self.primary.agent._cluster.gateways_to("dc2"), [primary])  # type: ignore[union-attr]
 
     def test_ownGatewayLost(self) -> None:
         """Without its own gateway, a secondary datacenter uses those in the primary's federation state."""

@@ -78,24 +78,22 @@ class CacheBudget(Service):
     """
     Applies C{cache.max_bytes} to the caches of an agent, and publishes their metrics.
 
-    @param instances: returns the number of service instances in a server's catalog.
+    @ivar count_instances: returns the number of service instances in a server's catalog.
     """
 
     jobs = NoJob("it works in memory, and cannot fail")
 
-    def __init__(
-        self, configuration: AgentConfiguration, clock: IReactorTime, metrics: IMetricSink, instances: Callable[[], int]
-    ) -> None:
+    def __init__(self, configuration: AgentConfiguration, clock: IReactorTime, metrics: IMetricSink) -> None:
         self.budget = Budget(configuration.cache.max_bytes)
         self._metrics = metrics
-        self._instances = instances
+        self.count_instances: Callable[[], int] = int
         self._alarm = Alarm(clock, self.budget.trim)
         self.change(configuration)
 
     def change(self, configuration: AgentConfiguration) -> None:
         """Apply the limit of a configuration."""
         per_instance = SERVER_BYTES_PER_INSTANCE if configuration.cache.grows_with_catalog else 0
-        self.budget.extra_bytes = (lambda: per_instance * self._instances()) if per_instance else int
+        self.budget.extra_bytes = (lambda: per_instance * self.count_instances()) if per_instance else int
         self.budget.change(configuration.cache.max_bytes)
 
     def startService(self) -> None:

@@ -4,7 +4,6 @@ The servers that this agent can call, as gossip knows them.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from importlib import import_module
 from random import Random
 from typing import TYPE_CHECKING
@@ -74,7 +73,6 @@ class Routing(Service):
         dialer: Dialer,
         pools: Pools,
         random: Random,
-        leader_address: Callable[[], str],
         metrics: Metrics,
         importer: Worker,
         budget: Budget,
@@ -82,7 +80,6 @@ class Routing(Service):
         """
         @param dialer: opens connections to server ports.
         @param pools: their member events are followed.
-        @param leader_address: returns the Raft address of this datacenter's leader; empty while there is none.
         @param importer: imports the modules for gRPC when they are first needed.
         """
         self._importer = importer
@@ -109,7 +106,7 @@ class Routing(Service):
             self.calls,
             self.router,
             _peer_of,
-            leader_address=leader_address,
+            leader_address=str,  # a server sets it
             snapshots=SnapshotClient(network.clock, dialer),
             call_by_grpc=self._call_by_grpc,
             hold_timeout=configuration.performance.rpc_hold_timeout,

@@ -37,7 +37,6 @@ from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving, Scheduled
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.authorizer import TokenResolver
 from txconsul.door.door_context import Ask
 from txconsul.door.retries import RequestForwarder
@@ -81,12 +80,10 @@ class ServerDelegate(ReportingMultiService):
         routing: Routing,
         forwarder: RequestForwarder,
         tokens: AgentTokens,
-        introspection: AgentIntrospection,
         metrics: Metrics,
         budget: Budget,
         registration: RegisterRequest,
         failed: Callable[[Failure], object],
-        get_agent: Callable[[], AgentContext],
     ) -> None:
         """
         @param rpc_network: has the server port.
@@ -108,7 +105,6 @@ class ServerDelegate(ReportingMultiService):
             transport=self.port.raft,
             clock=network.clock,
             ca_plugins=CAPlugins(network, stores.plugins, configuration.plugins, environment.environment),
-            introspection=introspection,
             failed=failed,
             metrics=metrics,
             budget=budget,
@@ -123,7 +119,6 @@ class ServerDelegate(ReportingMultiService):
             acl_default_allow=configuration.acl.default_policy == "allow",
             remote_tokens=_remote_tokens(configuration, network, environment, metrics, budget),
             dial_peer=partial(call_peer, network, environment.now_utc, GRPCClientMetrics(metrics, "external")),
-            get_agent=get_agent,
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
         self.rate_limiters = RateLimiters(configuration, self.server.door, network.clock.seconds, metrics)
@@ -210,9 +205,6 @@ class ServerDelegate(ReportingMultiService):
             name=event.member.name,
             here=str(not has_acls).lower(),
         )
-
-    def leader_address(self) -> str:
-        return self.server.consensus.leader_address
 
     def register(self, registration: RegisterRequest) -> None:
         self.server.duties.reconcile.change(registration)

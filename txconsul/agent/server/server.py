@@ -28,7 +28,6 @@ from txconsul.consensus import Consensus, Observer
 from txconsul.consensus.entry_times import EntryTimes
 from txconsul.consensus.read_indexes import Leaders, ReadIndexes
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.authorizer import TokenResolver
 from txconsul.door.call_duration_metrics import CALL, MeasuredDoor
 from txconsul.door.dispatcher import Door
@@ -111,7 +110,6 @@ class ServerService(ReportingMultiService, Observer):
         transport: IRaftTransport,
         clock: IReactorTime,
         ca_plugins: CAPlugins,
-        introspection: AgentIntrospection,
         failed: Callable[[Failure], object],
         metrics: Metrics | None = None,
         budget: Budget | None = None,
@@ -124,7 +122,6 @@ class ServerService(ReportingMultiService, Observer):
         acl_default_allow: bool = True,
         remote_tokens: Callable[[Ask, Store], TokenResolver] | None = None,
         dial_peer: Dial = lambda address, peering, call: fail(Unavailable("this server has no network")),
-        get_agent: Callable[[], AgentContext] = AgentContext,
     ) -> None:
         """
         @param failed: called once if the server cannot continue.
@@ -137,7 +134,6 @@ class ServerService(ReportingMultiService, Observer):
         @param acl_default_allow: whether C{acl.default_policy} is C{allow}, also while ACLs are disabled.
         @param remote_tokens: makes the token resolver if another datacenter has the tokens; C{Ask} calls the door.
         @param dial_peer: opens a connection to a cluster peer.
-        @param get_agent: returns the other parts of the agent, which are made after the server.
         """
         super().__init__()
         self._settings = settings
@@ -230,7 +226,6 @@ class ServerService(ReportingMultiService, Observer):
             max_query_time=settings.max_query_time,
             hold_timeout=settings.hold_timeout,
             node_name=group.name_of,
-            introspection=introspection,
             snapshots=SnapshotArchives(self.consensus, slices, self._on_restore),
             metrics=metrics,
             budget=self._budget,
@@ -247,7 +242,6 @@ class ServerService(ReportingMultiService, Observer):
             acl_default_allow=acl_default_allow,
             kv_events=kv_events,
             key_replications=lambda: self.duties.key_replication_status(),
-            get_agent=get_agent,
             read_indexes=read_indexes,
             risks_promotion=self._risks_promotion,
         )

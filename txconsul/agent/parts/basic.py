@@ -1,0 +1,73 @@
+"""The parts that need neither other agents nor requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from twisted.python.failure import Failure
+
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.environment import Environment
+from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
+from txconsul.agent.listeners.limited_network import LimitedNetwork
+from txconsul.agent.local_state import LocalState
+from txconsul.agent.monitoring.gauges import runtime_gauges
+from txconsul.agent.monitoring.metric_sinks import sinks_for
+from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
+from txconsul.agent.requests.cache_settings import CacheBudget
+from txconsul.agent.server.stores import Stores
+from txconsul.agent.timers import ReportingMultiService
+from txconsul.agent.tokens import AgentTokens, token_file
+from txconsul.interfaces import INetwork
+from txconsul.metrics.jobs import JobRegistry
+from txconsul.storage.file_writer import FileWriter
+from txconsul.system.host import CPUTimes
+
+
+class BasicParts:
+    """
+    What all other groups use: the agent's surroundings, its metrics, and its own state.
+
+    @ivar parent: starts and stops the services of all groups.
+    @ivar configuration: that of the start. A reload does not change it.
+    @ivar budget: the memory for all caches.
+    """
+
+    def __init__(
+        self,
+        parent: ReportingMultiService,
+        configuration: AgentConfiguration,
+        stores: Stores,
+        network: INetwork,
+        environment: Environment,
+        failed: Callable[[Failure], object],
+    ) -> None:
+        self.parent = parent
+        self.configuration = configuration
+        self.stores = stores
+        self.network = LimitedNetwork(network, configuration)
+        self.clock = clock = self.network.clock
+        self.environment = environment
+        self.failed = failed
+        self.file_writer = FileWriter(stores.files)
+        self.disk_usage = DiskUsage(configuration.data_dir, stores.files, clock)
+        self.job_registry = JobRegistry(lambda: parent.jobs, clock.seconds, environment.now_utc)
+
+        self.metrics = metrics = metrics_for(configuration.telemetry, environment.hostname, environment.now_utc())
+        sinks = sinks_for(configuration.telemetry, self.network, configuration.plugins)
+        self.telemetry = Telemetry(metrics, clock, environment.now_utc, environment.collector_callbacks, sinks)
+        self.telemetry.setServiceParent(parent)
+        metrics.gauges(lambda: runtime_gauges(self.telemetry))
+        metrics.gauges(self.job_registry.gauges)
+        if configuration.telemetry.enable_host_metrics:
+            times = CPUTimes()
+            self.disk_usage.refresh()
+            metrics.gauges(lambda: host_gauges(times, self.disk_usage))
+
+        self.cache_budget = CacheBudget(configuration, clock, metrics)
+        self.cache_budget.setServiceParent(parent)
+        self.budget = self.cache_budget.budget
+        self.rng = environment.fork_random()
+        self.local = LocalState(configuration.check_update_interval, configuration.discard_check_output, self.rng)
+        file = token_file(configuration.data_dir, configuration.acl.enable_token_persistence)
+        self.tokens = AgentTokens(configuration.acl.tokens, file, self.file_writer)

@@ -1,0 +1,68 @@
+"""The certificate that the servers issue for a client agent. Only agents that get one import this module."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from txconsul.agent.certificates.auto_encrypt import AutoEncryptRequest
+from txconsul.agent.certificates.automatic import AutomaticCertificate, InitialRequest
+from txconsul.agent.joining.retry_join_setup import resolve_entries
+from txconsul.agent.parts.basic import BasicParts
+from txconsul.agent.parts.cluster import ClusterParts
+from txconsul.agent.parts.local import LocalParts
+from txconsul.agent.parts.requests import RequestParts
+from txconsul.agent.reloading import Part, Reloading
+from txconsul.agent.requests.default_token import with_token
+
+if TYPE_CHECKING:
+    from txconsul.agent.auto_config.client import ReceivedConfiguration
+
+
+def add_certificate(
+    basic: BasicParts,
+    cluster: ClusterParts,
+    requests: RequestParts,
+    local: LocalParts,
+    reloading: Reloading,
+    received: ReceivedConfiguration | None,
+    users: Callable[[], list[Part]],
+) -> AutomaticCertificate:
+    """
+    Add the service that requests and renews the certificate.
+
+    @param received: the response to C{auto_config}; None for C{auto_encrypt}.
+    @param users: returns the parts that are reloaded for each new certificate.
+    """
+    configuration, tokens = basic.configuration, basic.tokens
+
+    def known_servers() -> list[str]:
+        return [server.address for server in cluster.routing.router.locals()]
+
+    async def find_servers() -> list[str]:
+        return known_servers() or await resolve_entries(
+            configuration.retry_join, configuration, basic.network, local.check_environment.start, keep_ports=False
+        )
+
+    request: InitialRequest
+    if received is None:
+        request = AutoEncryptRequest(configuration.datacenter, cluster.dialer, basic.clock, tokens, find_servers)
+    else:
+        from txconsul.agent.auto_config.client import AutoConfigRequest
+
+        request = AutoConfigRequest(
+            configuration,
+            received,
+            basic.network,
+            cluster.dialer,
+            basic.stores.configuration,
+            current=lambda: reloading.current,
+            known_servers=known_servers,
+            tokens=tokens,
+        )
+    cache = with_token(requests.cache, lambda: tokens.agent, configuration.acl)
+    certificate = AutomaticCertificate(
+        configuration, cluster.tls, request, cache, requests.signing, changed=lambda: reloading.renew(users)
+    )
+    certificate.setServiceParent(basic.parent)
+    return certificate

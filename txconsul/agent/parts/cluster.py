@@ -1,0 +1,94 @@
+"""The parts that reach other agents: TLS, transports, gossip, and connections to servers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from txconsul.agent.certificates.expiry import CertificateExpiry
+from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.links import Links, make_links
+from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
+from txconsul.agent.parts.basic import BasicParts
+from txconsul.agent.pools.metrics import PoolMetrics
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.wan_encryption import WANEncryption
+from txconsul.agent.pools.wan_servers import WANServers
+from txconsul.agent.requests.routing import Routing
+from txconsul.rpc.dialer import Dialer
+
+if TYPE_CHECKING:
+    from txconsul.agent.checks.programs import Start
+    from txconsul.agent.server.gateway_federation import GatewayFederation
+    from txconsul.state.store import Store
+
+
+class ClusterParts:
+    """The agent as a member of its cluster."""
+
+    def __init__(self, basic: BasicParts) -> None:
+        configuration, environment, stores = basic.configuration, basic.environment, basic.stores
+        self._basic = basic
+        self._federation: GatewayFederation | None = None
+        self.tls = InternalTLS(configuration)
+        wan_servers = WANServers()
+        unlimited = make_links(
+            configuration, basic.network, self.tls, basic.metrics, wan_servers.server_at, self.gateways_to
+        )
+        self.links = links = Links(*map(basic.network.with_same_limits, unlimited))
+
+        self.pools = pools = Pools(
+            configuration,
+            stores.node_id,
+            basic.network,
+            lan_network=links.lan,
+            wan_network=links.wan_gossip,
+            failed=basic.failed,
+            random=environment.fork_random(),
+            entropy=environment.random.randbytes,
+            directory=stores.serf,
+            worker=stores.worker,
+            nameserver=environment.nameserver,
+            joined=lambda: environment.notify("READY=1"),
+            is_new_replica=configuration.read_replica and not stores.log.last,
+        )
+        if pools.wan is not None:
+            pools.listen(lambda pool, event: wan_servers.on_event(event) if pool is pools.wan else None)
+        self.wan_encryption = WANEncryption(configuration, unlimited, pools, self.tls)
+        pools.setServiceParent(basic.parent)
+        PoolMetrics(pools, basic.metrics, configuration.datacenter, basic.clock).setServiceParent(basic.parent)
+
+        self.grpc_tls = GRPCTLSPort(configuration, links.clients)
+        expiry = CertificateExpiry(
+            lambda: self.tls.certificate, environment.now_utc, basic.clock, renewed=configuration.tls.automatic
+        )
+        expiry.setServiceParent(basic.parent)
+        basic.metrics.gauges(expiry.gauges)
+
+        self.dialer = Dialer(
+            links.rpc,
+            self.tls.outgoing,
+            bind_address=configuration.rpc_source_address,
+            # The limits are for listeners only, and their wrapper would hide that a network is an IServerNetwork.
+            network_to=lambda datacenter: (
+                links.rpc if datacenter in ("", configuration.datacenter) else unlimited.wan_calls
+            ),
+        )
+        rng = environment.fork_random()
+        self.routing = Routing(
+            configuration, basic.network, self.dialer, pools, rng, basic.metrics, stores.configuration, basic.budget
+        )
+        self.routing.setServiceParent(basic.parent)
+
+    def federate_by_gateways(self, store: Store, start: Start) -> None:
+        """Reach other datacenters through the mesh gateways in a server's catalog. @param start: starts programs."""
+        from txconsul.agent.server.gateway_federation import GatewayFederation
+
+        basic = self._basic
+        self._federation = GatewayFederation(
+            basic.configuration, store, self.pools, basic.network, start, basic.environment.fork_random(), basic.failed
+        )
+        self._federation.setServiceParent(basic.parent)
+
+    def gateways_to(self, datacenter: str) -> list[tuple[str, int]]:
+        """Return the mesh gateways for a connection to a datacenter; none without L{federate_by_gateways}."""
+        return [] if self._federation is None else self._federation.gateways_to(datacenter)

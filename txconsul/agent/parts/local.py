@@ -1,0 +1,71 @@
+"""The parts that run the agent's own services and checks, and write them to the catalog."""
+
+from __future__ import annotations
+
+from txconsul.agent.catalog_sync import CatalogSync, registration_of
+from txconsul.agent.local.check_settings import check_environment, check_limits
+from txconsul.agent.local.config_entry_merging import ServiceEntries
+from txconsul.agent.local.persistence import DefinitionFiles
+from txconsul.agent.local.registrations import Registrations
+from txconsul.agent.local.running_checks import RunningChecks
+from txconsul.agent.parts.basic import BasicParts
+from txconsul.agent.parts.cluster import ClusterParts
+from txconsul.agent.parts.requests import RequestParts
+from txconsul.agent.pools.recent_user_events import UserEvents
+from txconsul.agent.requests.default_token import with_token
+from txconsul.language.duration import SECOND
+
+
+class LocalParts:
+    """
+    What runs on this node: services, checks, and the commands of user events.
+
+    @ivar catalog: anti-entropy. It has no parent yet: it must not start before all services are loaded.
+    """
+
+    def __init__(self, basic: BasicParts, cluster: ClusterParts, requests: RequestParts) -> None:
+        configuration, clock, local, tokens = basic.configuration, basic.clock, basic.local, basic.tokens
+        datacenter, node, ports = configuration.datacenter, configuration.node_name, configuration.ports
+        as_agent = with_token(requests.door, lambda: tokens.agent, configuration.acl)
+        self.check_environment = check_environment(configuration, basic.network)
+        self.running_checks = RunningChecks(
+            local,
+            with_token(requests.door, lambda: tokens.default, configuration.acl),
+            self.check_environment,
+            datacenter,
+            basic.rng,
+            check_limits(configuration),
+            lambda id, status, output: local.update_check(id, status, output, clock.seconds()),
+        )
+        entries = ServiceEntries(as_agent, datacenter, clock, enabled=configuration.enable_central_service_config)
+        entries.setServiceParent(basic.parent)
+        self.registrations = Registrations(
+            node,
+            local,
+            self.running_checks,
+            entries,
+            DefinitionFiles(configuration.data_dir or None, basic.file_writer),
+            clock,
+            basic.environment.now_utc,
+            (ports.sidecar_min, ports.sidecar_max),
+            (ports.expose_min, ports.expose_max),
+            int(configuration.connect.default_deregister_critical_service_after * SECOND),
+        )
+        self.registrations.setServiceParent(basic.parent)
+        own = registration_of(configuration, basic.stores.node_id)
+        self.catalog = CatalogSync(
+            configuration, own, local, entries, requests.delegate, cluster.pools, tokens, basic.network, basic.rng
+        )
+
+        run_command = None
+        if not configuration.disable_remote_exec:
+            from txconsul.agent.remote_exec import RemoteExec
+
+            commands = RemoteExec(as_agent, datacenter, node, self.check_environment.start, clock)
+            commands.setServiceParent(basic.parent)
+            run_command = commands.run
+        leader_changed = self.catalog.anti_entropy.leader_changed
+        self.user_events = UserEvents(
+            node, self.registrations.services, basic.environment.new_id, leader_changed, run_command, clock.seconds
+        )
+        self.user_events.listen_to(cluster.pools)

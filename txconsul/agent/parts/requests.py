@@ -1,0 +1,116 @@
+"""
+The parts that handle calls of methods: the door of a server or a client, and the caches around it.
+
+docs/internals/tour.md shows how a read passes them.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from txconsul.agent.catalog_sync import registration_of
+from txconsul.agent.client_delegate import ClientDelegate
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext
+from txconsul.agent.monitoring.gauges import disk_gauges
+from txconsul.agent.parts.basic import BasicParts
+from txconsul.agent.parts.cluster import ClusterParts
+from txconsul.agent.requests.cache_settings import agent_cache, measure
+from txconsul.agent.requests.proxy_tokens import ProxyTokens
+from txconsul.agent.requests.query_coalescing import QueryCoalescer
+from txconsul.agent.server.last_seen import LastSeen, last_seen_file
+from txconsul.agent.streaming.health_streams import HealthStreams
+
+if TYPE_CHECKING:
+    from txconsul.agent.server.delegate import ServerDelegate
+    from txconsul.agent.server.server import ServerService
+
+
+class RequestParts:
+    """
+    The way of a request, from the agent cache to the state or to another agent.
+
+    @ivar delegate: the agent's role in the datacenter, server or client.
+    @ivar server: None in a client agent.
+    @ivar door: gets all requests, through the rate limits; C{context} is what the door needs.
+    @ivar leaves: the leaf certificates of the agent's services.
+    """
+
+    def __init__(self, basic: BasicParts, cluster: ClusterParts) -> None:
+        configuration, environment, clock, budget = basic.configuration, basic.environment, basic.clock, basic.budget
+        local, wait = basic.local, configuration.default_query_time
+        self.proxy_tokens = ProxyTokens(lambda id: id in local.services and not local.services[id].deleted)
+        self.coalescer = QueryCoalescer(cluster.routing.forwarder, clock, wait, configuration.max_query_time, budget)
+
+        self.server: ServerService | None = None
+        self.delegate: ServerDelegate | ClientDelegate = (
+            self._make_server(basic, cluster) if configuration.server else self._make_client(basic, cluster)
+        )
+        self.delegate.setServiceParent(basic.parent)
+        self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
+        cluster.pools.listen(self.delegate.on_event)
+        basic.metrics.gauges(self.delegate.gauges)
+        if (path := last_seen_file(configuration)) is not None:
+            LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
+
+        self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has)
+        measure(self.cache, basic.metrics)
+        self.signing = SigningContext(
+            basic.stores.signing, environment.random.randbytes, basic.rng, environment.now_utc, clock
+        )
+        self.leaves = LeafCertificates(configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget)
+        self.leaves.setServiceParent(basic.parent)
+
+    def _make_client(self, basic: BasicParts, cluster: ClusterParts) -> ClientDelegate:
+        streams = None
+        if basic.configuration.use_streaming_backend:
+            streams = HealthStreams(
+                basic.configuration,
+                self.coalescer,
+                cluster.routing.router,
+                cluster.dialer,
+                basic.clock,
+                rng=basic.rng,
+                metrics=basic.metrics,
+                importer=basic.stores.configuration,
+                budget=basic.budget,
+            )
+            streams.setServiceParent(basic.parent)
+            cluster.pools.listen(streams.on_event)
+        return ClientDelegate(
+            basic.configuration,
+            basic.network,
+            basic.environment,
+            pools=cluster.pools,
+            routing=cluster.routing,
+            forwarder=self.coalescer if streams is None else streams,
+            metrics=basic.metrics,
+            budget=basic.budget,
+            is_proxy_token=self.proxy_tokens.has,
+        )
+
+    def _make_server(self, basic: BasicParts, cluster: ClusterParts) -> ServerDelegate:
+        from txconsul.agent.server.delegate import ServerDelegate
+
+        delegate = ServerDelegate(
+            basic.configuration,
+            basic.stores,
+            basic.network,
+            basic.environment,
+            rpc_network=cluster.links.rpc,
+            dialer=cluster.dialer,
+            tls=cluster.tls,
+            grpc_tls=cluster.grpc_tls,
+            pools=cluster.pools,
+            routing=cluster.routing,
+            forwarder=self.coalescer,
+            tokens=basic.tokens,
+            metrics=basic.metrics,
+            budget=basic.budget,
+            registration=registration_of(basic.configuration, basic.stores.node_id),
+            failed=basic.failed,
+        )
+        self.server = server = delegate.server
+        cluster.routing.forwarder.leader_address = lambda: server.consensus.leader_address
+        basic.cache_budget.count_instances = lambda: len(server.store.tables.services.rows)
+        basic.metrics.gauges(lambda: disk_gauges(server, basic.disk_usage))
+        return delegate

@@ -1,0 +1,184 @@
+"""The parts that serve clients: the HTTP API, the ports, and what the methods about this agent use."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from twisted.internet.defer import Deferred
+
+from txconsul.agent.doctor.examiner import Examiner
+from txconsul.agent.doctor.port_probes import PortProbes
+from txconsul.agent.doctor.reporter import Reporter
+from txconsul.agent.graceful_leave import GracefulLeave
+from txconsul.agent.introspection.agent_self import Introspection, agent_info, agent_stats
+from txconsul.agent.introspection.profiles import Profiles
+from txconsul.agent.links import transports_in_use
+from txconsul.agent.listeners.audit_log import Auditing
+from txconsul.agent.listeners.http import http_routes, http_settings
+from txconsul.agent.listeners.listeners import Listeners
+from txconsul.agent.mesh.proxy_sources import ProxySources
+from txconsul.agent.monitoring.debug_config import debug_config
+from txconsul.agent.parts.basic import BasicParts
+from txconsul.agent.parts.cluster import ClusterParts
+from txconsul.agent.parts.local import LocalParts
+from txconsul.agent.parts.requests import RequestParts
+from txconsul.agent.reloading import Reloading
+from txconsul.agent.requests.default_token import with_token
+from txconsul.api.request_dispatch import API
+from txconsul.dns.server import DNSServer
+from txconsul.door.agent_context import AgentContext
+from txconsul.storage.limited_worker import LimitedWorker
+
+if TYPE_CHECKING:
+    from txconsul.agent.public_grpc import PublicServices
+
+
+class ServingParts:
+    """
+    The agent as its clients see it. Making it also gives the door its L{AgentContext}.
+
+    @ivar listeners: the HTTP, DNS and gRPC ports.
+    """
+
+    def __init__(
+        self,
+        basic: BasicParts,
+        cluster: ClusterParts,
+        requests: RequestParts,
+        local: LocalParts,
+        reloading: Reloading,
+        leaving: GracefulLeave,
+    ) -> None:
+        self._basic, self._cluster, self._requests, self._local = basic, cluster, requests, local
+        configuration, stores, context = basic.configuration, basic.stores, requests.context
+        self.api = API(
+            requests.door,
+            http_settings(configuration),
+            http_routes(configuration, basic.network, stores.configuration),
+            requests.cache,
+            basic.metrics,
+            do_long=context.slices.result,
+            parse_in_thread=LimitedWorker(stores.configuration, 16, "the parser").run,
+            budget=basic.budget,
+        )
+        self.auditing = Auditing(
+            self.api,
+            context.authorizer,
+            configuration.log.syslog_facility,
+            basic.clock,
+            basic.environment,
+            stores.audit,
+        )
+        self.introspection = self._make_introspection(reloading)
+        self.listeners = self._make_listeners(self.api, self.auditing, self.introspection)
+        context.agent = AgentContext(
+            pools=cluster.pools,
+            services=local.registrations,
+            events=local.user_events,
+            tokens=basic.tokens,
+            cache=requests.cache,
+            leaves=requests.leaves,
+            introspection=self.introspection,
+            introduction=cluster.tls.introduction if configuration.auto_encrypt.allow_tls else None,
+            intention_policy=configuration.default_intention_policy,
+            synced=local.catalog.when_synced,
+            examiner=self._make_examiner(self.listeners),
+            count_requests=lambda seconds: Deferred.fromCoroutine(
+                requests.delegate.rate_limiters.add_limited(self.listeners.count_requests(seconds))
+            ),
+            parse_in_thread=self.api.parse_in_thread,
+            leave=leaving.leave,
+            reload=reloading.reload,
+        )
+        basic.tokens.changed = self._on_tokens_changed
+        if configuration.acl.sends_tokens:
+            self._on_tokens_changed()
+
+    def _make_introspection(self, reloading: Reloading) -> Introspection:
+        basic, pools, requests = self._basic, self._cluster.pools, self._requests
+        configuration, node_id = basic.configuration, basic.stores.node_id
+        profiles = Profiles(basic.clock, basic.environment.wall_ns, getattr(basic.clock, "getDelayedCalls", list))
+        transports = transports_in_use(configuration)
+        return Introspection(
+            agent_info(configuration, node_id),
+            lambda: debug_config(reloading.current, node_id),
+            lambda: requests.context.position,
+            partial(agent_stats, requests.delegate, pools, basic.local, self._local.running_checks, transports),
+            basic.telemetry,
+            pools,
+            lambda: profiles if reloading.current.enable_debug or configuration.acl.enabled else None,
+            basic.stores.configuration,
+        )
+
+    def _make_listeners(self, api: API, auditing: Auditing, introspection: Introspection) -> Listeners:
+        basic, cluster, requests, registrations = self._basic, self._cluster, self._requests, self._local.registrations
+        configuration, context = basic.configuration, requests.context
+
+        def make_grpc_services(dns: DNSServer) -> PublicServices:
+            from txconsul.agent.public_grpc import PublicServices
+
+            return PublicServices(configuration, requests.door, context, dns, cluster.routing, requests.server)
+
+        return Listeners(
+            configuration,
+            basic.network,
+            basic.environment,
+            api,
+            ports_network=cluster.links.clients,
+            dns_door=with_token(requests.cache, lambda: basic.tokens.dns, configuration.acl),
+            proxies=ProxySources(
+                registrations,
+                requests.leaves,
+                requests.cache,
+                configuration.datacenter,
+                (configuration.default_intention_policy or configuration.acl.default_policy) == "allow",
+                basic.clock,
+                context.authorizer,
+                registrations.exposed_checks,
+                configuration.advertise_address,
+                basic.stores.signing,
+                configuration.domain.removesuffix(".").lower(),
+                alt_domain=configuration.alt_domain.removesuffix(".").lower(),
+                is_server=configuration.server,
+                locality=configuration.locality,
+                on_authorized=requests.proxy_tokens.add,
+            ),
+            grpc_services=make_grpc_services,
+            server=None if requests.server is None else requests.server.context,
+            tls=cluster.tls,
+            grpc_tls=cluster.grpc_tls,
+            metrics=basic.metrics,
+            log=introspection.log,
+            auditing=auditing,
+        )
+
+    def _make_examiner(self, listeners: Listeners) -> Examiner:
+        basic, cluster, context, server = self._basic, self._cluster, self._requests.context, self._requests.server
+        reporter = Reporter(
+            basic.configuration,
+            cluster.pools,
+            context,
+            basic.environment.wall_ns,
+            probes=PortProbes(cluster.links.lan, cluster.dialer),
+            tls=cluster.tls,
+            listener_certificates=listeners.configured_certificates,
+            refused=self._local.catalog.anti_entropy.refused,
+            syncs=(lambda seconds: ()) if server is None else server.consensus.recent_syncs,
+            disk_usage=basic.disk_usage,
+            unencrypted_wan=cluster.wan_encryption.unencrypted,
+            jobs=basic.job_registry.statuses,
+            directory=basic.stores.serf,
+            writer=basic.file_writer,
+        )
+        return Examiner(reporter, cluster.pools, cluster.routing, context, basic.environment.wall_ns)
+
+    def _on_tokens_changed(self) -> None:
+        """Use the agent's new tokens: repeat what was refused, and drop what was cached."""
+        tokens, resolver = self._basic.tokens, self._requests.context.token_resolver
+        self.api.change_token(tokens.default)
+        if resolver is not None:
+            resolver.recover_with(tokens.recovery)
+        if self.listeners.dns is not None:
+            self.listeners.dns.forget()
+        self._local.catalog.anti_entropy.compare_soon()
