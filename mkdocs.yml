@@ -37,6 +37,8 @@ nav:
   - Operate:
       - docs/configuration.md
       - docs/operating.md
+      - docs/backups.md
+      - docs/audit-log.md
       - docs/ui.md
       - docs/systems.md
       - docs/tls.md
@@ -83,6 +85,7 @@ nav:
       - API reference: api/index.html
   - About:
       - docs/compatibility.md
+      - docs/tested.md
       - Benchmarks: benchmarks/RESULTS.md
       - docs/glossary.md
       - Changelog: CHANGELOG.md

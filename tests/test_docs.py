@@ -205,11 +205,11 @@ class NamedPortsTests(TestCase):
 
 
 class ScheduledSnapshotsTests(TestCase):
-    """The examples of scheduled snapshots in docs/operating.md."""
+    """The examples of scheduled snapshots in docs/backups.md."""
 
     async def test_stored(self) -> None:
         """A real server with the first one stores a snapshot, and the command below it restores that."""
-        page = ROOT / "docs" / "operating.md"
+        page = ROOT / "docs" / "backups.md"
         if not page.is_file():
             self.skipTest("there is no documentation beside the tests")
         section = page.read_text().partition("\n## Scheduled snapshots\n")[2].partition("\n## ")[0]
@@ -236,14 +236,14 @@ class ScheduledSnapshotsTests(TestCase):
 
 
 class AuditTests(TestCase):
-    """The audit log in docs/operating.md."""
+    """The audit log in docs/audit-log.md."""
 
     async def test_event(self) -> None:
         """A real server with this configuration writes the event that the page shows."""
-        page = ROOT / "docs" / "operating.md"
+        page = ROOT / "docs" / "audit-log.md"
         if not page.is_file():
             self.skipTest("there is no documentation beside the tests")
-        section = page.read_text().partition("\n## Audit log\n")[2].partition("\n## ")[0]
+        section = page.read_text()
         settings, event = re.findall(r"```(?:hcl|json)\n(.*?)```", section, re.DOTALL)
         path = Path(self.mktemp()).resolve()
         text = settings.replace("/var/log/consul/audit.json", str(path))

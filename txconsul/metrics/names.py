@@ -22,100 +22,100 @@ class Described(NamedTuple):
 
 
 _TABLE = """
-    acl.apply | sample | | Writes of ACLs, until they are committed
-    acl.authmethod.* | sample | | Writing and deleting auth methods
+    acl.apply | sample | | Writes of this type, until they are committed
+    acl.authmethod.* | sample | | Writing and deleting ACL objects of this type
     acl.blocked.* | counter | | Changes of this agent's services, checks and node that its tokens do not permit
-    acl.bindingrule.* | sample | | Writing and deleting binding rules
+    acl.bindingrule.* | sample | | Writing and deleting ACL objects of this type
     acl.login | sample | | Logins with an auth method
     acl.logout | sample | | Logouts
-    acl.policy.* | sample | | Writing and deleting policies
+    acl.policy.* | sample | | Writing and deleting ACL objects of this type
     acl.ResolveToken | sample | | Resolving the permissions of a token, unless they are cached
-    acl.role.* | sample | | Writing and deleting roles
+    acl.role.* | sample | | Writing and deleting ACL objects of this type
     acl.token.bootstrap | sample | | Creating the first management token
     acl.token.cache_hit | counter | | Requests whose token was cached, on agents that ask a server for permissions
     acl.token.cache_miss | counter | | Requests for whose token a server was asked
-    acl.token.clone | sample | | Copying tokens
-    acl.token.delete | sample | | Deleting tokens
-    acl.token.upsert | sample | | Writing tokens
+    acl.token.clone | sample | | This operation on tokens
+    acl.token.delete | sample | | This operation on tokens
+    acl.token.upsert | sample | | This operation on tokens
     agent.tls.cert.expiry | gauge | | Seconds until the agent's certificate (C{tls.internal_rpc}) expires
     api.http | sample | method path | HTTP requests, errors and waiting included, by method and route
     autopilot.failure_tolerance | gauge | | Voting servers that may fail without loss of the majority
     autopilot.healthy | gauge | | On the leader: 1 if all servers are healthy, else 0
     cache.bytes | gauge | cache | Estimated memory of each cache
-    cache.catalog-datacenters.* | counter | | Hits, misses and fetches of cached datacenters
-    cache.catalog-list-services.* | counter | | Hits, misses and fetches of cached names of services
-    cache.catalog-services.* | counter | | Hits, misses and fetches of cached instances of services
-    cache.compiled-discovery-chain.* | counter | | Hits, misses and fetches of cached discovery chains
-    cache.connect-ca-root.* | counter | | Hits, misses and fetches of cached root certificates of the mesh
+    cache.catalog-datacenters.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.catalog-list-services.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.catalog-services.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.compiled-discovery-chain.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.connect-ca-root.* | counter | | Hits, misses and fetches of cached results of this type
     cache.entries_count | gauge | | Entries in the agent's cache
     cache.evict_expired | counter | | Cache entries removed because no request used them
     cache.evictions | counter | cache | Entries that were removed from each cache to stay within `cache.max_bytes`
     cache.fetch_error | counter | fatal | Failed fetches of cache entries; fatal ones remove the entry
     cache.fetch_success | counter | result_not_modified | Successful fetches of cache entries
-    cache.health-services.* | counter | | Hits, misses and fetches of cached health of services
+    cache.health-services.* | counter | | Hits, misses and fetches of cached results of this type
     cache.hits | counter | cache | Lookups that found their entry, for each cache
-    cache.intention-match.* | counter | | Hits, misses and fetches of cached intentions
-    cache.intention-upstreams.* | counter | | Hits, misses and fetches of cached upstreams of transparent proxies
-    cache.intention-upstreams-destination.* | counter | | Hits, misses and fetches of cached upstreams outside the mesh
+    cache.intention-match.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.intention-upstreams.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.intention-upstreams-destination.* | counter | | Hits, misses and fetches of cached results of this type
     cache.max_bytes | gauge | | The limit of the memory of all caches together
-    cache.node-services.* | counter | | Hits, misses and fetches of cached services of nodes
-    cache.peered-upstreams.* | counter | | Hits, misses and fetches of cached upstreams from cluster peers
-    cache.prepared-query.* | counter | | Hits, misses and fetches of cached results of prepared queries
-    cache.service-gateways.* | counter | | Hits, misses and fetches of cached gateways of services
-    catalog.connect.query | counter | service | Catalog queries for the mesh's instances of a service
-    catalog.connect.query-tags | counter | service tag | Catalog queries for mesh instances of a service, with a tag
-    catalog.connect.not-found | counter | service | Catalog queries for mesh instances of a service, with no result
-    catalog.deregister | sample | | Deregistrations, until they are committed
-    catalog.ingress.query | counter | service | Catalog queries for the ingress gateways of a service
-    catalog.ingress.query-tags | counter | service tag | Catalog queries for a service's ingress gateways, with a tag
-    catalog.ingress.not-found | counter | service | Catalog queries for a service's ingress gateways, with no result
-    catalog.register | sample | | Registrations, until they are committed
-    catalog.service.query | counter | service | Catalog queries for a service
-    catalog.service.query-tags | counter | service tag | Catalog queries for a service, with a tag
-    catalog.service.not-found | counter | service | Catalog queries for a service, with no result
-    client.api.catalog_connect_service_nodes | counter | node | HTTP requests for the mesh's instances of a service
-    client.api.catalog_datacenters | counter | node | HTTP requests for the list of datacenters
-    client.api.catalog_deregister | counter | node | HTTP requests to deregister
-    client.api.catalog_gateway_services | counter | node | HTTP requests for the services of a gateway
-    client.api.catalog_node_service_list | counter | node | HTTP requests for the services of a node as a list
-    client.api.catalog_node_services | counter | node | HTTP requests for the services of a node
-    client.api.catalog_nodes | counter | node | HTTP requests for nodes
-    client.api.catalog_register | counter | node | HTTP requests to register
-    client.api.catalog_service_nodes | counter | node | HTTP requests for the instances of a service
-    client.api.catalog_services | counter | node | HTTP requests for the names of services
+    cache.node-services.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.peered-upstreams.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.prepared-query.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.service-gateways.* | counter | | Hits, misses and fetches of cached results of this type
+    catalog.connect.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
+    catalog.connect.query-tags | counter | service tag | Queries for a service with a tag
+    catalog.connect.not-found | counter | service | Queries for a service without a result
+    catalog.deregister | sample | | Writes of this type, until they are committed
+    catalog.ingress.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
+    catalog.ingress.query-tags | counter | service tag | Queries for a service with a tag
+    catalog.ingress.not-found | counter | service | Queries for a service without a result
+    catalog.register | sample | | Writes of this type, until they are committed
+    catalog.service.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
+    catalog.service.query-tags | counter | service tag | Queries for a service with a tag
+    catalog.service.not-found | counter | service | Queries for a service without a result
+    client.api.catalog_connect_service_nodes | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_datacenters | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_deregister | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_gateway_services | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_node_service_list | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_node_services | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_nodes | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_register | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_service_nodes | counter | node | HTTP requests to this route of the catalog
+    client.api.catalog_services | counter | node | HTTP requests to this route of the catalog
     client.api.error.catalog_service_nodes | counter | node | The same as C{client.rpc.error.catalog_service_nodes}
     client.api.success.* | counter | node | HTTP requests of C{client.api.*} without an error
     client.rpc | counter | | RPC requests of this agent and its clients
     client.rpc.error.* | counter | node | HTTP requests of C{client.api.*} that failed
     client.rpc.exceeded | counter | | RPC requests refused by C{limits.rpc_rate}
     client.rpc.failed | counter | | Requests to other servers that failed
-    config_entry.apply | sample | | Writes of configuration entries, until they are committed
+    config_entry.apply | sample | | Writes of this type, until they are committed
     data_dir.free_percent | gauge | | On servers: free space in the file system of the data directory, in percent
     data_dir.full | gauge | | On servers: 1 if the last write of the Raft log found no space, else 0
     dns.domain_query | sample | node | DNS queries for names
     dns.ptr_query | sample | node | DNS queries for addresses
     dns.query | sample | node type | All DNS queries
     dns.stale_queries | counter | | DNS queries answered from a state more than 5 s behind the leader's
-    fsm.acl.authmethod | sample | op | Applying changes of auth methods
-    fsm.acl.bindingrule | sample | op | Applying changes of binding rules
-    fsm.acl.policy | sample | op | Applying changes of policies
-    fsm.acl.role | sample | op | Applying changes of roles
-    fsm.acl.token | sample | op | Applying changes of tokens
-    fsm.autopilot | sample | | Applying changes of autopilot's configuration
-    fsm.ca | sample | op | Applying changes of the mesh's certificate authority
-    fsm.ca.leaf | sample | op | Applying serial numbers of certificates
-    fsm.coordinate.batch-update | sample | | Applying coordinates
-    fsm.deregister | sample | | Applying deregistrations
-    fsm.intention | sample | op | Applying changes of intentions
-    fsm.kvs | sample | op | Applying key operations
+    fsm.acl.authmethod | sample | op | Applying commands of this type
+    fsm.acl.bindingrule | sample | op | Applying commands of this type
+    fsm.acl.policy | sample | op | Applying commands of this type
+    fsm.acl.role | sample | op | Applying commands of this type
+    fsm.acl.token | sample | op | Applying commands of this type
+    fsm.autopilot | sample | | Applying commands of this type
+    fsm.ca | sample | op | Applying commands of this type
+    fsm.ca.leaf | sample | op | Applying commands of this type
+    fsm.coordinate.batch-update | sample | | Applying commands of this type
+    fsm.deregister | sample | | Applying commands of this type
+    fsm.intention | sample | op | Applying commands of this type
+    fsm.kvs | sample | op | Applying commands of this type
     fsm.other | sample | | Applying other commands
     fsm.persist | sample | | Writing a snapshot
-    fsm.prepared-query | sample | op | Applying changes of prepared queries
-    fsm.register | sample | | Applying registrations
-    fsm.session | sample | op | Applying session operations
-    fsm.system_metadata | sample | op | Applying changes of the system metadata
-    fsm.tombstone | sample | op | Applying the removal of tombstones
-    fsm.txn | sample | | Applying transactions
+    fsm.prepared-query | sample | op | Applying commands of this type
+    fsm.register | sample | | Applying commands of this type
+    fsm.session | sample | op | Applying commands of this type
+    fsm.system_metadata | sample | op | Applying commands of this type
+    fsm.tombstone | sample | op | Applying commands of this type
+    fsm.txn | sample | | Applying commands of this type
     grpc.client.connection.count | counter | server_type | gRPC connections to servers and cluster peers
     grpc.client.connections | gauge | server_type | Open gRPC connections to servers and cluster peers
     grpc.client.request.count | counter | server_type | gRPC requests to servers and cluster peers
@@ -124,37 +124,37 @@ _TABLE = """
     grpc.server.request.count | counter | server_type | gRPC requests
     grpc.server.stream.count | counter | server_type | gRPC streams; each request has one
     grpc.server.streams | gauge | server_type | Open gRPC streams
-    health.connect.query | counter | service | Health queries for the mesh's instances of a service
-    health.connect.query-tags | counter | service tag | Health queries for mesh instances of a service, with a tag
-    health.connect.not-found | counter | service | Health queries for mesh instances of a service, with no result
-    health.ingress.query | counter | service | Health queries for the ingress gateways of a service
-    health.ingress.query-tags | counter | service tag | Health queries for a service's ingress gateways, with a tag
-    health.ingress.not-found | counter | service | Health queries for a service's ingress gateways, with no result
-    health.service.query | counter | service | Health queries for a service
-    health.service.query-tags | counter | service tag | Health queries for a service, with a tag
-    health.service.not-found | counter | service | Health queries for a service, with no result
-    host.cpu.idle | gauge | cpu | Idle CPU time, in percent
-    host.cpu.iowait | gauge | cpu | CPU time waiting for disks, in percent
-    host.cpu.system | gauge | cpu | CPU time of the kernel, in percent
+    health.connect.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
+    health.connect.query-tags | counter | service tag | Queries for a service with a tag
+    health.connect.not-found | counter | service | Queries for a service without a result
+    health.ingress.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
+    health.ingress.query-tags | counter | service tag | Queries for a service with a tag
+    health.ingress.not-found | counter | service | Queries for a service without a result
+    health.service.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
+    health.service.query-tags | counter | service tag | Queries for a service with a tag
+    health.service.not-found | counter | service | Queries for a service without a result
+    host.cpu.idle | gauge | cpu | CPU time in this state, in percent
+    host.cpu.iowait | gauge | cpu | CPU time in this state, in percent
+    host.cpu.system | gauge | cpu | CPU time in this state, in percent
     host.cpu.total | gauge | cpu | All busy CPU time, in percent
-    host.cpu.user | gauge | cpu | CPU time of programs, in percent
-    host.disk.available | gauge | path | Free bytes in the file system of the data directory
+    host.cpu.user | gauge | cpu | CPU time in this state, in percent
+    host.disk.available | gauge | path | Space in the file system of the data directory, in bytes
     host.disk.inodes_percent | gauge | path | Used inodes in the file system of the data directory, in percent
-    host.disk.size | gauge | path | Size of the file system of the data directory, in bytes
-    host.disk.used | gauge | path | Used bytes in the file system of the data directory
+    host.disk.size | gauge | path | Space in the file system of the data directory, in bytes
+    host.disk.used | gauge | path | Space in the file system of the data directory, in bytes
     host.disk.used_percent | gauge | path | Used space in the file system of the data directory, in percent
-    host.memory.available | gauge | | Available memory, in bytes
-    host.memory.free | gauge | | Unused memory, in bytes
+    host.memory.available | gauge | | Memory of the machine, in bytes
+    host.memory.free | gauge | | Memory of the machine, in bytes
     host.memory.total | gauge | | Memory of the machine, in bytes
-    host.memory.used | gauge | | Memory in use, in bytes
+    host.memory.used | gauge | | Memory of the machine, in bytes
     host.memory.used_percent | gauge | | Memory in use, in percent
     host.uptime | gauge | | Seconds since the machine started
-    intention.apply | sample | | Writes of intentions, until they are committed
+    intention.apply | sample | | Writes of this type, until they are committed
     job.failing | gauge | area name subject | 1 if a background job keeps failing or is overdue, else 0
     job.last_success | gauge | area name subject | Time of a background job's last success, in seconds since 1970
     kv.replication.lag | gauge | prefix | Seconds that replicated keys may be behind their source; 0 if equal
     kv.replication.status | gauge | prefix | 1 on the leader while copying these keys from another datacenter works
-    kvs.apply | sample | | Writes of keys, until they are committed
+    kvs.apply | sample | | Writes of this type, until they are committed
     leader.barrier | sample | | From the election until everything committed before is applied
     leader.reapTombstones | sample | | Removing old tombstones
     leader.reconcile | sample | | Comparing all members of the gossip pool with the catalog
@@ -165,9 +165,9 @@ _TABLE = """
     memberlist.degraded.timeout | counter | network | Members declared dead with fewer confirmations than possible
     memberlist.gossip | sample | network | Encrypting and sending gossip packets
     memberlist.health.score | gauge | network | Health score of this node: 0 is healthy, higher is worse
-    memberlist.msg.alive | counter | network | Gossip messages that a member is alive
-    memberlist.msg.dead | counter | network | Gossip messages that a member has failed or left
-    memberlist.msg.suspect | counter | network | Gossip messages that a member is suspected to have failed
+    memberlist.msg.alive | counter | network | Gossip messages that a member is in this state
+    memberlist.msg.dead | counter | network | Gossip messages that a member is in this state
+    memberlist.msg.suspect | counter | network | Gossip messages that a member is in this state
     memberlist.node.instances | gauge | network node_state | Members of the gossip pool
     memberlist.probeNode | sample | network | Probes of a member
     memberlist.pushPullNode | sample | network | State exchanges started by this node
@@ -190,7 +190,7 @@ _TABLE = """
     mesh.active-signing-ca.expiry | gauge | | Seconds until the certificate expires that signs those of services
     peering.exported_services | gauge | peer_name peer_id | Services exported to a cluster peer
     peering.healthy | gauge | peer_name peer_id | 1 while a cluster peer is connected
-    prepared-query.apply | sample | | Writes of prepared queries, until they are committed
+    prepared-query.apply | sample | | Writes of this type, until they are committed
     prepared-query.execute | sample | | Executions of prepared queries, with other datacenters
     prepared-query.execute_remote | sample | | Executions of prepared queries for other datacenters
     prepared-query.explain | sample | | Explanations of prepared queries
@@ -225,9 +225,9 @@ _TABLE = """
     raft.snapshot.create | sample | | Creating the file of a snapshot
     raft.snapshot.persist | sample | | Writing a snapshot to the disk
     raft.snapshot.takeSnapshot | sample | | Taking a snapshot: all steps
-    raft.state.candidate | counter | | Times that this server became a candidate
-    raft.state.follower | counter | | Times that this server became a follower
-    raft.state.leader | counter | | Times that this server became the leader
+    raft.state.candidate | counter | | Times that this server took this role
+    raft.state.follower | counter | | Times that this server took this role
+    raft.state.leader | counter | | Times that this server took this role
     raft.thread.fsm.saturation | sample | | Share of time in which log entries are applied, 0 to 1, sampled every second
     raft.thread.main.saturation | sample | | Share of time in which the agent is busy, 0 to 1, sampled every second
     raft.transition.heartbeat_timeout | counter | | Elections that this server started for lack of a leader
@@ -274,12 +274,12 @@ _TABLE = """
     serf.member.left | counter | network | Members that left
     serf.member.update | counter | network | Members that changed their tags or address
     serf.msgs.sent | sample | network | Sizes of broadcast join, leave, event and query messages, in bytes
-    serf.queue.Event | sample | network | Length of the queue of user events, sampled every 30 s
+    serf.queue.Event | sample | network | Length of this queue, sampled every 30 s
     serf.queue.Intent | sample | network | Length of the queue of join and leave messages, sampled every 30 s
-    serf.queue.Query | sample | network | Length of the queue of queries, sampled every 30 s
+    serf.queue.Query | sample | network | Length of this queue, sampled every 30 s
     serf.snapshot.appendLine | sample | network | Appending changed members to the file from which the agent rejoins
     serf.snapshot.compact | sample | network | Rewriting the file from which the agent rejoins
-    session.apply | sample | | Sessions created and destroyed, until that is committed
+    session.apply | sample | | Writes of this type, until they are committed
     session.renew | sample | | Renewals of sessions
     session_ttl.active | gauge | | Sessions with a TTL, on the leader
     session_ttl.invalidate | sample | | Destroying expired sessions
@@ -294,7 +294,7 @@ _TABLE = """
     state.peerings | gauge | datacenter | Cluster peers
     state.service_instances | gauge | datacenter | Instances of services
     state.services | gauge | datacenter | Services in the catalog
-    txn.apply | sample | | Transactions, until they are committed
+    txn.apply | sample | | Writes of this type, until they are committed
     txn.read | sample | | Transactions that only read
     version | gauge | version pre_release | Always 1; the labels have the version
     xds.server.idealStreamsMax | gauge | | The limit of proxies without an agent; 0 without load balancing
@@ -326,11 +326,13 @@ def help_of(name: str) -> str | None:
 
 def table() -> str:
     """The table at the end of docs/metrics.md."""
-    lines = ["| metric | type | labels | meaning |", "|---|---|---|---|"]
+    rows: dict[Described, list[str]] = {}  # metrics with the same description share a row
     for name, metric in METRICS.items():
-        labels = ", ".join(f"`{label}`" for label in metric.labels.split())
-        text = metric.help.replace("C{", "`").replace("}", "`")
-        lines.append(f"| `{name}` | {metric.kind} | {labels} | {text} |")
+        rows.setdefault(metric, []).append(f"`{name}`")
+    lines = ["| metric | type and labels | meaning |", "|---|---|---|"]
+    for metric, names in rows.items():
+        kind = ", ".join([metric.kind, *(f"`{label}`" for label in metric.labels.split())])
+        lines.append(f"| {', '.join(names)} | {kind} | {metric.help.replace('C{', '`').replace('}', '`')} |")
     return "\n".join(lines) + "\n"
 
 

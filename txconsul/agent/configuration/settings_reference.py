@@ -25,23 +25,18 @@ def _as_code(value: object) -> str:
 
 def reference() -> str:
     """Settings with an effect as a table, and the names of all others."""
-    lines = ["| key | effect | default | flag | reload |", "|---|---|---|---|---|"]
+    rows: dict[tuple[str, str], list[str]] = {}  # settings with the same effect and default share a row
     unused: dict[str, list[str]] = {}
     for key, setting in sorted(SETTINGS.items()):
+        block, _, name = key.rpartition(".")
         if setting.help:
-            flag = setting.flag and f"`-{setting.flag}`"
-            reload = "yes" if setting.reload else ""
-            lines.append(f"| `{key}` | {setting.help} | {_format_default(setting)} | {flag} | {reload} |")
+            names = rows.setdefault((setting.help, _format_default(setting)), [])
+            names.append(f"`{key}`" + "†" * setting.reload + (f", `-{setting.flag}`" if setting.flag else ""))
         elif not setting.fixed:
-            block, _, name = key.rpartition(".")
             unused.setdefault(block, []).append(f"`{name}`")
-    lines += ["", "## Settings without effect", ""]
-    lines += [
-        "Most belong to Consul Enterprise, HCP or Circonus, to features that [compatibility](compatibility.md) lists",
-        "as missing, or are obsolete. A warning names those that would change something. Settings that are invalid in",
-        "their block are refused.",
-        "",
-    ]
+    lines = ["| key and flag | effect | default |", "|---|---|---|"]
+    lines += [f"| {', '.join(names)} | {effect} | {default} |" for (effect, default), names in rows.items()]
+    lines += ["", "## Settings without effect", "", "A warning names those that would change something in Consul.", ""]
     lines += [
         f"- `{block}`: {', '.join(names)}" if block else f"- {', '.join(names)}" for block, names in unused.items()
     ]

@@ -50,7 +50,7 @@ class Audit(Section, frozen=True, kw_only=True):
     """C{audit}; C{sinks} are validated only if it is enabled."""
 
     enabled: bool = setting(
-        "Write an [event](operating.md#audit-log) for each HTTP request to the sinks.", default=False, reload=True
+        "Write an [event](audit-log.md) for each HTTP request to the sinks.", default=False, reload=True
     )
     sinks: Annotated[tuple[AuditSink, ...], Type(BlockMap(_SINK))] = setting(
         "Destinations of the events, by name: `type` (`file` or `syslog`), `path`, `mode`, `rotate_duration`,"
