@@ -40,8 +40,8 @@ LOOPS_WITHOUT_JOB = {
 }
 
 _DECLARES = re.compile(r"^ +(jobs = |self\.jobs\b.*= |def jobs\()", re.MULTILINE)
-_REPEATS = re.compile(r"\b(LoopingCall|callLater|deferLater|Alarm|in_background)\(")
-_REPORTS = re.compile(r"\bNoJob\(|job\w*(\[\w+\])?\.(failed|track)\(")
+_REPEATS = re.compile(r"\b(LoopingCall|callLater|deferLater|Alarm|in_background|(?<== )follow)\(")
+_REPORTS = re.compile(r"\bNoJob\(|job\w*(\[\w+\])?\.(failed|track)\(|\bjob=(?!None)")
 
 
 @cache

@@ -24,7 +24,7 @@ PACKAGES = {
     0: ["records", "codec", "language", "interfaces", "metrics", "errors", "deprecation", "sized_cache", "backoff"],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "children", "storage", "plugins", "system"],
-    3: ["process", "driver", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],
+    3: ["process", "driver", "following", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],
     4: ["door", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
     6: [

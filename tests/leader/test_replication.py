@@ -14,7 +14,7 @@ from txconsul.codec.config_entry import entry_from
 from txconsul.errors import NoPathToDatacenter
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
-from txconsul.leader.replication import PAUSE_SECONDS, RETRY_SECONDS_MAX, ReplicatedType, Replicator
+from txconsul.leader.replication import PAUSE_SECONDS, RETRY, ReplicatedType, Replicator
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context
@@ -127,7 +127,7 @@ class ReplicatorTests(SynchronousTestCase):
         self.assertLess(self.asked, 20)
         self.assertIn(("service-defaults", "web"), self.entries(self.here))
         self.lost = False
-        self.here.clock.pump([1.0] * round(RETRY_SECONDS_MAX + 4))
+        self.here.clock.pump([1.0] * round(RETRY.longest + 4))
         self.same()
 
     def test_hidden(self) -> None:

@@ -22,9 +22,11 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.backoff import Backoff
 from txconsul.door.long_reads import Steps, in_steps
 from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.following import Incomplete, follow
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
@@ -39,8 +41,8 @@ if TYPE_CHECKING:
 
 #: Seconds between two rounds, however often something changes.
 PAUSE_SECONDS = 1.0
-#: The longest pause after errors; each error doubles it.
-RETRY_SECONDS_MAX = 64.0
+#: The pauses after errors.
+RETRY = Backoff(1.0, 64.0)
 #: How long a query waits for a change. The primary's C{default_query_time} may be longer than a job may take.
 WAIT_SECONDS = 300
 #: Seconds between two commands, so that other writes are not delayed.
@@ -137,12 +139,12 @@ class Replication(Service, ABC):
 
     @ivar index: the replicated index of the other datacenter; 0 if unknown.
     @ivar omission: what the last round had to leave out, and why; empty for nothing.
-    @ivar retry_max: the longest pause after errors; each error doubles it.
+    @ivar backoff: the pauses after errors.
     """
 
     _log = Logger("txconsul.leader")
     omission = ""
-    retry_max = RETRY_SECONDS_MAX
+    backoff = RETRY
 
     def __init__(self, server: ServerContext, copied: str, source: str, job: Job) -> None:
         """@param copied: what is copied, for messages; no other replication has this name."""
@@ -160,8 +162,9 @@ class Replication(Service, ABC):
         """Leadership was gained."""
         super().startService()
         self._problem = ""
-        self._copying = Deferred.fromCoroutine(self._copy())
-        self._copying.addErrback(self._log_end)
+        self._copying = follow(
+            self._update, self._server.clock, self.backoff, job=self._job, failed=self._on_error, interval=self.pause
+        )
 
     def stopService(self) -> None:
         """Leadership was lost: the next leader compares everything."""
@@ -189,36 +192,22 @@ class Replication(Service, ABC):
     def report(self, error: TxconsulError | None) -> None:
         """A round has ended: C{index} is new, or there was an error."""
 
-    def _log_end(self, reason: Failure) -> None:
-        if not reason.check(CancelledError):
-            self._job.failed(f"it has ended: {reason.value!r}", lasting=True)
-            self._log.failure("Replication of {name} ended", reason, name=self._name)
+    async def _update(self, index: int) -> int | Incomplete:
+        while not self.is_ready():
+            self._job.failed("acl.tokens.replication is not set")
+            await deferLater(self._server.clock, PAUSE_SECONDS)
+        self._job.started()
+        index = await self.copy(index)
+        if self.running:
+            self.index = index
+            self._warn(self.omission)
+            self.report(None)
+        return Incomplete(index, self.omission) if self.omission else index
 
-    async def _copy(self) -> None:
-        retry = PAUSE_SECONDS
-        while self.running:
-            pause = self.pause()
-            if not self.is_ready():
-                self._job.failed("acl.tokens.replication is not set")
-            else:
-                self._job.started()
-                try:
-                    self.index = await self.copy(self.index)
-                except TxconsulError as error:
-                    self.index = 0
-                    pause, retry = retry, min(2 * retry, self.retry_max)
-                    self._warn(str(error))
-                    self._job.failed(error)
-                    self.report(error)
-                else:
-                    retry, pause = PAUSE_SECONDS, self.pause()
-                    self._warn(self.omission)
-                    if self.omission:
-                        self._job.failed(self.omission, lasting=True)
-                    else:
-                        self._job.succeeded()
-                    self.report(None)
-            await deferLater(self._server.clock, pause)
+    def _on_error(self, error: TxconsulError) -> None:
+        self.index = 0
+        self._warn(str(error))
+        self.report(error)
 
     def _warn(self, problem: str) -> None:
         """Log a problem when it starts, and its end."""

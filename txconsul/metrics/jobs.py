@@ -114,7 +114,7 @@ KINDS = {
     ),
     "agent_certificate": JobKind(CERTIFICATES, "Renewal of the agent's certificate", _AGENT_TOKEN),
     "server_certificate": JobKind(CERTIFICATES, "Renewal of the server's HTTPS certificate", _AUTHORITY),
-    "mesh_roots": JobKind(CERTIFICATES, "Trusting the root certificates of the mesh", _AUTHORITY),
+    "mesh_roots": JobKind(CERTIFICATES, "Trusting the root certificates of the mesh", _AUTHORITY, time_limit=900),
     "anti_entropy": JobKind(
         CATALOG,
         "Writing the agent's services and checks to the catalog",
@@ -132,6 +132,7 @@ KINDS = {
         CATALOG,
         "Reading the config entries of the agent's proxies",
         "Check that the agent reaches a leader, and that the tokens of its services have service:read.",
+        time_limit=900,
     ),
     "api_gateways": JobKind(CATALOG, "Binding routes to API gateways", _WRITES),
     "autopilot": JobKind(CLUSTER, "Promoting and removing servers", "Check txconsul operator autopilot state."),

@@ -10,7 +10,7 @@ from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
-from txconsul.agent.local.config_entry_merging import FETCH_SECONDS, PAUSE_SECONDS, ServiceEntries
+from txconsul.agent.local.config_entry_merging import FETCH_SECONDS, RETRY, ServiceEntries
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import NoKnownServers
@@ -107,7 +107,7 @@ class AskingTests(SynchronousTestCase):
         with capturedLogs() as logged:
             for number in range(3):
                 self.door.asked[number][1].errback(NoKnownServers())
-                self.clock.advance(PAUSE_SECONDS)
+                self.clock.advance(RETRY.first)
         self.successResultOf(fetched)
         self.assertEqual([event["log_level"] for event in logged], [LogLevel.warn])
         self.entries.follow(SIDECAR, "")

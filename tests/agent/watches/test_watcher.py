@@ -94,7 +94,7 @@ class WatcherTests(WatchingCase):
         self.watch(SERVICES)
         self.watchers.startService()
         (job,) = self.watchers.jobs
-        self.clock.advance(3600)
+        self.clock.advance(600)
         self.assertFalse(job.status(0).is_failing)
         self.asked[-1][1].callback(says({"a": []}))
         self.clock.advance(3600)
@@ -108,7 +108,7 @@ class WatcherTests(WatchingCase):
         self.assertEqual(self.asked, [])
         self.watchers.startService()
         request = self.asked[0][0]
-        self.assertEqual((request.method, request.target), (b"GET", b"/v1/kv/a%20b?dc=dc2"))
+        self.assertEqual((request.method, request.target), (b"GET", b"/v1/kv/a%20b?dc=dc2&wait=5m"))
         self.assertEqual(request.header(b"x-consul-token"), b"t")
 
     def test_tells(self) -> None:
@@ -119,9 +119,9 @@ class WatcherTests(WatchingCase):
         change, done = self.changes[0]
         self.assertEqual((change.index, change.data, len(self.asked)), (5, {"a": []}, 1))
         done.callback(True)
-        self.assertEqual(self.targets()[1:], [b"/v1/catalog/services?index=5"])
+        self.assertEqual(self.targets()[1:], [b"/v1/catalog/services?index=5&wait=5m"])
         self.asked[1][1].callback(says({"a": []}, 6))
-        self.assertEqual((len(self.changes), self.targets()[2:]), (1, [b"/v1/catalog/services?index=6"]))
+        self.assertEqual((len(self.changes), self.targets()[2:]), (1, [b"/v1/catalog/services?index=6&wait=5m"]))
 
     def test_restart(self) -> None:
         """A change whose handler succeeded is not reported again after a restart."""
@@ -157,7 +157,7 @@ class WatcherTests(WatchingCase):
         """After invalid responses, the pauses grow."""
         self.watch(SERVICES)
         self.watchers.startService()
-        for seconds in (5, 20):
+        for seconds in (5, 10):
             count = len(self.asked)
             self.asked[-1][1].callback(says("No cluster leader", status=500))
             self.clock.advance(seconds - 0.1)

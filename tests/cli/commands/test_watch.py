@@ -181,7 +181,7 @@ class FollowTests(SynchronousTestCase):
             waits.append,
         )
         self.assertEqual([one.data for one in changes], [{}, {"a": []}])
-        self.assertEqual(waits, [5, 20, 45])
+        self.assertEqual(waits, [5, 10, 20])
         plain, waiting = "/v1/catalog/services", "/v1/catalog/services?index=7"
         self.assertEqual(asked, [plain, waiting, plain, plain, plain, waiting])
         self.assertEqual(errors[1], "Unexpected response code: 500 (no leader)")

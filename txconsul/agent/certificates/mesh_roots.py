@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import AUTO_ENCRYPT_TAG
-from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.timers import cancel
+from txconsul.backoff import Backoff
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
-from txconsul.errors import TxconsulError
+from txconsul.following import follow
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller
+from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import certificates
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -26,6 +29,8 @@ from txconsul.serf.outputs import Event, EventKind, MemberEvent
 
 #: Seconds between two queries. Until the first response, gossip with some agents fails, so it is short.
 PAUSE_SECONDS = 1.0
+#: How long a query waits for a change, in seconds.
+WAIT_SECONDS = 300
 
 
 class MeshRoots(Service):
@@ -44,6 +49,7 @@ class MeshRoots(Service):
         self._clock = clock
         self._allowing: set[str] = set()
         self._watching: Deferred[None] | None = None
+        self._index = 0
         self._job = Job("mesh_roots", clock.seconds)
         pools.listen(self._on_event)
 
@@ -68,12 +74,12 @@ class MeshRoots(Service):
         if AUTO_ENCRYPT_TAG in member.tags:
             self._allowing.add(member.name)
         if self._allowing and not was_allowed:
-            self._watching = in_background(self._watch(), self._log, "Watching the roots of the mesh stopped")
+            self._watch()
         elif was_allowed and not self._allowing:
             cancel(self._watching)
             self._tls.trust_agents(())
 
-    async def _watch(self) -> None:
+    def _watch(self) -> None:
         if self._tls.outgoing(self._datacenter) is None:
             self._log.error(
                 "Cannot gossip with agents that use auto_encrypt or auto_config: set tls.internal_rpc.verify_outgoing, "
@@ -81,24 +87,25 @@ class MeshRoots(Service):
             )
             self._job.failed("tls.internal_rpc.verify_outgoing is not set", lasting=True)
             return
-        index = min_index = 0
-        while True:
-            options = QueryOptions(allow_stale=True, min_query_index=min_index)
-            request = DCSpecificRequest(datacenter=self._datacenter, options=options)
-            try:
-                response = await call_method(self._door.call, ca.roots, request, Context())
-                if response.index != index:
-                    pems = [root.root_cert.encode() for root in response.value.roots]
-                    self._tls.trust_agents([certificate for pem in pems for certificate in certificates(pem)])
-                    index = response.index
-            except TxconsulError as error:
-                self._log.debug("Cannot get the CA's roots: {error}", error=error)
-                self._job.failed(error)
-                min_index = 0
-            else:
-                self._job.succeeded()
-                min_index = index
-            await deferLater(self._clock, PAUSE_SECONDS)
+        self._index = 0
+        self._watching = follow(
+            self._update,
+            self._clock,
+            Backoff(PAUSE_SECONDS, PAUSE_SECONDS),
+            job=self._job,
+            warn=partial(self._log.debug, "Cannot get the CA's roots: {error}"),
+            interval=lambda: PAUSE_SECONDS,
+        )
+
+    async def _update(self, index: int) -> int:
+        options = QueryOptions(allow_stale=True, min_query_index=index, max_query_time=WAIT_SECONDS * SECOND)
+        request = DCSpecificRequest(datacenter=self._datacenter, options=options)
+        response = await call_method(self._door.call, ca.roots, request, Context())
+        if response.index != self._index:
+            pems = [root.root_cert.encode() for root in response.value.roots]
+            self._tls.trust_agents([certificate for pem in pems for certificate in certificates(pem)])
+            self._index = response.index
+        return response.index
 
 
 def _is_alive(pool: GossipPool, name: str) -> bool:

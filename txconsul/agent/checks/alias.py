@@ -9,27 +9,26 @@ Source: Consul's documentation of alias checks.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from contextlib import suppress
 from typing import Any, TypeVar
 
-from twisted.internet.defer import CancelledError, Deferred, DeferredList, FirstError
+from twisted.internet.defer import Deferred, DeferredList, FirstError
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import deferLater
 
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import cancel
+from txconsul.backoff import Backoff
 from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.endpoints.catalog.reads import node_checks, node_services
+from txconsul.errors import TxconsulError
+from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult, HealthCheck
 from txconsul.records.query import Context, QueryOptions
 
-#: Seconds until a failed query is repeated.
-RETRY_SECONDS = 15.0
-#: The pause after a blocking query that ends without a change. A server that stops ends each one at once.
-UNCHANGED_SECONDS = 0.1
+#: The pause after a failed query.
+RETRY = Backoff(15.0, 15.0)
 #: Wait time of the blocking queries for another node's checks and services.
 WAIT = 60 * SECOND
 
@@ -154,60 +153,42 @@ class NodeAlias:
         self._notify = notify
         self._running = False
         self._queries: Deferred[None] | None = None
+        #: The indexes of the node's checks and services, while the result depends on both.
+        self._indexes: tuple[int, int] | None = None
 
     def start(self) -> None:
         """Start the blocking queries for the node's checks."""
         self._running = True
-        self._queries = Deferred.fromCoroutine(self._report_changes())
+        self._queries = follow(self._update, self._clock, RETRY, job=None, failed=self._on_error)
 
     def stop(self) -> None:
         """Cancel the blocking queries."""
         self._running = False
         cancel(self._queries)
 
-    async def _report_changes(self) -> None:
-        checks: ReadResponse | None = None
-        with suppress(CancelledError):
-            while self._running:
-                try:
-                    checks = await self._report_and_wait(checks)
-                    pause = 0.0  # so that immediate responses do not occupy the reactor
-                except Exception as error:
-                    if not self._running:
-                        return
-                    self._notify(CRITICAL, f"Failure checking aliased node or service: {error}")
-                    checks, pause = None, RETRY_SECONDS
-                if self._running:
-                    await deferLater(self._clock, pause)
+    def _on_error(self, error: TxconsulError) -> None:
+        self._notify(CRITICAL, f"Failure checking aliased node or service: {error}")
 
-    async def _report_and_wait(self, checks: ReadResponse | None) -> ReadResponse | None:
-        """
-        Report the current result, and wait for a change.
-
-        @param checks: the current checks of the node, if they are known.
-        @return: the same, after the change.
-        """
-        if checks is None:
-            checks = await self._query(node_checks)
+    async def _update(self, index: int) -> int:
+        """Wait for a change, and report the result."""
+        indexes, self._indexes = self._indexes, None
+        if index and indexes:
+            await _wait_for_first(self._query(node_checks, indexes[0]), self._query(node_services, indexes[1]))
+        checks = await self._query(node_checks, 0 if indexes else index)
         if any(self._service_id in ("", check.service_id) for check in checks.value):
             self._report("", checks)
-            return await self._query(node_checks, checks.index)
+            return checks.index
         # The node or service has no checks, or does not exist. Only the node's services tell which.
         services = await self._query(node_services)
         checks = await self._query(node_checks)  # the service may have been registered with a failing check just now
         self._report(self._missing_output(services), checks)
-        await _wait_for_first(self._query(node_checks, checks.index), self._query(node_services, services.index))
-        return None
+        self._indexes = checks.index, services.index
+        return max(self._indexes)
 
     def _query(self, method: Method[NodeSpecificRequest, ReadResponse[T]], index: int = 0) -> Deferred[ReadResponse[T]]:
         options = QueryOptions(min_query_index=index, max_query_time=WAIT)
         request = NodeSpecificRequest(datacenter=self._datacenter, node=self._node, options=options)
-
-        def pause_if_unchanged(response: ReadResponse[T]) -> ReadResponse[T] | Deferred[ReadResponse[T]]:
-            is_unchanged = 0 < index == response.index
-            return deferLater(self._clock, UNCHANGED_SECONDS, lambda: response) if is_unchanged else response
-
-        return call_method(self._door.call, method, request, self._context).addCallback(pause_if_unchanged)
+        return call_method(self._door.call, method, request, self._context)
 
     def _missing_output(self, services: ReadResponse) -> str:
         if not self._service_id:

@@ -7,15 +7,15 @@ Source: Consul's documentation of proxy defaults and service defaults, and of C{
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import deferLater
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 
+from txconsul.backoff import Backoff
 from txconsul.connect.service_config import resolve
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh.central_config import (
@@ -24,15 +24,15 @@ from txconsul.endpoints.mesh.central_config import (
     resolve_service_config,
     service_config_request,
 )
-from txconsul.errors import TxconsulError
+from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.query import Context, QueryOptions
 
-#: Seconds before a failed query is repeated.
-PAUSE_SECONDS = 5.0
+#: The pause after a failed query.
+RETRY = Backoff(5.0, 5.0)
 #: Maximum seconds for which a registration waits for the configuration entries.
 FETCH_SECONDS = 5.0
 #: Maximum duration of one blocking query, in seconds.
@@ -47,8 +47,9 @@ class _Registration:
     @ivar query: the running query, until it is cancelled; None before the agent runs.
     """
 
-    def __init__(self, service: NodeService, token: str, datacenter: str) -> None:
+    def __init__(self, service: NodeService, token: str, datacenter: str, job: Job) -> None:
         self.service = service
+        self.job = job
         self.token = token
         request = service_config_request(service.service, service.kind, service.proxy)
         self.request = replace(request, datacenter=datacenter)
@@ -80,14 +81,16 @@ class ServiceEntries(Service):
         #: Registrations without a first response, and Deferreds that wait until there are none.
         self._pending: set[_Registration] = set()
         self._waiting: list[Deferred[None]] = []
-        #: Registrations whose last query failed.
-        self._failing: set[_Registration] = set()
-        self._job = Job("service_defaults", clock.seconds)
 
     @property
     def jobs(self) -> list[Job]:
-        """Its job, while a service needs config entries."""
-        return [self._job] if self._registrations else []
+        """The job of the query that does worst, while a service needs config entries."""
+
+        def rank(job: Job) -> tuple[bool, int, int]:
+            status = job.status(0)
+            return status.is_failing, status.failures, status.last_success
+
+        return sorted([registration.job for registration in self._registrations.values()], key=rank)[-1:]
 
     def startService(self) -> None:
         """Start the queries for earlier registrations."""
@@ -114,7 +117,8 @@ class ServiceEntries(Service):
         self.forget(service.id)
         if not self._enabled or not is_merged(service.kind, service.proxy):
             return service
-        registration = self._registrations[service.id] = _Registration(service, token, self._datacenter)
+        job = Job("service_defaults", self._clock.seconds)
+        registration = self._registrations[service.id] = _Registration(service, token, self._datacenter, job)
         if before is not None and before.request == registration.request:
             registration.resolved = before.resolved
         if self.running:
@@ -136,9 +140,6 @@ class ServiceEntries(Service):
         query, registration.query = registration.query, None
         if query is not None:
             query.cancel()
-        self._failing.discard(registration)
-        if not self._failing:
-            self._job.idle()
         self._response_received(registration)
 
     def when_fetched(self) -> Deferred[None] | None:
@@ -162,52 +163,25 @@ class ServiceEntries(Service):
 
     def _start_query(self, registration: _Registration) -> None:
         self._pending.add(registration)
-        registration.query = Deferred.fromCoroutine(self._query_repeatedly(registration))
-        registration.query.addErrback(self._query_failed, registration)
+        warning = "Cannot get the configuration entries for a service service={id}: {error}"
+        registration.query = follow(
+            partial(self._update, registration),
+            self._clock,
+            RETRY,
+            job=registration.job,
+            failed=lambda error: self._response_received(registration),
+            warn=partial(self._log.warn, warning, id=registration.service.id),
+        )
 
-    def _query_failed(self, reason: Failure, registration: _Registration) -> None:
-        if not reason.check(CancelledError):
-            self._log.failure(
-                "The query for a service's configuration entries stopped service={id}",
-                reason,
-                id=registration.service.id,
-            )
-            self._response_received(registration)
-
-    async def _query_repeatedly(self, registration: _Registration) -> None:
-        index, reported = 0, ""
-        while self.running and self._registrations.get(registration.service.id) is registration:
-            options = QueryOptions(min_query_index=index, max_query_time=_WAIT_SECONDS * SECOND)
-            request = replace(registration.request, options=options)
-            try:
-                response = await call_method(
-                    self._door.call, resolve_service_config, request, Context(token=registration.token)
-                )
-            except TxconsulError as error:
-                self._failing.add(registration)
-                self._job.failed(error)
-                index = 0  # the next query must not wait for a change
-                if str(error) != reported:
-                    reported = str(error)
-                    self._log.warn(
-                        "Cannot get the configuration entries for a service service={id}: {error}",
-                        id=registration.service.id,
-                        error=reported,
-                    )
-                self._response_received(registration)
-                await deferLater(self._clock, PAUSE_SECONDS)
-                continue
-            self._failing.discard(registration)
-            if not self._failing:
-                self._job.succeeded()
-            reported = ""
-            resolved = replace(response.value, index=0, last_contact=0, known_leader=False)
-            if resolved != registration.resolved:
-                registration.resolved = resolved
-                # Without a Deferred, the response came at once, and the caller of _start_query() uses it.
-                if registration.query is not None:
-                    self.changed(registration.merged_service())
-            self._response_received(registration)
-            if response.index <= index:  # avoid a busy loop
-                await deferLater(self._clock, PAUSE_SECONDS)
-            index = response.index
+    async def _update(self, registration: _Registration, index: int) -> int:
+        options = QueryOptions(min_query_index=index, max_query_time=_WAIT_SECONDS * SECOND)
+        request, context = replace(registration.request, options=options), Context(token=registration.token)
+        response = await call_method(self._door.call, resolve_service_config, request, context)
+        resolved = replace(response.value, index=0, last_contact=0, known_leader=False)
+        if resolved != registration.resolved:
+            registration.resolved = resolved
+            # Without a Deferred, the response came at once, and the caller of _start_query() uses it.
+            if registration.query is not None:
+                self.changed(registration.merged_service())
+        self._response_received(registration)
+        return response.index

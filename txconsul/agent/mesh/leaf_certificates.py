@@ -24,11 +24,12 @@ from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.internet.task import LoopingCall, deferLater
+from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.timers import cancel
+from txconsul.backoff import Backoff
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
 from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
@@ -37,6 +38,7 @@ from txconsul.door.method_registry import CacheStatus, ReadResponse, call_method
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import Cancelled, TxconsulError
+from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -59,8 +61,8 @@ CACHED_MAX = 4096
 LEAF_BYTES = 6000
 #: Certificates that are requested at the same time. The default rate limit of the CA lets this many wait.
 REQUESTS_MAX = 16
-#: Seconds before a failed query for the CA's roots is repeated.
-ROOTS_PAUSE_SECONDS = 5.0
+#: The pause after a failed query for the CA's roots.
+ROOTS_RETRY = Backoff(5.0, 5.0)
 #: Maximum duration of one blocking query for the roots, in seconds.
 ROOTS_SECONDS = 600
 #: Seconds between two comparisons of the clocks, and the smallest difference that counts.
@@ -295,7 +297,8 @@ class LeafCertificates(Service):
             if not self._clock_check.running:
                 self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
             if self._watching is None:
-                self._watching = in_background(self._watch_roots(), self._log, "The query for the CA's roots stopped")
+                warn = partial(self._log.debug, "Cannot get the CA's roots: {error}")
+                self._watching = follow(self._update_roots, self._clock, ROOTS_RETRY, job=None, warn=warn)
             if len(self._cached) > CACHED_MAX:
                 idle = [candidate for candidate, other in self._cached.items() if other.idle and other is not leaf]
                 if idle:
@@ -375,29 +378,20 @@ class LeafCertificates(Service):
 
     # ---- the CA ----
 
-    async def _watch_roots(self) -> None:
-        """Keep the CA's current root up to date, while the agent runs."""
-        while True:
-            options = QueryOptions(
-                use_cache=True, min_query_index=self._roots.index, max_query_time=ROOTS_SECONDS * SECOND
-            )
-            request = DCSpecificRequest(datacenter=self._datacenter, options=options)
-            try:
-                response = await call_method(self._cache.call, ca.roots, request, Context())
-            except TxconsulError as error:
-                self._log.debug("Cannot get the CA's roots: {error}", error=error)
-                await deferLater(self._clock, ROOTS_PAUSE_SECONDS)
-                continue
-            roots = replace(response.value, index=response.index)
-            changed, self._roots = roots.roots != self._roots.roots, roots
-            if response.index <= options.min_query_index and not changed:  # avoid a busy loop
-                await deferLater(self._clock, ROOTS_PAUSE_SECONDS)
-            if changed:
-                signer = next((root.signing_key_id for root in roots.roots if root.active), "")
-                for leaf in self._cached.values():
-                    leaf.life.root(signer, self._clock.seconds())
-                    leaf.driver.schedule_drain()
-                    self._notify(leaf)
+    async def _update_roots(self, index: int) -> int:
+        """Wait for new roots of the CA, and pass the active one to all certificates."""
+        options = QueryOptions(use_cache=True, min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
+        request = DCSpecificRequest(datacenter=self._datacenter, options=options)
+        response = await call_method(self._cache.call, ca.roots, request, Context())
+        roots = replace(response.value, index=response.index)
+        changed, self._roots = roots.roots != self._roots.roots, roots
+        if changed:
+            signer = next((root.signing_key_id for root in roots.roots if root.active), "")
+            for leaf in self._cached.values():
+                leaf.life.root(signer, self._clock.seconds())
+                leaf.driver.schedule_drain()
+                self._notify(leaf)
+        return response.index
 
 
 def _key_and_request(id: SpiffeID, subject: Subject, entropy: Callable[[int], bytes]) -> tuple[str, str]:

@@ -10,7 +10,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
-from txconsul.agent.mesh.blocking_watch import PAUSE_SECONDS
+from txconsul.agent.mesh.blocking_watch import RETRY
 from txconsul.agent.mesh.proxy_registration import RegisteredProxy, RegistrationSource
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import ProxyState, service_name_of
@@ -29,7 +29,7 @@ from txconsul.xds.output import Output, ProxyResources, SharedParts, Steps
 PENDING_SECONDS = 2.0
 #: The longest time in seconds that a running Envoy keeps its listeners while its central configuration is unknown, as
 #: after a restart of the agent. A query that failed while the agent looked for servers is repeated within this time.
-RESUME_SECONDS = 2 * PAUSE_SECONDS
+RESUME_SECONDS = 2 * RETRY.first
 #: Seconds between two checks of the token.
 AUTHORIZE_SECONDS = 5.0
 

@@ -9,17 +9,22 @@ from urllib.parse import urlencode
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.timers import cancel
 from txconsul.agent.watches.actions import Handler
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
+from txconsul.errors import TxconsulError
+from txconsul.following import Incomplete, follow
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.metrics.jobs import Job
-from txconsul.watches.change_detection import BadResponse, ChangeDetector, WatchUpdate
+from txconsul.watches.change_detection import RETRY, ChangeDetector, WatchUpdate
+
+#: How long a query waits for a change. C{default_query_time} may be longer than the job may take.
+_WAIT = "5m"
+_HANDLER_FAILED = "the handler has failed; the agent's log has the cause"
 
 
 class Ask(Protocol):
@@ -43,46 +48,38 @@ class Watcher:
         self._clock = clock
         self._progress = ChangeDetector(watch.plan, cursors.find(watch.key))
         self._task: Deferred[None] | None = None
+        self._is_handled = True
         self.job = Job("watch", clock.seconds)
 
     def start(self) -> None:
         """Start the watch."""
-        self._task = in_background(self._run(), self._log, "A watch ended: type={type}", type=self._watch.plan.type)
+        self._task = follow(self._update, self._clock, RETRY, job=self.job, failed=self._on_error)
 
     def stop(self) -> None:
         """Stop the watch. A running handler is terminated."""
         cancel(self._task)
 
-    async def _run(self) -> None:
-        is_handled = True
-        while True:
-            try:
-                change = await self._wait_for_change()
-            except BadResponse as error:
-                seconds = self._progress.failed()
-                self.job.failed(error)
-                self._log.error(
-                    "Watch errored: type={type} error={error} retry={seconds:g}s",
-                    type=self._watch.plan.type,
-                    error=error,
-                    seconds=seconds,
-                )
-                await deferLater(self._clock, seconds)  # type: ignore[arg-type]  # it wants no more than IReactorTime
-                continue
-            if change is not None:
-                self.job.started()
-                is_handled = await self._handler(change)
-                if is_handled:
-                    self._cursors.keep(self._watch.key, change.cursor)
-                else:
-                    self.job.failed("the handler has failed; the agent's log has the cause", lasting=True)
-            if is_handled:
-                self.job.succeeded()
+    async def _update(self, count: int) -> int | Incomplete:
+        """Wait for a change, and handle it. A watch may wait for a hash, so the index is a count of new responses."""
+        before = self._progress.next_params()
+        change = await self._wait_for_change()
+        if change is not None:
+            self.job.due_in(0)
+            self._is_handled = False  # also if the handler raises
+            self._is_handled = await self._handler(change)
+            if self._is_handled:
+                self._cursors.keep(self._watch.key, change.cursor)
+        count += self._progress.next_params() != before
+        return count if self._is_handled else Incomplete(count, _HANDLER_FAILED)
+
+    def _on_error(self, error: TxconsulError) -> None:
+        text = "Watch errored: type={type} error={error} retry={seconds:g}s"
+        self._log.error(text, type=self._watch.plan.type, error=error, seconds=self._progress.failed())
 
     async def _wait_for_change(self) -> WatchUpdate | None:
         plan = self._watch.plan
-        query = urlencode(self._progress.next_params(), doseq=True)
-        target = plan.path + (f"?{query}" if query else "")
+        query = urlencode({**self._progress.next_params(), "wait": _WAIT}, doseq=True)
+        target = f"{plan.path}?{query}"
         headers = {b"x-consul-token": plan.token.encode("latin-1", "replace")} if plan.token else {}
         result = self._ask(Request(b"GET", target.encode("ascii"), headers, "watch"))
         response = await result if isinstance(result, Deferred) else result

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from twisted.internet.defer import DeferredList
 from twisted.internet.task import deferLater
 
+from txconsul.backoff import Backoff
 from txconsul.door import long_reads
 from txconsul.endpoints.kv import replication_status
 from txconsul.endpoints.kv.keys import get as get_entry
@@ -54,8 +55,8 @@ OPS_MAX = 64
 VALUE_BYTES = 512 * 1024
 #: Transactions that are written to the log together.
 PROPOSED_AT_ONCE = 4
-#: The longest pause after errors: short, so that the keys are equal soon after a cut.
-RETRY_SECONDS_MAX = 1.0
+#: The pause after errors: short, so that the keys are equal soon after a cut.
+RETRY = Backoff(1.0, 1.0)
 #: Each round reads all keys. This pause for each of them limits the work for keys that change all the time.
 PAUSE_SECONDS_PER_KEY = 30e-6
 #: Seconds between two checks for a circle.
@@ -69,7 +70,7 @@ DATACENTERS_MAX = 16
 class KeyReplicator(Replication):
     """While leading: copy the keys with one prefix."""
 
-    retry_max = RETRY_SECONDS_MAX
+    backoff = RETRY
 
     def __init__(self, server: ServerContext, settings: KeyReplication, wall: Callable[[], bytes]) -> None:
         """@param wall: the time of day, as Go's 15 bytes."""

@@ -12,18 +12,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
-from twisted.internet.task import deferLater
-from twisted.python.failure import Failure
 
+from txconsul.backoff import Backoff
 from txconsul.connect.ca_settings import changes_key
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.following import follow
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
@@ -80,8 +81,11 @@ class SecondaryAuthority(CertificateAuthority):
         """Leadership was gained."""
         self._primary_root = None  # may be outdated
         super().startService()
-        self._following = Deferred.fromCoroutine(self._follow())
-        self._following.addErrback(self._log_follow_failure)
+        warn = partial(
+            self._log.warn, "Cannot get an intermediate certificate from the primary datacenter yet: {error}"
+        )
+        backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS)
+        self._following = follow(self._update_root, self._clock, backoff, job=self._following_job, warn=warn)
 
     def stopService(self) -> None:
         """Leadership was lost."""
@@ -92,34 +96,14 @@ class SecondaryAuthority(CertificateAuthority):
 
     # ---- the primary datacenter ----
 
-    def _log_follow_failure(self, reason: Failure) -> None:
-        if self.running:  # otherwise it was cancelled
-            self._log.failure("Stopped following the primary datacenter's roots after an error", reason)
-            self._following_job.failed(f"it has ended: {reason.value!r}", lasting=True)
-
-    async def _follow(self) -> None:
-        """Follow the primary's roots while this server leads."""
-        index = 0
-        while True:
-            options = QueryOptions(min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
-            self._following_job.started()
-            try:
-                request = DCSpecificRequest(datacenter=self._primary, options=options)
-                response = await call_method(self._ask, ca.roots, request, Context())
-                self._primary_root = next((root for root in response.value.roots if root.active), None)
-                await self._state.changing.run(self._update_intermediate)
-            except TxconsulError as error:
-                self._log.warn(
-                    "Cannot get an intermediate certificate from the primary datacenter yet: {error}", error=error
-                )
-                self._following_job.failed(error)
-                index = 0  # the next query must not wait for a change
-                await deferLater(self._clock, RETRY_SECONDS)
-                continue
-            self._following_job.succeeded()
-            if response.index <= index:  # do not repeat the query without a pause
-                await deferLater(self._clock, RETRY_SECONDS)
-            index = response.index if response.index >= index else 0
+    async def _update_root(self, index: int) -> int:
+        """Wait for new roots of the primary, and get an intermediate certificate for the active one."""
+        options = QueryOptions(min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
+        request = DCSpecificRequest(datacenter=self._primary, options=options)
+        response = await call_method(self._ask, ca.roots, request, Context())
+        self._primary_root = next((root for root in response.value.roots if root.active), None)
+        await self._state.changing.run(self._update_intermediate)
+        return response.index
 
     # ---- the intermediate certificate ----
 
