@@ -99,7 +99,7 @@ class SocketTests(SynchronousTestCase):
     def test_noAgent(self) -> None:
         """A watch of something that is no agent is not tried again."""
         self.serve(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n<html>")
-        self.assertIn("not JSON", str(self.assertRaises(ClientError, next, self.client().kv.watch("a"))))
+        self.assertIn("not the address", str(self.assertRaises(ClientError, next, self.client().kv.watch("a"))))
 
     def test_forgottenClient(self) -> None:
         """Its connection is closed."""

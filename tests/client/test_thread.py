@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import threading
 from queue import Queue
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.real.process import DEADLINE_SECONDS
+from txconsul.client.event_loop import _LoopReactor
 from txconsul.client.runtime.thread import ThreadRuntime
+from txconsul.system import clock
 
 
 class ThreadTests(SynchronousTestCase):
@@ -30,3 +33,9 @@ class ThreadTests(SynchronousTestCase):
         thread.join(DEADLINE_SECONDS)
         runtime.close_inherited()
         self.assertEqual((thread.is_alive(), renewals), (False, []))
+
+    def test_sleep(self) -> None:
+        """Deadlines use the clock that advances while the machine sleeps, which has another name on each system."""
+        for names, right in (({"CLOCK_MONOTONIC": 1, "CLOCK_BOOTTIME": 7}, 7), ({"CLOCK_MONOTONIC": 6}, 6)):
+            self.patch(clock, "time", SimpleNamespace(**names, clock_gettime=float, monotonic=lambda: 0.0))
+            self.assertEqual((ThreadRuntime().seconds(), _LoopReactor.seconds()), (right, right))

@@ -19,13 +19,26 @@ PAGE = ROOT / "docs" / "testing.md"
 PLUGIN = "txconsul.testing.pytest_plugin"
 
 SERVER = """
-import os, signal
+import asyncio, os, signal
 from urllib.error import HTTPError, URLError
 from urllib.request import Request, urlopen
 
 import pytest
 
+del os.environ["CONSUL_CACERT"]
+from txconsul.client import BlockingClient, Client, ClientError
+from txconsul.client.web.instance_lists import InstanceLists, InstanceQuery
+
 found = []
+blocking, asynchronous, far = BlockingClient(), Client(), BlockingClient(datacenter="far")
+named = [Client("127.0.0.1:1"), Client(environment={"CONSUL_HTTP_ADDR": "127.0.0.1:2"})]
+lists = InstanceLists(Client, 1)  # as in a transport for httpx
+
+
+def ports():
+    instances = lists.get(InstanceQuery("web", "", ""))
+    instances.ready.result()
+    return [instance.port for instance in instances.result]
 
 
 def ask(server, path, method="GET", body=None):
@@ -57,6 +70,21 @@ def test_empty(consul_server):
     assert b'"Datacenter":"east"' in ask(server, "/v1/agent/self")[1]
 
 
+def test_clientsOfModule(consul_server, consul_client):
+    assert blocking.kv.put("a", "1") and asyncio.run(asynchronous.kv.put("b", "1"))
+    assert [entry.key for entry in consul_client.kv.get_all("")] == ["a", "b"]
+    assert "X-Consul-Token" not in blocking._connection._addresses[0].settings.credentials
+    with pytest.raises(ClientError, match="No path to datacenter"):
+        far.kv.get("a")
+    assert [client._connection.first_address for client in named] == ["127.0.0.1:1", "127.0.0.1:2"]
+    blocking.services.register("web", 81)
+    assert ports() == [81]
+
+
+def test_clientsWithoutFixture():
+    assert blocking._connection.first_address == found[0][0].url.removeprefix("http://")
+
+
 def test_killedClient(consul_server, consul_client):
     assert consul_client.kv.put("a", "1")
     os.kill(consul_server.pid, signal.SIGKILL)
@@ -64,6 +92,8 @@ def test_killedClient(consul_server, consul_client):
 
 def test_cluster(consul_cluster):
     leader = consul_cluster.leader()
+    assert blocking.kv.put("module", "1") and ask(leader, "/v1/kv/module?raw")[1] == b"1"
+    assert ports() == []
     ask(leader, "/v1/kv/a", "PUT", b"1")
     leader.stop()
     with pytest.raises(URLError):
@@ -223,7 +253,7 @@ class PytestTests(SynchronousTestCase):
 
     def test_servers(self) -> None:
         """Each test finds its server empty, with higher indexes; a cluster survives the loss of its leader."""
-        self.assertIn("4 passed", self.run_pytest(SERVER))
+        self.assertIn("6 passed", self.run_pytest(SERVER))
 
     def test_recovery(self) -> None:
         """Whatever a test does to the server, the next one finds it new."""

@@ -157,6 +157,50 @@ class WrapperTests(ProcessTestCase):
         self.assertEqual(await self.serve(reports).shut_down(), ["lifespan.startup.failed"])
 
     @in_asyncio
+    async def test_doneAfterLastEvent(self) -> None:
+        """The lifespan awaits nothing after its last event. Hypercorn would cancel it, or miss a failed startup."""
+
+        async def fails(scope: Message, receive: Receive, send: Send) -> None:
+            await receive()
+            await send({"type": "lifespan.startup.failed"})
+
+        self.started()
+        self.patch(asgi, "Client", self.client)
+        for app, last in ((without_lifespan, "lifespan.shutdown.complete"), (fails, "lifespan.startup.failed")):
+            server = Server(RegisteredApp(app, "web", 8000))
+            server._events.put_nowait({"type": "lifespan.shutdown"})
+            while (await server.sent.get())["type"] != last:
+                pass
+            self.assertTrue(server.lifespan.done(), last)
+
+    @in_asyncio
+    async def test_noHandler(self) -> None:
+        """Hypercorn's workers do not handle SIGTERM. It ends them only after the deregistration."""
+        self.started()
+        server = self.serve(drain=0)
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        await eventually_in_asyncio(self.healthy)
+        raised = []
+        self.patch(signal, "raise_signal", lambda number: raised.append((signal.getsignal(number), self.healthy())))
+        signal.getsignal(signal.SIGTERM)(signal.SIGTERM, None)
+        await eventually_in_asyncio(lambda: raised)
+        self.assertEqual(raised, [(signal.SIG_DFL, [])])
+        await server.shut_down()
+
+    def test_otherEventLoop(self) -> None:
+        """Without asyncio, as with trio, the application has its lifespan, and the log has the cause."""
+        scopes = []
+
+        async def app(scope: Message, receive: Receive, send: Send) -> None:
+            scopes.append(scope["type"])
+
+        lifespan = RegisteredApp(app, "web", 8000, client=self.client())({"type": "lifespan"}, None, None)
+        with self.assertLogs(LOG, "ERROR") as logs:
+            self.assertRaises(StopIteration, lifespan.send, None)
+        self.assertEqual(scopes, ["lifespan"])
+        self.assertIn("does not use asyncio", logs.output[0])
+
+    @in_asyncio
     async def test_agentDown(self) -> None:
         """The application starts without an agent. It is registered when one starts, and when one has lost it."""
         with self.assertLogs(LOG, "WARNING") as logs:

@@ -209,8 +209,9 @@ class TransportTests(TransportTestCase):
             self.assertEqual(self.request().status_code, 200)
             error = self.assertRaises(NoHealthyInstance, self.request, "http://db.service.consul/")
             self.assertIn("service 'db' cannot be looked up: GET /v1/health/service/db", str(error))
+            watches = self.http._transport._lists._watches
             self.close()
-        self.assertNotIn("txconsul-instance-lists", [thread.name for thread in threading.enumerate()])
+        self.assertEqual(watches._tasks, {})
 
     def test_retry(self) -> None:
         """A streamed body arrives whole at another instance if the first one refuses the connection."""
@@ -307,7 +308,7 @@ class WatchTests(TransportTestCase):
             self.request()
             self.assertRaises(NoHealthyInstance, self.request, f"http://other{number}.service.consul/")
         lists = self.http._transport._lists
-        self.comes(lambda: len(lists._thread._tasks), 2)
+        self.comes(lambda: len(lists._watches._tasks), 2)
         self.assertEqual([query.service for query in lists._lists], ["web", "other4"])
 
     def test_permission(self) -> None:
@@ -327,9 +328,9 @@ class WatchTests(TransportTestCase):
         self.open()
         self.assertRaises(NoHealthyInstance, self.request)
         lists = self.http._transport._lists
-        parents = lists._thread
+        parents = lists._watches
         self.addCleanup(parents.stop, True)
         self.register(self.instance())
         lists._process = os.getppid()  # a real fork of the tests would copy their other threads' locks
         self.assertEqual(self.request().status_code, 200)
-        self.assertIsNot(lists._thread, parents)
+        self.assertIsNot(lists._watches, parents)

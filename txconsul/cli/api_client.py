@@ -16,7 +16,7 @@ from urllib.parse import quote, quote_plus
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http.agent_settings import ClientSettings, is_from_agent
 from txconsul.net.http.errors import TransportFailed
 
 #: Characters that Go does not escape in a path.
@@ -214,7 +214,7 @@ class Client:
         data = json.dumps(body).encode() if isinstance(body, Mapping) else body
         response = self._exchange(self._request(method, path, params or {}, data, headers or {}), error_prefix)
         response.error_prefix = error_prefix
-        if response.status not in allowed:
+        if response.status not in allowed or (response.status == 404 and not is_from_agent(response.headers)):
             text = response.read().decode("utf-8", "replace").strip()
             raise StatusError(response.status, text, error_prefix)
         return response

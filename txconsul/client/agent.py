@@ -167,9 +167,13 @@ class AgentConnections:
             try:
                 await self.probe("GET", PROBE_SECONDS)
             except (TimeoutError, TransportFailed) as error:
-                self.close_idle()
-                for scope in self._probed:
-                    scope.fail(Unreachable(f"no response from {self._name}: {str(error) or 'i/o timeout'}"))
+                self.give_up(f"no response from {self._name}: {str(error) or 'i/o timeout'}")
+
+    def give_up(self, cause: str) -> None:
+        """Close the idle connections, and end the blocking queries with L{Unreachable}."""
+        self.close_idle()
+        for scope in self._probed:
+            scope.fail(Unreachable(cause))
 
 
 class _Exchange:

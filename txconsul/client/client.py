@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Self
 
 from txconsul.client.arguments import checked
-from txconsul.client.connection import ClientOptions, Connection, Params
+from txconsul.client.connection import ADDRESS_READERS, ClientOptions, Connection, Params
 from txconsul.client.election import Election
 from txconsul.client.keys.semaphore_layout import command_key
 from txconsul.client.kv import KV
@@ -92,6 +92,9 @@ class BaseClient(Part[Mode]):
         ]
         options = ClientOptions(timeout, idle_max, watches_max, self._is_blocking)
         super().__init__(Connection(agents, variables, options, network))
+        if addresses == [""] and environment is None:
+            own = Parsed({"token": token, "datacenter": datacenter})
+            ADDRESS_READERS[self._connection] = lambda one: one.move_to(read_settings(own, os.environ, _log.warning))
         self.kv: KV[Mode] = KV(self._connection)
         self.services: Services[Mode] = Services(self._connection)
         self.sessions: Sessions[Mode] = Sessions(self._connection)

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Container, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Container, Coroutine, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import unquote, urlencode, urlsplit
 
 from txconsul.client.agent import AgentAddress, AgentConnections
-from txconsul.client.errors import Closed, Refused, Unreachable
+from txconsul.client.errors import NO_AGENT, Closed, Refused, Unreachable
 from txconsul.client.runtime.sockets import SocketConnector
 from txconsul.client.runtime.tasks import Limit, Runtime, Scope, Task
 from txconsul.client.runtime.thread import thread_runtime
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http.agent_settings import ClientSettings, is_from_agent
 from txconsul.net.http.proxy_settings import authorization, proxy_for
 from txconsul.net.http.response import Response
 from txconsul.net.http.sockets import AgentDialer
@@ -40,6 +40,8 @@ CLOSE_SECONDS = 5.0
 T = TypeVar("T")
 Params = Mapping[str, object]
 _NONE: Params = {}
+#: The objects that depend on C{CONSUL_HTTP_ADDR}, with a function that the pytest fixtures call after changing it.
+ADDRESS_READERS: weakref.WeakKeyDictionary[Any, Callable[[Any], None]] = weakref.WeakKeyDictionary()
 
 
 class ClientOptions(NamedTuple):
@@ -118,6 +120,17 @@ class Connection:
             self._network_runtime = on_network.NetworkRuntime(network)
         self._addresses = [self._address(settings, environment) for settings in agents]
         self._last_pool: _Pool | None = None
+
+    def move_to(self, settings: ClientSettings) -> None:
+        """Use the agent of these settings from now on, if it has another address. Waiting watches start again there."""
+        if settings.address == self.first_address:
+            return
+        self.has_token, self.first_address, self._params = bool(settings.token), settings.address, dict(settings.params)
+        self._addresses = [self._address(settings, {})]
+        if (pool := self._last_pool) is not None:
+            old = pool.agents[0]
+            pool.agents = [AgentConnections(pool.runtime, self._addresses[0], self._options.idle_max, None)]
+            pool.runtime.submit(lambda: old.give_up("the client uses another agent now"))
 
     def _address(self, settings: ClientSettings, environment: Mapping[str, str]) -> AgentAddress:
         url = urlsplit(f"{settings.scheme}://{settings.host}")
@@ -270,9 +283,13 @@ class Connection:
             try:
                 with pool.agents[number].probed() if probed else nullcontext():
                     response = await pool.agents[number].request(method, target, body, seconds)
-                if 200 <= response.status <= 299 or response.status in allowed:
-                    return response
                 status = f"{response.status} {response.reason}".strip()
+                if 200 <= response.status <= 299 or response.status in allowed:
+                    if path.startswith("/v1/") and _is_from_other_server(response):
+                        settings = self._addresses[number].settings
+                        text = f"{method} {path}: {settings.address}{settings.prefix} {NO_AGENT}: {status}"
+                        raise Unreachable(text, was_sent=response.status != 404)
+                    return response
                 raise Refused(response.status, f"{method} {path}: {status}: {response.text.strip()}")
             except (Unreachable, Refused) as error:
                 if isinstance(error, Refused) and not error.is_temporary:
@@ -284,6 +301,13 @@ class Connection:
                 if not order or (may_be_applied and not repeatable and method not in ("GET", "HEAD")):
                     error.args = ("; ".join(failures),)
                     raise
+
+
+def _is_from_other_server(response: Response) -> bool:
+    """Whether a response lacks an agent's headers, and is a web page or could be read as "there is no such thing"."""
+    body = response.body[:16].strip()
+    is_doubtful = response.status == 404 or body in (b"[]", b"{}", b"null") or body.startswith(b"<")
+    return is_doubtful and response.status in (200, 404) and not is_from_agent(response.headers)
 
 
 def index_of(response: Response) -> int:

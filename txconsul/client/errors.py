@@ -10,6 +10,7 @@ from txconsul.errors import TxconsulError
 #: Parts of the messages of errors that only other settings or arguments can cure. Agents send status 500 for many.
 _PERMANENT_REFUSALS = ("Invalid Session TTL", "Invalid Behavior", "No path to datacenter", "can't find method")
 _PERMANENT_FAILURES = ("x509: ", "remote error: tls: ", "HTTP response to HTTPS client", "invalid port", "many colons")
+NO_AGENT = "is not the address of an agent's HTTP API"
 
 
 class ClientError(TxconsulError):
@@ -41,8 +42,8 @@ class Unreachable(ClientError):
 
     @property
     def is_temporary(self) -> bool:
-        """Whether a retry may help: not if a certificate is refused."""
-        return not any(text in str(self) for text in _PERMANENT_FAILURES)
+        """Whether a retry may help: not if a certificate is refused, or another kind of server responds."""
+        return not any(text in str(self) for text in (*_PERMANENT_FAILURES, NO_AGENT))
 
 
 class Closed(Unreachable):

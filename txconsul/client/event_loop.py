@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import sys
-import time
 from collections.abc import Sequence
 
 from twisted.internet.address import IPv4Address, IPv6Address
@@ -22,6 +21,7 @@ from zope.interface import implementer
 from txconsul.client.runtime.async_results import running_loop
 from txconsul.interfaces import INetwork
 from txconsul.net.reactor import ReactorNetwork
+from txconsul.system.clock import seconds_with_sleep
 
 
 def current_network() -> INetwork:
@@ -44,7 +44,7 @@ def current_network() -> INetwork:
 class _LoopReactor(AsyncioSelectorReactor):
     """A reactor on a loop that others run."""
 
-    seconds = staticmethod(time.monotonic)  # type: ignore[assignment]
+    seconds = staticmethod(seconds_with_sleep)  # type: ignore[assignment]
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop)

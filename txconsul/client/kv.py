@@ -9,6 +9,7 @@ from typing import Any, TypeVar, overload
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection, is_filtered
+from txconsul.client.errors import ClientError
 from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import Entry, entries_of, entry_of
 from txconsul.client.keys.events import Events, present_position
@@ -169,8 +170,10 @@ class KV(Part[Mode]):
         return entries_of(response.status, response.body)
 
     async def _write(self, method: str, path: str, params: Mapping[str, str], body: bytes = b"") -> bool:
-        response = await self._connection.request(method, path, params, body)
-        return response.text.strip() == "true"
+        text = (await self._connection.request(method, path, params, body)).text.strip()
+        if text not in ("true", "false"):
+            raise ClientError(f"{method} {path}: the agent's response is neither true nor false: {text[:80]!r}")
+        return text == "true"
 
 
 class _MissingKeys:

@@ -89,7 +89,10 @@ async def create(
 
 async def renew(connection: Connection, id: str, timeout: float | None = None) -> bool:
     path = api_path("/v1/session/renew", id)
-    return (await connection.request("PUT", path, allowed=(_GONE,), timeout=timeout, repeatable=True)).status != _GONE
+    response = await connection.request("PUT", path, allowed=(_GONE,), timeout=timeout, repeatable=True)
+    if response.status != _GONE and b'"ID"' not in response.body:
+        raise ClientError(f"the agent's response has no session: {response.text[:80]!r}")
+    return response.status != _GONE
 
 
 async def destroy(connection: Connection, id: str) -> None:

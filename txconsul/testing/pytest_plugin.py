@@ -37,6 +37,10 @@ class _Variables:
         names = {*self._inherited, *(name for name in os.environ if name.startswith("CONSUL_HTTP_"))}
         self._saved = {name: os.environ.pop(name, None) for name in names | {"CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN"}}
         os.environ["CONSUL_HTTP_ADDR"] = server.url
+        # Clients that exist already follow. They never go back: a wider fixture may still clean up through them.
+        if module := sys.modules.get("txconsul.client.connection"):
+            for reader, read_again in list(module.ADDRESS_READERS.items()):
+                read_again(reader)
 
     def restore(self) -> None:
         """Undo L{point_at}."""

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import os
 from base64 import b64encode
+from io import BytesIO
 
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.cli.api_client import Response
 from txconsul.net.http.errors import TransportFailed
 
 
@@ -61,6 +63,14 @@ class GetTests(SynchronousTestCase):
         agent = FakeAgent({"GET /v1/kv/none": answer(status=404)})
         outcome = invoke("kv", "get", "none", agent=agent)
         self.assertEqual((outcome.status, outcome.err), (1, "Error! No key exists at: none\n"))
+
+    def test_wrongAddress(self) -> None:
+        """A 404 that is not from an agent's API is an error, not an empty export."""
+        agent = FakeAgent({"GET /v1/kv/a?recurse=": lambda request: Response(404, {}, BytesIO(b"no such page"))})
+        for words in (("get", "-recurse"), ("export",)):
+            outcome = invoke("kv", *words, "a", agent=agent)
+            self.assertEqual(outcome.status, 1)
+            self.assertIn("404 (no such page)", outcome.err)
 
     def test_recurse(self) -> None:
         """-recurse shows lines of KEY:VALUE. It is no error if there are none."""

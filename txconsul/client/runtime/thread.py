@@ -12,17 +12,16 @@ import selectors
 import socket
 import sys
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
 
 from txconsul.client.runtime.tasks import Function, Runtime
+from txconsul.system.clock import seconds_with_sleep
 
 #: The longest wait for sockets. Its clock may stop while the machine sleeps, which that of the timers does not.
 _WAIT_SECONDS_MAX = 1.0
-_BOOT_TIME: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 
 
 class ThreadRuntime(Runtime):
@@ -31,8 +30,7 @@ class ThreadRuntime(Runtime):
     def __init__(self) -> None:
         super().__init__()
         self.process = os.getpid()
-        # Not epoll or kqueue, whose state the child of a fork would share.
-        self._selector: selectors.BaseSelector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
+        self._selector: selectors.BaseSelector = selectors.SelectSelector()  # until the thread starts
         self._sockets: set[socket.socket] = set()
         self._deadlines: list[tuple[float, int]] = []
         self._timers: dict[int, Function] = {}
@@ -43,10 +41,7 @@ class ThreadRuntime(Runtime):
         self._thread_id = 0
 
     def seconds(self) -> float:
-        """This clock also advances while the machine sleeps, if the system has one that does."""
-        if sys.platform != "win32" and _BOOT_TIME is not None:
-            return time.clock_gettime(_BOOT_TIME)
-        return time.monotonic()
+        return seconds_with_sleep()
 
     @property
     def is_inside(self) -> bool:
@@ -108,7 +103,7 @@ class ThreadRuntime(Runtime):
                 sock.close()
 
     def _run(self, reading_end: socket.socket, writing_end: socket.socket) -> None:
-        self._thread_id = threading.get_ident()
+        self._adopt_thread()
         self._selector.register(reading_end, selectors.EVENT_READ, lambda: reading_end.recv(4096))
         while self.process == os.getpid():  # with gevent, this is a greenlet, which goes on in the child of a fork
             while self._submitted:
@@ -125,8 +120,21 @@ class ThreadRuntime(Runtime):
             for key, _ in self._selector.select(wait):
                 self._call(key.data)
 
+    def _adopt_thread(self) -> None:
+        """
+        Record the thread's ID, and make its selector. gevent changes both when it patches the standard library, which
+        gunicorn lets it do only after the import of the application. An earlier selector would block all greenlets.
+        """
+        self._thread_id, keys = threading.get_ident(), self._selector.get_map().values()
+        # Not epoll or kqueue, whose state the child of a fork would share.
+        self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
+        for key in keys:
+            self._selector.register(key.fileobj, key.events, key.data)
+
     def _call(self, function: Function) -> None:
         if self.process == os.getpid():
+            if not self.is_inside:
+                self._adopt_thread()
             self.call_soon(function)
             self._run_ready()
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from types import FrameType
 from typing import Any
 
-from txconsul.client import Client, Refused, Registration
+from txconsul.client import Client, ClientError, Registration
 from txconsul.client.named_ports import default_port
 
 __all__ = ["RegisteredApp"]
@@ -89,13 +89,20 @@ class RegisteredApp:
         await self.app(scope, receive, send)
 
     async def _run_lifespan(self, scope: Message, receive: Receive, send: Send) -> None:
-        worker = self._worker = _Worker(self._registration, self._drain)
+        try:
+            worker = self._worker = _Worker(self._registration, self._drain)
+        except RuntimeError:
+            self._has_warned = True
+            _log.error("service %s is not registered: the server does not use asyncio", self._registration.id)
+            return await self.app(scope, receive, send)
         events: list[str] = []
 
         async def stop() -> None:
-            await worker.stop()
-            if self._owns_client:
-                await self._client.close()
+            """Stop once. After the last event nothing may be awaited, since Hypercorn cancels this task at once."""
+            if not worker.is_stopped:
+                await worker.stop()
+                if self._owns_client:
+                    await self._client.close()
 
         async def receive_event() -> Message:
             message = await receive()
@@ -108,6 +115,8 @@ class RegisteredApp:
             events.append(message["type"])
             if message["type"] == "lifespan.startup.complete":
                 worker.start()
+            else:
+                await stop()
             await send(message)
 
         try:
@@ -135,9 +144,10 @@ class _Worker:
     def __init__(self, registration: Registration, drain: float) -> None:
         self._registration = registration
         self._drain = drain
+        self.is_stopped = False
         self._loop = asyncio.get_running_loop()
         #: The server's own handlers, while ours are installed.
-        self._handlers: dict[int, Callable[[int, FrameType | None], object]] = {}
+        self._handlers: dict[int, Callable[[int, FrameType | None], object] | int] = {}
         self._signals: list[int] = []
         self._registering: asyncio.Task[None] | None = None
         self._is_stopping = asyncio.Event()
@@ -147,7 +157,8 @@ class _Worker:
         """The application is ready."""
         if threading.current_thread() is threading.main_thread():
             for number in _STOP_SIGNALS:
-                if callable(handler := signal.getsignal(number)):
+                # Hypercorn's workers have no handler, and their parent sends SIGTERM to all when the first has ended.
+                if (handler := signal.getsignal(number)) is not None and handler != signal.SIG_IGN:
                     self._handlers[number] = handler
                     signal.signal(number, self._signal_received)
         server = getattr(self._handlers.get(signal.SIGTERM), "__self__", None)
@@ -155,10 +166,13 @@ class _Worker:
 
     async def stop(self) -> None:
         """The listener is closed, so it is too late to drain."""
-        self._restore_handlers()
+        self.is_stopped = True
         if self._draining is not None:
             self._draining.cancel()
-        await self._deregister()
+        try:
+            await self._deregister()
+        finally:
+            self._restore_handlers()
 
     def closing_connections(self, send: Send) -> Send:
         """
@@ -184,7 +198,7 @@ class _Worker:
             try:
                 async with self._registration:
                     await self._is_stopping.wait()
-            except Refused as error:
+            except ClientError as error:
                 if failure != str(error):
                     failure = str(error)
                     _log.error("service %s is not registered: %s", self._registration.id, error)
@@ -214,7 +228,8 @@ class _Worker:
             self._loop.call_soon_threadsafe(self._start_draining)
 
     def _start_draining(self) -> None:
-        self._draining = self._loop.create_task(self._drain_and_stop_server())
+        if not self.is_stopped:
+            self._draining = self._loop.create_task(self._drain_and_stop_server())
 
     async def _drain_and_stop_server(self) -> None:
         await self._deregister()
@@ -225,8 +240,10 @@ class _Worker:
     def _pass_signal_on(self) -> None:
         handler = self._handlers.get(self._signals[0])
         self._restore_handlers()
-        if handler is not None:
+        if callable(handler):
             handler(self._signals[0], None)
+        elif handler is not None:
+            signal.raise_signal(self._signals[0])
 
     def _restore_handlers(self) -> None:
         handlers, self._handlers = self._handlers, {}

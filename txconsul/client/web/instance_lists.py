@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import threading
 from collections import OrderedDict
@@ -11,6 +10,9 @@ from concurrent.futures import Future
 from typing import NamedTuple
 
 from txconsul.client import Client, ClientError, Instance
+from txconsul.client.connection import ADDRESS_READERS
+from txconsul.client.runtime.call import BlockingCall
+from txconsul.client.runtime.tasks import Task
 
 #: Seconds after a lookup has failed.
 RETRY_SECONDS = 1.0
@@ -49,7 +51,7 @@ class InstanceList:
 
 
 class InstanceLists:
-    """Runs the watches in one thread, which starts with the first of them."""
+    """Runs the watches in the client's thread. An event loop of its own would not work with gevent."""
 
     def __init__(self, make_client: Callable[[], Client], watches_max: int) -> None:
         """@param watches_max: a further watch ends the one that was not used for the longest time."""
@@ -58,9 +60,8 @@ class InstanceLists:
         self._process = os.getpid()
         self._lock = threading.Lock()
         self._lists: OrderedDict[InstanceQuery, InstanceList] = OrderedDict()
-        self._thread: _WatchThread | None = None
-        #: Threads of parent processes. Closing their loops here would remove the parent's sockets from its epoll.
-        self._inherited: list[_WatchThread | None] = []
+        self._watches: _Watches | None = None
+        ADDRESS_READERS[self] = InstanceLists.close
 
     def get(self, query: InstanceQuery) -> InstanceList:
         """The list for a query. It is watched from now on."""
@@ -69,82 +70,70 @@ class InstanceLists:
             if query in self._lists:
                 self._lists.move_to_end(query)
                 return self._lists[query]
-            if self._thread is None:
-                self._thread = _WatchThread(self._make_client())
+            if self._watches is None:
+                self._watches = _Watches(self._make_client())
             if len(self._lists) >= self._watches_max:
-                self._thread.end_watch(self._lists.popitem(last=False)[1])
+                self._watches.end_watch(self._lists.popitem(last=False)[1])
             found = self._lists[query] = InstanceList()
-            self._thread.start_watch(query, found)
+            self._watches.start_watch(query, found)
             return found
 
     def close(self, wait: bool = True) -> None:
         """End all watches. @param wait: until their connections are closed."""
         self._forget_parent()
         with self._lock:
-            thread, self._thread = self._thread, None
+            watches, self._watches = self._watches, None
             self._lists.clear()
-        if thread is not None:
-            thread.stop(wait)
+        if watches is not None:
+            watches.stop(wait)
 
     def _forget_parent(self) -> None:
-        """After a fork, the thread is gone, and the lists would stay as they are for ever."""
+        """After a fork, the watches are gone, and the lists would stay as they are for ever."""
         if self._process != os.getpid():
-            self._inherited.append(self._thread)
-            self._lock, self._lists, self._thread = threading.Lock(), OrderedDict(), None
+            self._lock, self._lists, self._watches = threading.Lock(), OrderedDict(), None
             self._process = os.getpid()
 
 
-class _WatchThread:
-    """A thread with an event loop. Other threads call its public methods."""
+class _Watches:
+    """Tasks in the runtime of one client. Other threads call the public methods."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._loop = asyncio.SelectorEventLoop()
-        self._stopping = asyncio.Event()
-        self._tasks: dict[InstanceList, asyncio.Task[None]] = {}
-        self._thread = threading.Thread(target=self._run, name="txconsul-instance-lists", daemon=True)
-        self._thread.start()
+        self._runtime = client._connection.runtime
+        self._tasks: dict[InstanceList, Task[None]] = {}
 
     def start_watch(self, query: InstanceQuery, found: InstanceList) -> None:
         """Keep a list current."""
 
         def start() -> None:
-            task = self._tasks[found] = self._loop.create_task(self._watch(query, found))
-            task.add_done_callback(ended)
+            task = self._tasks[found] = self._runtime.spawn(self._watch(query, found))
+            task.add_callback(ended)
 
-        def ended(task: asyncio.Task[None]) -> None:
+        def ended() -> None:
             del self._tasks[found]
             if not found.ready.done():
                 found.update("the transport is closed")
 
-        self._loop.call_soon_threadsafe(start)
+        self._runtime.submit(start)
 
     def end_watch(self, found: InstanceList) -> None:
         """End a watch, but only after its first result, for which requests may be waiting."""
+        found.ready.add_done_callback(lambda _: self._runtime.submit(lambda: self._cancel(found)))
 
-        def cancel(ready: Future[None]) -> None:
-            if found in self._tasks:
-                self._tasks[found].cancel()
-
-        self._loop.call_soon_threadsafe(found.ready.add_done_callback, cancel)
+    def _cancel(self, found: InstanceList) -> None:
+        if found in self._tasks:
+            self._tasks[found].cancel()
 
     def stop(self, wait: bool) -> None:
-        """End all watches and the thread."""
-        self._loop.call_soon_threadsafe(self._stopping.set)
+        """End all watches, and close the client."""
+        closing = BlockingCall(self._runtime, self._close())
         if wait:
-            self._thread.join()
+            closing.wait()
 
-    def _run(self) -> None:
-        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
-            runner.run(self._serve())
-
-    async def _serve(self) -> None:
-        async with self._client:
-            await self._stopping.wait()
-            tasks = list(self._tasks.values())
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+    async def _close(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+        await self._client.close()
 
     async def _watch(self, query: InstanceQuery, found: InstanceList) -> None:
         services = self._client.services
@@ -155,9 +144,10 @@ class _WatchThread:
                     instances = await services.healthy(query.service, tag=query.tag, datacenter=query.datacenter)
                     if instances:  # otherwise the watch tells whether a permission is missing
                         found.update(instances)
-                async for instances in services.watch(query.service, tag=query.tag, datacenter=query.datacenter):
-                    found.update(instances)
+                watch = services.watch(query.service, tag=query.tag, datacenter=query.datacenter)
+                while True:
+                    found.update(await watch._next())
             except Exception as error:
                 if isinstance(found.result, str) or not (isinstance(error, ClientError) and error.is_temporary):
                     found.update(str(error))
-            await asyncio.sleep(RETRY_SECONDS)
+            await self._runtime.sleep(RETRY_SECONDS)

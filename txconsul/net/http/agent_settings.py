@@ -9,7 +9,7 @@ Source: Consul's documentation of the command line, "Environment variables".
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from txconsul.language.go.flags import Parsed
@@ -112,6 +112,11 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
     )
 
 
+def is_from_agent(headers: Iterable[str]) -> bool:
+    """Whether these headers, in lower case, are from an agent's API. Only then does 404 mean "no such thing"."""
+    return any(name.startswith("x-consul-") for name in headers)
+
+
 def _env_bool(variable: str, environment: Mapping[str, str], default: bool, warn: Callable[[str], None]) -> bool:
     text = environment.get(variable, "")
     if not text:
@@ -135,8 +140,10 @@ def _split_address(address: str, scheme: str) -> tuple[str, str, str, bool]:
     if word not in ("http", "https"):
         raise BadSettings(f"Unknown protocol scheme: {word}")
     host, slash, path = rest.partition("/")
+    if f"{path}/".startswith("v1/kv/"):  # the agent would take the paths of all requests for keys
+        raise BadSettings(f"The address of the agent must end before /{path}")
     # http:// does not override CONSUL_HTTP_SSL
-    return "https" if word == "https" else scheme, host, slash + path, False
+    return "https" if word == "https" else scheme, host, (slash + path).rstrip("/"), False
 
 
 def _token(flags: Mapping[str, object], environment: Mapping[str, str]) -> str:

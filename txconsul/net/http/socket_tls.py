@@ -29,6 +29,7 @@ def start_tls(plain: socket.socket, context: ssl.SSLContext, host: str) -> socke
 
     @raise TransportFailed: the handshake failed.
     """
+    context.__class__ = ssl.SSLContext  # gevent may have replaced the class since the context was made
     try:
         tls_socket = context.wrap_socket(plain, server_hostname=host)
         tls_socket.settimeout(None)
