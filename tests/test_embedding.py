@@ -33,7 +33,7 @@ from txconsul.interfaces import ITransportProvider
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.http.client import request
 from txconsul.storage.directory import DataDirectory
-from txconsul.testing.contracts.networks import Collector
+from txconsul.testing.contracts.streams import Collector
 from txconsul.testing.free_ports import FreePorts
 
 ROOT = Path(__file__).resolve().parents[1]

@@ -17,7 +17,7 @@ from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import DirectNetwork
-from txconsul.testing.contracts.networks import Collector
+from txconsul.testing.contracts.streams import Collector
 
 #: SO_LINGER of zero seconds: closing resets the connection.
 RESET = b"\1\0\0\0\0\0\0\0"

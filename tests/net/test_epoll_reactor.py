@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
 from txconsul.net.direct import DirectNetwork
-from txconsul.testing.contracts.networks import Collector, Echo
+from txconsul.testing.contracts.streams import Collector, Echo
 
 
 @skipUnless(hasattr(select, "epoll"), "this system has no epoll")

@@ -9,19 +9,23 @@ from random import Random
 from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import inlineCallbacks
-from twisted.internet.error import CannotListenError
-from twisted.internet.protocol import Factory
+from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.error import CannotListenError, ConnectionDone, ConnectionLost
+from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.net.protocols import Nobody
+from txconsul.errors import CallLost
+from txconsul.http.response import HTTPResponse
+from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import ACCEPT_PAUSE_SECONDS, TURN_ACCEPTS_MAX, DirectNetwork, DirectPort
 from txconsul.net.listeners import open_listener
 from txconsul.net.memory import Wire
 from txconsul.net.poller import ReactorPoller
 from txconsul.net.reactor import ReactorNetwork, parse_description
-from txconsul.testing.contracts.networks import Collector, Echo, NetworkContract, SocketContract
+from txconsul.testing.contracts.networks import NetworkContract, SocketContract
+from txconsul.testing.contracts.streams import Collector, Echo
 
 
 class MemoryNetworkTests(NetworkContract, TestCase):
@@ -51,6 +55,25 @@ class DirectNetworkTests(SocketContract, TestCase):
         client.transport.write(b"bye")
         data = yield client.ended
         self.assertEqual(data, b"bye")
+
+    async def test_cutResponse(self):
+        """A body that only the end of the connection delimits ends with a reset if it is cut, and only then."""
+
+        def body(is_cut):
+            yield b"begin"
+            if is_cut:
+                raise CallLost()
+
+        network = self.make_network()
+        factory = HTTPFactory(lambda request: HTTPResponse(200, b"", body(request.target == b"/cut")), network.clock)
+        port = await self.listen(network, "tcp:0:interface=127.0.0.1", factory)
+        for target, reason in ((b"/cut", ConnectionLost), (b"/whole", ConnectionDone)):
+            client = await network.connect(f"tcp:127.0.0.1:{port.getHost().port}", Factory.forProtocol(Protocol))
+            lost = Deferred()
+            client.connectionLost = lost.errback
+            client.transport.write(b"GET %b HTTP/1.0\r\n\r\n" % target)
+            await self.assertFailure(lost, reason)
+        await factory.stop(5.0)
 
     @inlineCallbacks
     def test_pollerPerPort(self) -> Any:

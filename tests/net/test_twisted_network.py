@@ -15,7 +15,8 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.trial.unittest import TestCase
 
 from txconsul.net.direct import DirectNetwork
-from txconsul.testing.contracts.networks import Collector, Echo, SocketContract
+from txconsul.testing.contracts.networks import SocketContract
+from txconsul.testing.contracts.streams import Collector, Echo
 from txconsul.transports.twisted_network import TwistedNetwork
 
 

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.ssl import CertificateOptions
 
 from tests.net.tls.issued import CA, SERVER, STRANGER
-from tests.rpc.snapshot.fake_door import PIECE, Door
+from tests.rpc.snapshot.fake_door import Door, archive_of
 from tests.rpc.wire import CLIENT, PEER, Raw, WireCase
 from txconsul.errors import CallLost, ServerUnreachable
 from txconsul.net.tls.certificates import Identity
@@ -71,7 +71,7 @@ class TLSTests(WireCase):
         A snapshot is saved and restored: the archive ends with a half close, and the response uses the other direction.
         """
         door = Door()
-        door.pieces = [PIECE] * 200
+        door.pieces = archive_of(200)
         SnapshotServer(self.clock, door, self.port.warnings).register(self.port)  # type: ignore[arg-type]
         asker = SnapshotClient(self.clock, self.pool.dialer)
         saving = asker.save(PEER, SnapshotRequest("dc1"), "")
@@ -82,7 +82,7 @@ class TLSTests(WireCase):
                 self.until(lambda one=piece: one.called)  # type: ignore[misc]
                 piece = self.successResultOf(piece)
             archive += piece
-        self.assertEqual(archive, PIECE * 200)
+        self.assertEqual(archive, b"".join(door.pieces))
         restoring = asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(archive)), "")
         self.until(lambda: restoring.called)
         self.assertIsNone(self.successResultOf(restoring))

@@ -10,6 +10,8 @@ from typing import Any
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.protocol import DatagramProtocol, Factory
+from twisted.internet.threads import deferToThread
+from twisted.protocols.policies import ProtocolWrapper
 from twisted.python.components import proxyForInterface
 from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase, TestCase
@@ -18,10 +20,12 @@ from zope.interface import implementer
 from tests.agent.checks.peers import Redis
 from tests.agent.joining.address_page import Page
 from tests.transports.proxy.fake_proxy import FakeProxy
-from txconsul.interfaces import INetwork, ITransportProvider
+from tests.transports.wrappers import Wrapping
+from txconsul.interfaces import ICheck, ICheckKind, INetwork, ITransportProvider
+from txconsul.net.direct import DirectNetwork
 from txconsul.plugins import TRANSPORTS
 from txconsul.records.command import Command
-from txconsul.records.health import PASSING, CheckResult
+from txconsul.records.health import CRITICAL, PASSING, CheckResult
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.state.commands import encode_command
 from txconsul.state.machine import StateMachine
@@ -76,6 +80,40 @@ class RedisTests(contracts.CheckKindContract, SynchronousTestCase):
 
     def start_server(self, network: Any) -> None:
         network.listen("tcp:6379", Factory.forProtocol(Redis))
+
+
+@implementer(ICheckKind, ICheck)
+class FileCheck:
+    """A check without a server, and its own kind."""
+
+    name, runs_programs = "file", False
+
+    def __init__(self, run) -> None:
+        self.run = run
+
+    def check(self, options, timeout, network):
+        return self
+
+    def stop(self):
+        pass
+
+
+class FileTests(contracts.CheckKindContract, SynchronousTestCase):
+    status = PASSING
+
+    def make_kind(self) -> Any:
+        return FileCheck(lambda: succeed(CheckResult(status=self.status)))
+
+    def break_server(self) -> None:
+        self.status = CRITICAL
+
+
+class FileInThreadTests(FileTests, TestCase):
+    def make_network(self) -> Any:
+        return DirectNetwork(reactor)
+
+    def make_kind(self) -> Any:
+        return FileCheck(lambda: deferToThread(CheckResult, status=self.status))
 
 
 class InventoryTests(contracts.AddressProviderContract, SynchronousTestCase):
@@ -157,6 +195,17 @@ class MistakeTests(SynchronousTestCase):
             "test_interfaces": Faulty(__init__=lambda net, below: self.open_port(net, below)),
         }.items():
             self.assert_fails(DirectTests, test, make_provider=lambda _, provider=provider: provider)
+
+    def test_connections(self) -> None:
+        for test, method, replacement in (
+            ("test_connectionMethods", "getPeer", lambda _: None),
+            ("test_loseConnection", "loseConnection", lambda wrapper: wrapper.abortConnection()),
+            ("test_abortConnection", "abortConnection", lambda _: None),
+            ("test_flowControl", "pauseProducing", lambda _: None),
+            ("test_flowControl", "registerProducer", lambda *_: None),
+        ):
+            provider = Wrapping(type("Wrapper", (ProtocolWrapper,), {method: replacement}))
+            self.assert_fails(DirectTests, test, links=["rpc"], make_provider=lambda _, provider=provider: provider)
 
     def open_port(self, network: Any, below: Any) -> None:
         network.original = below

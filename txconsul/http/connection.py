@@ -6,8 +6,7 @@ limited: requests that wait for their responses (L{PIPELINED_MAX}); responses th
 transport pauses this producer, which then reads no more requests); bodies (the parser's limits). Rule 3: when the
 client disconnects, everything that waits for it is cancelled.
 
-If the transport can close one direction only, the client receives an error response even while it
-is still sending.
+A client receives an error response even while it is still sending.
 """
 
 from __future__ import annotations
@@ -28,6 +27,7 @@ from txconsul.http.request import BodyRefused, Request, RequestUnreadable
 from txconsul.http.response import HTTPResponse
 from txconsul.http.streaming import WHOLE_BODY_BYTES_MAX, Streaming, close
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.stream import reset_if_cut
 
 if TYPE_CHECKING:
     from txconsul.http.server import HTTPFactory
@@ -450,6 +450,7 @@ class HTTPConnection:
         if not stream.framing:  # only the end of the connection marks the end of the body
             connection = b"Connection: close\r\n"
             self._closing = True
+            reset_if_cut(self.transport)
         out.append(b"%b%b%b%b\r\n" % (prefix, response.head, connection, stream.framing))
         if request.method == b"HEAD":
             stream.close()
@@ -506,13 +507,12 @@ class HTTPConnection:
         self._ended = True
         transport = self.transport
         transport.unregisterProducer()
-        half_close = None
         if self._lingered and not self._half_closed and not INegotiated.providedBy(transport):
-            half_close = getattr(transport, "loseWriteConnection", None)
-        if half_close is None:
+            self._set_deadline(self.factory.lingering)
+            # Not by a wrapper's __getattr__: the half-close would overtake the data that the wrapper still holds.
+            if hasattr(type(transport), "loseWriteConnection"):
+                transport.loseWriteConnection()
+            self._set_reading()
+        else:
             self._set_deadline(self.factory.unread)
             transport.loseConnection()
-        else:
-            self._set_deadline(self.factory.lingering)
-            half_close()
-            self._set_reading()

@@ -9,7 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.errors import TakesTooLong
+from txconsul.errors import CallLost, TakesTooLong
 from txconsul.http.response import HTTPResponse
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ class Streaming:
                 piece = next(self._pieces)
             except StopIteration:
                 return self._end_body()
-            except TakesTooLong as reason:
+            except (TakesTooLong, CallLost) as reason:
                 connection.factory.log.warn(
                     connection.host,
                     "Response aborted: client={client} error={reason}",

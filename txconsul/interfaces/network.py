@@ -7,7 +7,18 @@ class INetwork(Interface):
     """
     Listens and connects: with the operating system's sockets, or in a simulation.
 
-    Code that uses an INetwork does not depend on which one it is.
+    Code that uses an INetwork does not depend on which one it is. A connection delivers its bytes unchanged and in
+    order, in any pieces, and then calls C{connectionLost} once. The C{transport} of its protocol has:
+
+      - C{write} and C{writeSequence}.
+      - C{loseConnection}, which closes after all that was written, and sets C{disconnecting}.
+      - C{abortConnection}, which closes without waiting for the other side.
+      - C{getPeer} and C{getHost}. For TCP, their results have C{host} and C{port}.
+      - Except for gossip, flow control: C{pauseProducing} and C{resumeProducing} for reading, and C{registerProducer}
+        and C{unregisterProducer} with an L{IPushProducer}, which is paused while the other side does not read.
+
+    Twisted's C{ProtocolWrapper} has all of this. A half-close (C{loseWriteConnection}, C{IHalfCloseableProtocol}) is
+    optional. Only snapshots with Consul or txconsul 0.2.0 need it, and clients that stop sending before the response.
     """
 
     clock = Attribute("An L{IReactorTime} whose C{seconds()} is monotonic.")
@@ -17,7 +28,7 @@ class INetwork(Interface):
         Accept connections.
 
         @param description: a Twisted server endpoint string, such as C{tcp:8500:interface=127.0.0.1}, or C{unix:PATH}.
-        @param factory: an L{IProtocolFactory}; each protocol gets an L{ITransport}.
+        @param factory: an L{IProtocolFactory}; it may refuse a connection with None.
         @return: a Deferred firing with an L{IListeningPort}, or failing with
             L{twisted.internet.error.CannotListenError}.
         """

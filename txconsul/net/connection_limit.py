@@ -100,8 +100,8 @@ class LimitedFactory:
         self._factory.doStop()
 
     def buildProtocol(self, addr: IAddress) -> IProtocol | None:
-        if self.is_counted_below:
-            return self._factory.buildProtocol(addr)
+        if self.is_counted_below:  # not None: Twisted's WrappingFactory would take it for a protocol
+            return self._factory.buildProtocol(addr) or _Refusal(b"")
         if self.limit.is_reached():
             return self.limit.refuse()
         protocol = self._factory.buildProtocol(addr)

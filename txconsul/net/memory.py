@@ -233,6 +233,11 @@ class MemoryNetwork:
             return to
         return next((address for address in self._addresses if (":" in address) is (":" in to)), self._addresses[0])
 
+    @property
+    def is_listening(self) -> bool:
+        """Whether the host has an open port."""
+        return any(self._ports.values())
+
     def port_at(self, kind: str, address: str, number: int | str) -> Port | None:
         """The port that listens on an address of this host."""
         for port in self._ports.get((kind, number), ()):

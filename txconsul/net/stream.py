@@ -8,7 +8,9 @@ not accept is sent when it becomes writable. So a request that is answered in it
 from __future__ import annotations
 
 import socket
+import struct
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
@@ -73,6 +75,7 @@ class Stream:
         "_reactor",
         "_reading",
         "_recv",
+        "_resets",
         "_send",
         "_sending",
         "_size",
@@ -106,7 +109,7 @@ class Stream:
         self._producer_streaming = False
         self._producer_paused = False
         self._half_closeable = False
-        self.disconnecting = False
+        self.disconnecting = self._resets = False
 
     def start(self, protocol: IProtocol, on_lost: Callable[[], object] | None = None) -> None:
         """Connect the protocol, and start reading. @param on_lost: called after its C{connectionLost}."""
@@ -168,6 +171,8 @@ class Stream:
             return
         self._lost = True
         self._poller.remove(self)
+        if self._resets and self.disconnecting and isinstance(reason.value, ConnectionDone) and not self._unsent:
+            self._set_reset(False)
         self._socket.close()
         self._unsent = []
         self._before_send = None
@@ -260,7 +265,7 @@ class Stream:
         if self._write_ended:
             self._shutdown()
         if self.disconnecting:
-            return ConnectionDone()
+            return self._close_reason or ConnectionDone()
         return self._close_reason
 
     def _close_soon(self, why: BaseException) -> None:
@@ -307,6 +312,15 @@ class Stream:
         self._unsent = []
         self._size = 0
         self._close_soon(ConnectionAborted())
+
+    def reset_if_cut(self) -> None:
+        """Reset the connection unless L{loseConnection} completes, also if this process is killed."""
+        self._set_reset(True)
+
+    def _set_reset(self, resets: bool) -> None:
+        self._resets = resets
+        with suppress(OSError):  # the connection is lost already
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
 
     # ---- producers ----
 
@@ -371,3 +385,12 @@ class Stream:
 
     def setTcpKeepAlive(self, enabled: bool) -> None:
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, enabled)
+
+
+def reset_if_cut(transport: object) -> None:
+    """
+    Call L{Stream.reset_if_cut} if a transport has it, before data whose end is the end of the connection. TLS and
+    Twisted's own C{abortConnection} show a cut by themselves.
+    """
+    if (method := getattr(transport, "reset_if_cut", None)) is not None:
+        method()

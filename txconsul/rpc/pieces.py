@@ -1,5 +1,5 @@
 """
-Stream data to and from a connection, with flow control.
+Stream data to a connection, with flow control.
 
 The data is an iterator of C{bytes}. If the next piece is not available yet, the iterator returns a Deferred of it, and
 is called again when that has fired. If it has a C{close} method, this ends it early.
@@ -7,7 +7,6 @@ is called again when that has fired. If it has a C{close} method, this ends it e
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterator
 
 from twisted.internet.defer import Deferred
@@ -25,8 +24,6 @@ TURN_BYTES_MAX = 1 << 19
 TURN_SECONDS_MAX = 0.002
 #: The size that a piece counts at least. With compression, a small piece can need much work.
 PIECE_BYTES_MIN = 1 << 15
-#: Received data that was not read yet. Above this size, the connection is paused.
-INCOMING_BYTES_MAX = 1 << 18
 
 #: Seconds without progress after which sending stops. The source may hold a large state in memory.
 STUCK_SECONDS = 120.0
@@ -147,80 +144,3 @@ class PieceWriter:
         self._transport.unregisterProducer()
         self.stop()
         self._ended(failure)
-
-
-class PieceReader:
-    """The data from a connection, as an iterator."""
-
-    def __init__(self, transport: IStreamTransport) -> None:
-        self._transport = transport
-        self._held: deque[bytes] = deque()
-        self._held_bytes = 0
-        self._reading = True
-        self._waiting: Deferred[bytes] | None = None
-        self._over = False
-        self._failure: Failure | None = None
-
-    # ---- called by the connection ----
-
-    def received(self, data: bytes) -> None:
-        """Data was received."""
-        if self._over or not data:
-            return
-        waiting, self._waiting = self._waiting, None
-        if waiting is not None:
-            waiting.callback(data)
-            return
-        self._held.append(data)
-        self._held_bytes += len(data)
-        if self._held_bytes > INCOMING_BYTES_MAX and self._reading:
-            self._reading = False
-            self._transport.pauseProducing()
-
-    def ended(self, failure: Failure | None = None) -> None:
-        """
-        The data has ended.
-
-        @param failure: if it is incomplete.
-        """
-        if self._over:
-            return
-        self._over = True
-        self._failure = failure
-        waiting, self._waiting = self._waiting, None
-        if waiting is None:
-            return
-        if failure is None:
-            waiting.callback(b"")
-        else:
-            waiting.errback(failure)
-
-    # ---- called by the reader ----
-
-    def __iter__(self) -> Iterator[Piece]:
-        return self
-
-    def __next__(self) -> Piece:
-        if self._held:
-            data = self._held.popleft()
-            self._held_bytes -= len(data)
-            if not self._reading and not self._over and self._held_bytes <= INCOMING_BYTES_MAX // 2:
-                self._reading = True
-                self._transport.resumeProducing()
-            return data
-        if self._over:
-            if self._failure is not None:
-                self._failure.raiseException()
-            raise StopIteration
-        self._waiting = Deferred(self._on_cancelled)
-        return self._waiting
-
-    def close(self) -> None:
-        """Drop the rest of the data."""
-        if not self._over:
-            self._over = True
-            self._transport.abortConnection()
-        self._held.clear()
-
-    def _on_cancelled(self, _: Deferred[bytes]) -> None:
-        self._waiting = None

@@ -40,6 +40,7 @@ from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
 from txconsul.rpc_api.remote_errors import HOP, error_from_message
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
+from txconsul.serf.server_members import SIZED_SNAPSHOTS
 from txconsul.sized_cache import Budget
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
@@ -71,10 +72,10 @@ class Calls(Protocol):
 class SnapshotRequester(Protocol):
     """Requests snapshots. L{txconsul.rpc.snapshot.client.SnapshotClient} implements it."""
 
-    def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[RemoteArchive]:
+    def save(self, peer: Peer, request: SnapshotRequest, token: str, sized: bool) -> Deferred[RemoteArchive]:
         """See L{SnapshotClient<txconsul.rpc.snapshot.client.SnapshotClient>}."""
 
-    def restore(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[None]:
+    def restore(self, peer: Peer, request: SnapshotRequest, token: str, sized: bool) -> Deferred[None]:
         """See L{SnapshotClient<txconsul.rpc.snapshot.client.SnapshotClient>}."""
 
 
@@ -119,7 +120,7 @@ class Forwarder:
         #: The last server that was called, its peer, and whether it has frames.
         self._last: tuple[RoutableServer, Peer, bool] | None = None
         self.leader_address = leader_address
-        self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str], Deferred[Any]]] = {}
+        self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str, bool], Deferred[Any]]] = {}
         if snapshots is not None:
             self._snapshot_calls = {snapshot.save.name: snapshots.save, snapshot.restore.name: snapshots.restore}
         self._call_by_grpc = call_by_grpc
@@ -147,7 +148,8 @@ class Forwarder:
             snapshot_call = self._snapshot_calls.get(method)
             if snapshot_call is None:
                 raise errors.NoLeader()  # only the leader itself can serve it
-            return snapshot_call(peer, request, context.token).addErrback(self._on_failure, server)
+            sized = SIZED_SNAPSHOTS in server.flags
+            return snapshot_call(peer, request, context.token, sized).addErrback(self._on_failure, server)
         if not framed and self._call_by_grpc is not None and method in _BY_GRPC:
             return self._send_by_grpc(server, method, request, context)
         read = None

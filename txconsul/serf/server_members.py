@@ -27,6 +27,8 @@ READ_REPLICAS = "rr"
 FOLLOWER_READS = "fr"
 #: The feature of servers and client agents that apply rate limits and locality-aware routing in the service mesh.
 LIMITS_AND_LOCALITY = "ll"
+#: The feature of servers that save and restore snapshots without a half-close of the connection.
+SIZED_SNAPSHOTS = "ss"
 #: Longer strings cannot be 64-bit numbers.
 _DIGITS_MAX = 20
 _WORD = 1 << 63
@@ -88,7 +90,9 @@ def server_of(member: Member) -> ServerParts | None:
 
 
 @lru_cache(maxsize=256)  # autopilot reads every server again for each other one, every two seconds
-def _parse(name: str, addr: bytes, port: int, status: Status, items: tuple[tuple[str, str], ...]) -> ServerParts | None:
+def _parse(
+    name: str, addr: bytes, port: int, status: MemberStatus, items: tuple[tuple[str, str], ...]
+) -> ServerParts | None:
     tags = dict(items)
     try:
         grpc_ports = [_int_or_zero(tags.get(tag)) for tag in ("grpc_port", "grpc_tls_port")]

@@ -64,7 +64,7 @@ class CountingStream(ProtocolWrapper):
 
     def makeConnection(self, transport):
         super().makeConnection(transport)
-        if IHalfCloseableProtocol.providedBy(self.protocol):
+        if IHalfCloseableProtocol.providedBy(self.protocol):  # optional: for snapshots with Consul's agents
             alsoProvides(self, IHalfCloseableProtocol)
 
     def dataReceived(self, data):

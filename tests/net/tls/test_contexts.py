@@ -24,7 +24,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import CIPHER_SUITES, server_options, wrap
-from txconsul.testing.contracts.networks import Collector
+from txconsul.testing.contracts.streams import Collector
 
 
 class OptionTests(Files):

@@ -22,7 +22,7 @@ from txconsul.net.tls import sessions
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import RenewableOptions, TLSLimits, server_options, wrap
 from txconsul.net.tls.transport import TLSFactory
-from txconsul.testing.contracts.networks import Echo
+from txconsul.testing.contracts.streams import Echo
 
 #: The certificates of the tests are valid for a day.
 DAY = 24 * 3600

@@ -7,7 +7,6 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ConnectionRefusedError
-from twisted.internet.interfaces import IPullProducer
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
@@ -429,16 +428,25 @@ class SnapshotTests(TransportTestCase):
         stream = BytesIO(bytes(range(250)) * (size // 250))
         return self.transport.send_snapshot(B.id, B.address, self.MESSAGE, stream), stream
 
+    def connect(self) -> Wire:
+        """Open the connection, whose buffer is full after each piece."""
+
+        def write(wire: Wire, data: bytes) -> None:
+            wire.io.write(data)
+            if wire.producer is not None:
+                wire.producer.pauseProducing()
+
+        self.patch(Wire, "write", write)
+        return self.dialled.connect()
+
     def pull(self, wire: Wire) -> None:
         """Let the connection accept one more piece."""
-        producer: Any = wire.producer
-        verifyObject(IPullProducer, producer)
-        producer.resumeProducing()
+        wire.producer.resumeProducing()
 
     def test_sent(self) -> None:
         """The data is sent with flow control; then the sender waits for the response."""
         done, stream = self.start()
-        wire = self.dialled.connect()
+        wire = self.connect()
         begin = len(wire.value())
         self.pull(wire)
         self.assertTrue(begin < len(wire.value()) < begin + 100_000)
@@ -461,7 +469,7 @@ class SnapshotTests(TransportTestCase):
     def test_refused(self) -> None:
         """An error response means that the snapshot was refused."""
         done, _ = self.start()
-        wire = self.dialled.connect()
+        wire = self.connect()
         while wire.producer is not None:
             self.pull(wire)
         wire.give(encode_error("no room"))
@@ -471,7 +479,7 @@ class SnapshotTests(TransportTestCase):
     def test_answeredEarly(self) -> None:
         """A response before the end aborts the transfer."""
         done, stream = self.start()
-        wire = self.dialled.connect()
+        wire = self.connect()
         wire.give(encode_reply(InstallSnapshotReply(9, False), NOBODY))
         self.failureResultOf(done)
         self.assertTrue(wire.lost and stream.closed)
@@ -481,7 +489,7 @@ class SnapshotTests(TransportTestCase):
         """Cancelling closes the file and the connection, also while connecting."""
         for connected in (False, True):
             done, stream = self.start()
-            wire = self.dialled.connect() if connected else None
+            wire = self.connect() if connected else None
             done.cancel()
             self.failureResultOf(done, CancelledError)
             self.assertTrue(stream.closed)
@@ -493,14 +501,14 @@ class SnapshotTests(TransportTestCase):
         for connected in (False, True):
             done, _ = self.start()
             if connected:
-                self.pull(self.dialled.connect())
+                self.pull(self.connect())
             self.clock.advance(TIMEOUT_SECONDS + 0.1)
             self.failureResultOf(done, Unavailable)
 
     def test_unanswered(self) -> None:
         """The response has a timeout, which grows with the size; then the connection is closed."""
         done, _ = self.start()
-        wire = self.dialled.connect()
+        wire = self.connect()
         while wire.producer is not None:
             self.pull(wire)
         self.clock.advance(TIMEOUT_SECONDS + 0.1)
@@ -510,8 +518,7 @@ class SnapshotTests(TransportTestCase):
     def test_tooShort(self) -> None:
         """A file that ends too early is an error."""
         done, _ = self.start(1000)
-        wire = self.dialled.connect()
-        self.pull(wire)
+        wire = self.connect()
         self.pull(wire)
         self.failureResultOf(done, Unavailable)
         self.assertTrue(wire.lost)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 from collections.abc import Iterator
 from typing import Any
 
@@ -13,6 +14,12 @@ from txconsul.records.query import Context
 from txconsul.rpc.snapshot.client import RemoteArchive
 
 PIECE = bytes(range(256)) * 64
+
+
+def archive_of(count: int) -> list[bytes]:
+    """Return a gzip stream without compression, in pieces of the size of PIECE."""
+    data = gzip.compress(PIECE * count, 0, mtime=0)
+    return [data[at : at + len(PIECE)] for at in range(0, len(data), len(PIECE))]
 
 
 class Door:
@@ -29,7 +36,7 @@ class Door:
     def __init__(self) -> None:
         self.asked: list[tuple[str, SnapshotRequest, Context]] = []
         self.restored: list[bytes] = []
-        self.pieces = [PIECE, b"", b"end"]
+        self.pieces = [b"", *archive_of(1)]
         self.breaks = False
         self.given = 0
         self.closed = False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import gzip
 from io import BytesIO
 from typing import Any
 
@@ -11,20 +11,21 @@ from hypothesis import strategies as st
 from twisted.internet.defer import CancelledError, Deferred
 
 from tests import tries, vectors
-from tests.rpc.snapshot.fake_door import PIECE, Door
+from tests.rpc.snapshot.fake_door import PIECE, Door, archive_of
 from tests.rpc.wire import PEER, WireCase
 from txconsul.codec import gomsgpack
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer
-from txconsul.rpc.pieces import INCOMING_BYTES_MAX, STUCK_SECONDS, TURN_BYTES_MAX
+from txconsul.rpc.pieces import STUCK_SECONDS, TURN_BYTES_MAX
 from txconsul.rpc.snapshot.client import RemoteArchive, SnapshotClient
+from txconsul.rpc.snapshot.incoming_archive import INCOMING_BYTES_MAX
 from txconsul.rpc.snapshot.messages import MESSAGE_BYTES_MAX, HeaderReader, Op, SnapshotOptions, SnapshotReply
 from txconsul.rpc.snapshot.server import OPERATIONS_MAX, SILENCE_TIMEOUT, SnapshotServer
 
 
-class SnapshotTests(WireCase):
+class Operations:
     """Saving and restoring at another server."""
 
     def setUp(self) -> None:
@@ -36,7 +37,7 @@ class SnapshotTests(WireCase):
 
     def save(self, token: str = "") -> Deferred[RemoteArchive]:
         """Request the state."""
-        answer = self.asker.save(PEER, SnapshotRequest("dc1", True), token)
+        answer = self.asker.save(PEER, SnapshotRequest("dc1", True), token, self.sized)
         self.settle()
         return answer
 
@@ -54,7 +55,7 @@ class SnapshotTests(WireCase):
         """The archive and the request are transmitted unchanged."""
         saved = self.successResultOf(self.save("secret"))
         self.assertEqual(saved.index, 7)
-        self.assertEqual(self.take(saved), PIECE + b"end")
+        self.assertEqual(self.take(saved), b"".join(self.door.pieces))
         ((method, request, context),) = self.door.asked
         self.assertEqual((method, request), ("Snapshot.Save", SnapshotRequest("dc1", True)))
         self.assertEqual(context.token, "secret")
@@ -64,34 +65,28 @@ class SnapshotTests(WireCase):
 
     def test_backPressure(self) -> None:
         """Only as much is produced and buffered as the reader needs; in the end, all data arrives."""
-        self.door.pieces = [PIECE] * 500
+        self.door.pieces = archive_of(500)
         saved = self.successResultOf(self.save())
         self.settle(5.0)
         self.assertLess(self.door.given * len(PIECE), 2 * TURN_BYTES_MAX + 4 * INCOMING_BYTES_MAX)
-        self.assertEqual(self.take(saved), PIECE * 500)
+        self.assertEqual(self.take(saved), b"".join(self.door.pieces))
 
     def test_piecesThatAreNotThereYet(self) -> None:
         """The pieces of a forwarded archive may arrive later."""
         late: Deferred[bytes] = Deferred()
-
-        def stream() -> Iterator[Any]:
-            yield b"a"
-            yield late
-            yield b"c"
-
-        self.door.stream = stream  # type: ignore[method-assign]
+        whole = b"".join(self.door.pieces)
+        self.door.pieces = [whole[:1], late, whole[2:]]
         saved = self.successResultOf(self.save())
-        self.assertEqual(next(saved.pieces), b"a")
+        self.assertEqual(next(saved.pieces), whole[:1])
         waiting = next(saved.pieces)
-        assert isinstance(waiting, Deferred)
         self.assertNoResult(waiting)
-        late.callback(b"b")
+        late.callback(whole[1:2])
         self.settle()
-        self.assertEqual(self.successResultOf(waiting) + self.take(saved), b"bc")
+        self.assertEqual(self.successResultOf(waiting) + self.take(saved), whole[1:])
 
     def test_unwanted(self) -> None:
         """Closing an archive stops its production on the other side."""
-        self.door.pieces = [PIECE] * 500
+        self.door.pieces = archive_of(500)
         saved = self.successResultOf(self.save())
         next(saved.pieces)
         saved.pieces.close()  # type: ignore[attr-defined]
@@ -102,10 +97,35 @@ class SnapshotTests(WireCase):
     def test_breaksOff(self) -> None:
         """An archive that cannot be completed is reported as incomplete."""
         self.door.breaks = True
+        self.door.pieces.pop()
         saved = self.successResultOf(self.save())
         self.settle()
         self.assertRaises(CallLost, self.take, saved)
         self.assertEqual(len(self.flushLoggedErrors(OSError)), 1)
+
+    def test_cutWithOrderlyClose(self) -> None:
+        """An archive is incomplete without its last byte, however the connection ends. A damaged one is refused."""
+        whole = b"".join(self.door.pieces)
+        for data in (b"", whole[:100], whole[:-1], whole[:100] + b"?" + whole[101:]):
+            self.door.pieces = [data]
+            self.assertRaises(CallLost, self.take, self.successResultOf(self.save()))
+
+    def test_silentServer(self) -> None:
+        """A download fails if the server stops sending."""
+        self.door.pieces = [Deferred()]
+        pieces = self.successResultOf(self.save()).pieces
+        waiting = next(pieces)
+        self.clock.advance(STUCK_SECONDS)
+        self.settle()
+        self.successResultOf(waiting)
+        self.assertRaises(CallLost, next, pieces)
+
+    def test_unpackedInSteps(self) -> None:
+        """Data that expands much is checked in many pieces, so that other work has its turn."""
+        self.door.pieces = [gzip.compress(bytes(1 << 22))]
+        pieces = list(self.successResultOf(self.save()).pieces)
+        self.assertEqual([b"".join(pieces)], self.door.pieces)
+        self.assertGreater(len(pieces), 30)
 
     def test_refused(self) -> None:
         """An error is returned unchanged."""
@@ -136,7 +156,7 @@ class SnapshotTests(WireCase):
     def test_restore(self) -> None:
         """An archive of any length is transmitted, and the response is sent when it is restored."""
         archive = BytesIO(PIECE * 300)
-        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=archive), "secret")
+        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=archive), "secret", self.sized)
         self.until(lambda: restored.called)
         self.assertIsNone(self.successResultOf(restored))
         self.assertEqual(self.door.restored, [PIECE * 300])
@@ -146,7 +166,7 @@ class SnapshotTests(WireCase):
 
     def test_restoreRefused(self) -> None:
         """The error of a restore is returned unchanged."""
-        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(b"x")), "bad")
+        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(b"x")), "bad", self.sized)
         self.settle()
         self.failureResultOf(restored, RemoteError)
 
@@ -161,7 +181,7 @@ class SnapshotTests(WireCase):
 
     def test_aRestoreThatBeganGoesOn(self) -> None:
         """A disconnect does not stop a restore that has begun."""
-        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(b"x")), "slow")
+        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(b"x")), "slow", self.sized)
         self.settle()
         restored.cancel()
         self.failureResultOf(restored, CancelledError)
@@ -181,7 +201,7 @@ class SnapshotTests(WireCase):
 
     def test_notTaken(self) -> None:
         """An archive that is not read is dropped after a timeout."""
-        self.door.pieces = [PIECE] * 500
+        self.door.pieces = archive_of(500)
         raw = self.raw()
         raw.transport.pauseProducing()  # type: ignore[union-attr]
         raw.send(b"\x05" + gomsgpack.encode(SnapshotOptions()))
@@ -193,7 +213,7 @@ class SnapshotTests(WireCase):
 
     def test_tooMany(self) -> None:
         """The number of concurrent operations is limited."""
-        self.door.pieces = [PIECE] * 500
+        self.door.pieces = archive_of(500)
         saved = [self.save() for _ in range(OPERATIONS_MAX)]
         self.assertIn("try again later", str(self.failureResultOf(self.save(), RemoteError).value))
         self.successResultOf(saved[0]).pieces.close()  # type: ignore[attr-defined]
@@ -208,6 +228,12 @@ class SnapshotTests(WireCase):
         reply = gomsgpack.decode(SnapshotReply, raw.received)
         self.assertEqual(reply.error, "unrecognized snapshot op 2")
 
+
+class HalfCloseTests(Operations, WireCase):
+    """As with Consul."""
+
+    sized = False
+
     @settings(max_examples=tries(5))
     @given(st.lists(st.binary(max_size=40), max_size=4))
     def test_anyBytes(self, pieces: list[bytes]) -> None:
@@ -218,7 +244,21 @@ class SnapshotTests(WireCase):
         raw.transport.loseWriteConnection()  # type: ignore[union-attr]
         self.settle()
         self.assertTrue(raw.lost)
-        self.assertEqual(self.take(self.successResultOf(self.save())), PIECE + b"end")
+        self.assertEqual(self.take(self.successResultOf(self.save())), b"".join(self.door.pieces))
+
+
+class SizedTests(Operations, WireCase):
+    """Without a half-close."""
+
+    sized = True
+
+    def test_restoreCutShort(self) -> None:
+        """An archive that is shorter than announced is not restored."""
+        raw = self.raw()
+        raw.send(b"\x05" + gomsgpack.encode(SnapshotOptions(op=Op.RESTORE, sized=True, archive_bytes=5)) + b"half")
+        raw.transport.loseConnection()
+        self.settle()
+        self.assertEqual((self.door.asked, self.connections), ([], 0))
 
 
 class MessageTests(WireCase):

@@ -70,6 +70,8 @@ class _Client(_Relay):
         def respond(other: _Relay) -> None:
             self.other = other
             self.transport.write(response)
+            self.transport.registerProducer(other.transport, True)
+            other.transport.registerProducer(self.transport, True)
 
         self.proxy.destinations.append((host, port))
         factory = factory_for(lambda: _Relay(self.proxy, self))

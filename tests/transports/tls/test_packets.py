@@ -12,7 +12,7 @@ from tests.transports.tls.hosts import PORT, Host, HostsTestCase
 from txconsul.interfaces import ISecureNetwork
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls import handshakes
-from txconsul.testing.contracts.networks import Collector, Echo
+from txconsul.testing.contracts.streams import Collector, Echo
 from txconsul.transports.tls import outgoing, wire
 
 

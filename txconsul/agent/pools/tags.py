@@ -14,7 +14,14 @@ from txconsul.language.duration import SECOND, format_duration
 from txconsul.rpc import frames
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import FOLLOWER_READS, LIMITS_AND_LOCALITY, READ_REPLICAS, build_of, server_of
+from txconsul.serf.server_members import (
+    FOLLOWER_READS,
+    LIMITS_AND_LOCALITY,
+    READ_REPLICAS,
+    SIZED_SNAPSHOTS,
+    build_of,
+    server_of,
+)
 
 #: The oldest and the newest supported version of the protocol between agents (C{protocol}).
 PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
@@ -22,7 +29,7 @@ PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
 BUILD = f"{CONSUL_VERSION}:txconsul-{__version__}"
 #: What every server of this build supports. The names are appended to its build, so that a server with the default
 #: configuration has exactly Consul's tags. Other agents find them in C{ServerParts.flags}.
-FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE, LIMITS_AND_LOCALITY)
+FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE, LIMITS_AND_LOCALITY, SIZED_SNAPSHOTS)
 #: The same for client agents.
 CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY,)
 #: Says that a server issues certificates to client agents. Only transports with mutual TLS need it.

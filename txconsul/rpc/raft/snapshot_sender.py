@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IPullProducer, IReactorTime
+from twisted.internet.interfaces import IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
-from zope.interface import implementer
 
 from txconsul.driver import Alarm
-from txconsul.errors import Corrupt, PeerMisbehaved, Unavailable
+from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message
+from txconsul.rpc.pieces import PieceWriter
 from txconsul.rpc.raft.append_pipeline import Dial
 from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
 
@@ -25,7 +25,6 @@ PIECE_BYTES = 1 << 16
 SIZE_BYTES_A_TIMEOUT = 256 * 1024
 
 
-@implementer(IPullProducer)
 class SnapshotSender(Protocol):
     """
     The client side of a connection for one snapshot.
@@ -57,7 +56,6 @@ class SnapshotSender(Protocol):
         self._message = message
         self._request = request
         self._stream = stream
-        self._left = message.size
         self._clock = clock
         self._timeout = timeout
         self._on_response = on_response
@@ -65,7 +63,7 @@ class SnapshotSender(Protocol):
         self._responses = Responses()
         self._alarm = Alarm(clock, self._on_timeout)
         self._dialling: Deferred[None] | None = None
-        self._sending = False
+        self._writer: PieceWriter | None = None
         self._over = False
         self.done: Deferred[None] = Deferred(lambda _: self.end(Failure(CancelledError())))
 
@@ -82,9 +80,9 @@ class SnapshotSender(Protocol):
         if self._over:
             self.transport.abortConnection()
             return
-        self._sending = True
         self.transport.write(self._request)
-        self.transport.registerProducer(self, False)
+        self._writer = PieceWriter(self._clock, self.transport, self._read_pieces(), self._on_all_sent)
+        self._writer.start()
 
     def dataReceived(self, data: bytes) -> None:
         try:
@@ -113,33 +111,24 @@ class SnapshotSender(Protocol):
 
     # ---- the data ----
 
-    def resumeProducing(self) -> None:
-        if self._over:
-            return
-        try:
-            data = self._stream.read(min(PIECE_BYTES, self._left)) if self._left else b""
-        except (OSError, ValueError, Corrupt):
-            self.end(Failure())
-            return
-        if data:
-            self._left -= len(data)
+    def _read_pieces(self) -> Iterator[bytes]:
+        left = self._message.size
+        while left:
+            data = self._stream.read(min(PIECE_BYTES, left))
+            if not data:
+                raise Unavailable("the snapshot is shorter than it should be")
+            left -= len(data)
             self._alarm.set(self._clock.seconds() + self._timeout)
-            self.transport.write(data)
-        elif self._left:
-            self.end(Failure(Unavailable("the snapshot is shorter than it should be")))
-        else:
-            self._on_all_sent()
+            yield data
 
-    def _on_all_sent(self) -> None:
-        self._sending = False
-        self.transport.unregisterProducer()
+    def _on_all_sent(self, failure: Failure | None) -> None:
+        if failure is not None:
+            self.end(failure)
+            return
         self._stream.close()
         scale = max(1, self._message.size // SIZE_BYTES_A_TIMEOUT)
         self._alarm.set(self._clock.seconds() + self._timeout * scale)
         self.done.callback(None)
-
-    def stopProducing(self) -> None:
-        """See L{IPullProducer}."""
 
     # ---- the end ----
 
@@ -156,9 +145,9 @@ class SnapshotSender(Protocol):
         dialling, self._dialling = self._dialling, None
         if dialling is not None:
             dialling.cancel()
-        if self.transport is not None:
-            if self._sending:
-                self.transport.unregisterProducer()
+        writer, self._writer = self._writer, None
+        if writer is not None:
+            writer.stop()
             if not self.transport.disconnecting:
                 self.transport.abortConnection()
         self._ended(self)

@@ -7,29 +7,30 @@ Source: docs/internals/wire/rpc.md, section 7.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from io import SEEK_END
 from typing import BinaryIO
 
 import msgspec
 from twisted.internet.defer import Deferred
-from twisted.internet.error import ConnectionDone
-from twisted.internet.interfaces import IHalfCloseableProtocol, IReactorTime
+from twisted.internet.interfaces import IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
-from zope.interface import implementer
 
 from txconsul.codec import gomsgpack
-from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError
+from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer, Peer
-from txconsul.rpc.pieces import Piece, PieceReader, PieceWriter
+from txconsul.rpc.pieces import Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc.snapshot.incoming_archive import IncomingArchive
 from txconsul.rpc.snapshot.messages import HeaderReader, Op, SnapshotOptions, SnapshotReply
 
 #: Seconds for the response, after the whole archive was sent.
 RESPONSE_TIMEOUT = 600.0
+NO_HALF_CLOSE = "this server needs a half-close for snapshots, which the transport does not have: upgrade the server"
 #: The amount that is read from the archive at once.
 _READ_BYTES = 1 << 16
 
@@ -61,18 +62,23 @@ class SnapshotClient:
         self._clock = clock
         self._dialer = dialer
 
-    def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[RemoteArchive]:
-        """Save a server's state."""
-        options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.SAVE)
+    def save(self, peer: Peer, request: SnapshotRequest, token: str, sized: bool = False) -> Deferred[RemoteArchive]:
+        """
+        Save a server's state.
+
+        @param sized: whether the server announces that it needs no half-close.
+        """
+        options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.SAVE, sized)
         return self._send_request(peer, options, None)
 
-    def restore(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[None]:
+    def restore(self, peer: Peer, request: SnapshotRequest, token: str, sized: bool = False) -> Deferred[None]:
         """
         Replace the state of a server's group.
 
         @return: a Deferred firing when this is done. C{request.archive} is read until then, and not closed.
         """
-        options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.RESTORE)
+        size = _bytes_left(request.archive) if sized and request.archive is not None else 0
+        options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.RESTORE, sized, size)
         return self._send_request(peer, options, request.archive).addCallback(lambda _: None)
 
     def _send_request(self, peer: Peer, options: SnapshotOptions, archive: BinaryIO | None) -> Deferred[RemoteArchive]:
@@ -83,12 +89,17 @@ class SnapshotClient:
         return operation.response
 
 
+def _bytes_left(archive: BinaryIO) -> int:
+    start, end = archive.tell(), archive.seek(0, SEEK_END)
+    archive.seek(start)
+    return end - start
+
+
 def _read_pieces(archive: BinaryIO) -> Iterator[bytes]:
     while data := archive.read(_READ_BYTES):
         yield data
 
 
-@implementer(IHalfCloseableProtocol)
 class _Operation(TimeoutMixin, Protocol):
     """The client's side of one connection that saves or restores a snapshot."""
 
@@ -99,16 +110,18 @@ class _Operation(TimeoutMixin, Protocol):
         self._options = options
         self._archive = archive
         self._header_reader: HeaderReader | None = HeaderReader()
-        self._incoming: PieceReader | None = None
+        self._incoming: IncomingArchive | None = None
         self._pump: PieceWriter | None = None
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
-        self._ended = False
         self.connecting: Deferred[None] | None = None
         self.response: Deferred[RemoteArchive] = Deferred(self._on_cancelled)
 
     # ---- the connection ----
 
     def connectionMade(self) -> None:
+        if not self._options.sized and not hasattr(self.transport, "loseWriteConnection"):
+            self._on_request_sent(Failure(TxconsulError(NO_HALF_CLOSE)))
+            return
         self.transport.write(gomsgpack.encode(self._options))
         if self._archive is None:
             self._on_request_sent(None)
@@ -121,8 +134,8 @@ class _Operation(TimeoutMixin, Protocol):
             self._abort()
             self.fail(failure)
             return
-        # The protocol has no length field: closing this direction marks the end of the archive.
-        self.transport.loseWriteConnection()
+        if not self._options.sized:  # also for a save: a follower of Consul relays the request up to its end
+            self.transport.loseWriteConnection()
         if not self.response.called:
             self.setTimeout(RESPONSE_TIMEOUT)
 
@@ -147,7 +160,7 @@ class _Operation(TimeoutMixin, Protocol):
             self._abort()
             self.fail(Failure(RemoteError(reply.error)))
             return
-        incoming = PieceReader(self.transport)
+        incoming = IncomingArchive(self._clock, self.transport)
         if self._options.op == Op.SAVE:
             self._incoming = incoming
             incoming.received(rest)
@@ -158,27 +171,12 @@ class _Operation(TimeoutMixin, Protocol):
                 RemoteArchive(reply.index, incoming, reply.last_contact / SECOND, reply.known_leader)
             )
 
-    def readConnectionLost(self) -> None:
-        """See L{IHalfCloseableProtocol}: the other side has sent everything."""
-        self._on_closed(connectionDone)
-        self.transport.loseConnection()
-
-    def writeConnectionLost(self) -> None:
-        """See L{IHalfCloseableProtocol}."""
-
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._on_closed(reason)
-
-    def _on_closed(self, reason: Failure) -> None:
-        if self._ended:
-            return
-        self._ended = True
         self.setTimeout(None)
         if self._pump is not None:
             self._pump.stop()
         if self._incoming is not None:
-            whole = reason.check(ConnectionDone) is not None
-            self._incoming.ended(None if whole else Failure(CallLost("the snapshot is incomplete: EOF")))
+            self._incoming.ended()
         self.fail(Failure(CallLost()))
 
     # ---- the response ----
@@ -199,8 +197,8 @@ class _Operation(TimeoutMixin, Protocol):
         self.fail(Failure(CallTimedOut()))
 
     def _abort(self) -> None:
-        """Abort the connection, and ignore its later events."""
-        self._ended = True
+        """Abort the connection, and ignore later data."""
+        self._header_reader = None
         self.setTimeout(None)
         if self._pump is not None:
             self._pump.stop()

@@ -7,13 +7,13 @@ Source: docs/internals/wire/rpc.md, section 7.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TypeVar
+from typing import Annotated, TypeVar
 
 import msgspec
 
 from txconsul.codec import gomsgpack
 from txconsul.codec.msgpack_scanner import MessageScanner
-from txconsul.records.base import Duration, Record
+from txconsul.records.base import OMIT_WIRE, Duration, Record
 
 #: Maximum size of these messages: a few names, a token, an error text.
 MESSAGE_BYTES_MAX = 1 << 16
@@ -33,12 +33,16 @@ class SnapshotOptions(Record, frozen=True):
     The request. For a restore, the archive follows.
 
     @ivar op: an L{Op}.
+    @ivar sized: the request ends after C{archive_bytes}, not with a half-close. Only for servers that announce
+        L{SIZED_SNAPSHOTS<txconsul.serf.server_members.SIZED_SNAPSHOTS>}.
     """
 
     datacenter: str = ""
     token: str = ""
     allow_stale: bool = False
     op: int = 0
+    sized: Annotated[bool, OMIT_WIRE] = False
+    archive_bytes: Annotated[int, OMIT_WIRE] = 0
 
 
 class SnapshotReply(Record, frozen=True):

@@ -1,8 +1,8 @@
 """
 Serve snapshots: byte 5 of the server port.
 
-A connection carries one operation: the request, for a restore the archive up to the half close, the response, for a
-save the archive.
+A connection carries one operation: the request, for a restore the archive, the response, for a save the archive. The
+request has the size of its archive, or ends with a half-close.
 
 Source: docs/internals/wire/rpc.md, section 7.
 """
@@ -15,7 +15,7 @@ from typing import IO
 from typing import Protocol as Interface
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
-from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IReactorTime
+from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, INegotiated, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.protocols.policies import TimeoutMixin
@@ -23,17 +23,18 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.codec import gomsgpack
-from txconsul.errors import Cancelled, RequestRefused, RetryElsewhere, TooLarge, TxconsulError
+from txconsul.errors import CallLost, Cancelled, RequestRefused, RetryElsewhere, TooLarge, TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
+from txconsul.net.stream import reset_if_cut
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context
-from txconsul.rpc.pieces import PeerStalled, Piece, PieceWriter
+from txconsul.rpc.pieces import STUCK_SECONDS, PeerStalled, Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.snapshot.messages import HeaderReader, Op, SnapshotOptions, SnapshotReply
 
@@ -117,15 +118,17 @@ class _Operation(TimeoutMixin, Protocol):
             self._start()
         if self._archive is not None and data:
             self._write_archive(data)
+        if self._archive is not None and self._options.sized and self._archive_bytes >= self._options.archive_bytes:
+            self._restore()
 
     def readConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}: the client has sent everything."""
         if self._header_reader is not None:
             self._on_protocol_error("it ended in the middle of a request")
+        elif self._options.sized:  # the client has disconnected
+            self.transport.abortConnection()
         elif self._archive is not None:
-            archive, self._archive = self._archive, None
-            archive.seek(0)
-            self._restore(archive)
+            self._restore()
 
     def writeConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}."""
@@ -136,6 +139,8 @@ class _Operation(TimeoutMixin, Protocol):
         if self._counted:
             self._server.operations.give(host_of(self._peer), 1)
         if self._archive is not None:
+            if not self._options.sized:
+                self._warn("the connection was lost during a restore, or the transport does not report its half-close")
             self._archive.close()
             self._archive = None
         if self._pump is not None:
@@ -154,6 +159,8 @@ class _Operation(TimeoutMixin, Protocol):
             self._send_error(Failure(RetryElsewhere()))
         elif self._options.op == Op.SAVE:
             self.setTimeout(None)
+            if not self._options.sized and not INegotiated.providedBy(self.transport):
+                self.transport.pauseProducing()  # a transport may take the half-close for the end of the connection
             self._call_method("Snapshot.Save", SnapshotRequest(self._options.datacenter, self._options.allow_stale))
         elif self._options.op == Op.RESTORE:
             self._archive = tempfile.SpooledTemporaryFile(SPOOL_MEMORY_BYTES)  # noqa: SIM115
@@ -188,10 +195,12 @@ class _Operation(TimeoutMixin, Protocol):
             self.setTimeout(None)
             self._send_error(failure)
 
-    def _restore(self, archive: IO[bytes]) -> None:
+    def _restore(self) -> None:
+        archive, self._archive = self._archive, None
+        assert archive is not None
+        archive.seek(0)
         self.setTimeout(None)
         request = SnapshotRequest(self._options.datacenter, self._options.allow_stale, archive)
-
         self._call_method("Snapshot.Restore", request)
 
     def _call_method(self, method: str, request: SnapshotRequest) -> None:
@@ -216,6 +225,7 @@ class _Operation(TimeoutMixin, Protocol):
             self.transport.write(gomsgpack.encode(SnapshotReply()))
             self.transport.loseConnection()
             return
+        reset_if_cut(self.transport)
         self.transport.write(gomsgpack.encode(_reply(saved)))
         self._pump = PieceWriter(self._server.clock, self.transport, saved.pieces, self._on_archive_sent)
         self._pump.start()
@@ -233,9 +243,10 @@ class _Operation(TimeoutMixin, Protocol):
 
     def _on_archive_sent(self, failure: Failure | None) -> None:
         if failure is None:
+            self.setTimeout(STUCK_SECONDS)
             self.transport.loseConnection()
             return
-        if failure.check(PeerStalled):
+        if failure.check(PeerStalled, CallLost):
             self._on_protocol_error(failure.getErrorMessage())
             return
         # The response was sent already, so the connection can only be aborted.
@@ -243,10 +254,13 @@ class _Operation(TimeoutMixin, Protocol):
         self.transport.abortConnection()
 
     def _on_protocol_error(self, what: str) -> None:
+        self._warn(what)
+        self.transport.abortConnection()
+
+    def _warn(self, what: str) -> None:
         peer = self._peer
         subject = (host_of(peer), "snapshot")
         self._server.warnings.warn(subject, "Snapshot RPC with {peer}: {what}", peer=format_address(peer), what=what)
-        self.transport.abortConnection()
 
     def timeoutConnection(self) -> None:
         self._on_protocol_error("no data in time")

@@ -4,51 +4,55 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
+from unittest import SkipTest
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import IAddressProvider, ICheck, ICheckKind, INetwork
-from txconsul.net.memory import MemoryNetwork
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
-from txconsul.testing.contracts.hosts import PATIENCE_SECONDS, SimulatedHosts
+from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
+from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
 
 #: The timeout of the checks.
 _TIMEOUT_SECONDS = 5.0
 
 
-class _AgentAndServer(SimulatedHosts):
-    """An agent's host, and at 10.0.0.2 the host of a server that its plugin asks."""
+class _AsksServer(PluginCase):
+    """A plugin that may ask a server. On the simulated network, that has the address 10.0.0.2."""
 
     def start_server(self, network: INetwork) -> None:
-        """Start what the plugin asks, on a host with the address 10.0.0.2."""
-        raise NotImplementedError
+        """Start the server that the plugin asks, if it asks one."""
 
     def break_server(self) -> None:
-        """Make the server fail. By default it is killed."""
-        self.wire.hosts["server"].kill()
+        """
+        Make that fail what the plugin looks at: a server, a file or anything else. By default a simulated server is
+        killed, and without one the test of failures is skipped.
+        """
+        server = self.wire.hosts.get("server")
+        if server is None or not server.is_listening:
+            raise SkipTest("define break_server to test a failure")
+        server.kill()
 
     @cached_property
-    def _network(self) -> MemoryNetwork:
-        self.start_server(self.wire.host("server", "10.0.0.2"))
-        return self.wire.host("agent", "10.0.0.1")
+    def _network(self) -> INetwork:
+        self.start_server(self.wire.host("server", "10.0.0.2") if self._real_clock is None else self.network)
+        return self.network
 
-    def _wait_for(self, deferred: Deferred[object], seconds: float = PATIENCE_SECONDS) -> object:
-        """The result or the failure."""
-        self.assertIsInstance(deferred, Deferred)
-        outcomes: list[object] = []
-        deferred.addBoth(outcomes.append)
-        self.advance_until(lambda: outcomes, "the Deferred fires", seconds)
-        return outcomes[0]
+    async def _wait_for(self, deferred: Deferred[object], seconds: float = PATIENCE_SECONDS) -> object:
+        """Return the result or the failure."""
+        return await self._result_or_failure(
+            deferred, "the Deferred fires; for threads or sockets, see make_network", seconds
+        )
 
 
-class CheckKindContract(_AgentAndServer):
+class CheckKindContract(_AsksServer):
     """
-    Tests of an L{ICheckKind<txconsul.interfaces.ICheckKind>} and its checks, on a simulated network. Mix this into a
-    trial test case, and define C{make_kind} and C{start_server}.
+    Tests of an L{ICheckKind<txconsul.interfaces.ICheckKind>} and its checks. Mix this into a trial test case, and
+    define C{make_kind}, and C{start_server} or C{break_server}.
 
-    @ivar options: those of a check that passes while the server runs.
+    @ivar options: those of a check that passes until C{break_server} is called.
     @ivar bad_options: options that must be refused.
     """
 
@@ -63,8 +67,8 @@ class CheckKindContract(_AgentAndServer):
         check: ICheck = self.make_kind().check(dict(self.options), _TIMEOUT_SECONDS, self._network)
         return check
 
-    def _status(self, check: ICheck) -> str:
-        outcome = self._wait_for(check.run(), _TIMEOUT_SECONDS + 1)
+    async def _status(self, check: ICheck) -> str:
+        outcome = await self._wait_for(check.run(), _TIMEOUT_SECONDS + 1)
         if isinstance(outcome, Failure):
             return CRITICAL
         assert isinstance(outcome, CheckResult), f"{outcome!r} is not a CheckResult"
@@ -79,41 +83,46 @@ class CheckKindContract(_AgentAndServer):
         self.assertRegex(kind.name, r"\A\S+\Z")
         self.assertIsInstance(kind.runs_programs, bool)
         verifyObject(ICheck, self._make_check())
-        self.assertEqual(self.clock.getDelayedCalls(), [])
+        self.assertEqual(self.clock.getDelayedCalls(), [], "pending timers")
 
     def test_badOptions(self) -> None:
         """Invalid options raise C{ValueError}."""
         for options in self.bad_options:
             self.assertRaises(ValueError, self.make_kind().check, dict(options), _TIMEOUT_SECONDS, self._network)
 
-    def test_followsServer(self) -> None:
+    @advancing_time
+    async def test_followsServer(self) -> None:
         """The check passes each time while the server works, and not afterwards."""
         check = self._make_check()
-        self.assertEqual([self._status(check), self._status(check)], [PASSING, PASSING])
+        self.assertEqual([await self._status(check), await self._status(check)], [PASSING, PASSING])
+        self.addCleanup(check.stop)
         self.break_server()
-        self.assertNotEqual(self._status(check), PASSING)
+        self.assertNotEqual(await self._status(check), PASSING)
 
-    def test_timeout(self) -> None:
+    @advancing_time
+    async def test_timeout(self) -> None:
         """A run ends with its timeout, also if no packet arrives."""
         check = self._make_check()
-        self.wire.part(["agent"], ["server"])
-        self._status(check)
+        self.wire.part(["test"], ["server"])
+        self.addCleanup(check.stop)
+        await self._status(check)
 
-    def test_stop(self) -> None:
+    @advancing_time
+    async def test_stop(self) -> None:
         """A run can be cancelled. After C{stop}, no connection and no timer remains."""
         check = self._make_check()
-        self._status(check)
+        await self._status(check)
         running = check.run()
         running.cancel()
-        self._wait_for(running, 0)
+        await self._wait_for(running, 0)
         check.stop()
         self.assert_released()
 
 
-class AddressProviderContract(_AgentAndServer):
+class AddressProviderContract(_AsksServer):
     """
-    Tests of an L{IAddressProvider<txconsul.interfaces.IAddressProvider>}, on a simulated network. Mix this into a trial
-    test case, and define C{make_provider} and C{start_server}.
+    Tests of an L{IAddressProvider<txconsul.interfaces.IAddressProvider>}. Mix this into a trial test case, and define
+    C{make_provider}, and C{start_server} or C{break_server}.
 
     @ivar settings: valid settings.
     @ivar addresses: what the provider finds with them.
@@ -141,29 +150,34 @@ class AddressProviderContract(_AgentAndServer):
         verifyObject(IAddressProvider, self._provider)
         self.assertRegex(self._provider.name, r"\A\S+\Z")
 
-    def test_addresses(self) -> None:
+    @advancing_time
+    async def test_addresses(self) -> None:
         """Each call gives a list of the addresses, and leaves nothing open."""
         for _ in range(2):
-            addresses = self._wait_for(self._look_up())
+            addresses = await self._wait_for(self._look_up())
             assert isinstance(addresses, list), f"{addresses!r} is not a list"
             self.assertEqual(sorted(addresses), sorted(self.addresses))
         self.assert_released()
 
-    def test_badSettings(self) -> None:
+    @advancing_time
+    async def test_badSettings(self) -> None:
         """Invalid settings give C{ValueError}."""
         for settings in self.bad_settings:
-            self.failureResultOf(maybeDeferred(self._provider.addresses, dict(settings), self._network), ValueError)
+            outcome = await self._wait_for(maybeDeferred(self._provider.addresses, dict(settings), self._network))
+            self.assertTrue(isinstance(outcome, Failure) and outcome.check(ValueError), outcome)
 
-    def test_brokenServer(self) -> None:
+    @advancing_time
+    async def test_brokenServer(self) -> None:
         """Without its server, a lookup fails or finds nothing: earlier addresses are not cached."""
-        self._wait_for(self._look_up())
+        await self._wait_for(self._look_up())
         self.break_server()
-        outcome = self._wait_for(self._look_up())
+        outcome = await self._wait_for(self._look_up())
         self.assertTrue(isinstance(outcome, Failure) or outcome == [], outcome)
 
-    def test_cancel(self) -> None:
+    @advancing_time
+    async def test_cancel(self) -> None:
         """A cancelled lookup ends at once, and leaves nothing open."""
         lookup = self._look_up()
         lookup.cancel()
-        self._wait_for(lookup, 0)
+        await self._wait_for(lookup, 0)
         self.assert_released()

@@ -41,11 +41,11 @@ class MetricExporterContract(PluginCase):
         self.addCleanup(exporter.close)
         return exporter
 
-    async def _expect_once(self, *words: str) -> None:
+    async def _expect(self, *words: str) -> None:
         end = self.network.clock.seconds() + _ARRIVAL_SECONDS
         while not all(word in self.received() for word in words) and self.network.clock.seconds() < end:
             await deferLater(self.network.clock, _POLL_SECONDS)
-        self.assertEqual({word: self.received().count(word) for word in words}, dict.fromkeys(words, 1))
+        self.assertEqual([word for word in words if word not in self.received()], [], "metrics have not arrived")
 
     def test_interface(self) -> None:
         """The factory and its exporter provide their interfaces. An exporter that was never used can be closed."""
@@ -66,7 +66,7 @@ class MetricExporterContract(PluginCase):
             Reported("ms", "consul.plums", "consul.plums", (), (0.25,), 0.5),
         )
         await self._exporter().send(metrics)
-        await self._expect_once("apples", "pears", "plums")
+        await self._expect("apples", "pears", "plums")
 
     @advancing_time
     async def test_intervals(self) -> None:
@@ -75,7 +75,11 @@ class MetricExporterContract(PluginCase):
         await exporter.connect()
         for metrics in (_counter("apples"), (), _counter("pears")):
             await exporter.send(metrics)
-        await self._expect_once("apples", "pears")
+        await self._expect("apples", "pears")
+        # A format may have a name several times.
+        await self._until(
+            lambda: self.received().count("apples") == self.received().count("pears"), "each counter arrives once"
+        )
 
     @advancing_time
     async def test_cancel(self) -> None:

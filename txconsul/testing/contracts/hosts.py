@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.python.failure import Failure
 
 from txconsul.net.memory import Wire
 from txconsul.testing.clock import SimulatedClock
@@ -15,7 +20,9 @@ if TYPE_CHECKING:
 else:
     _TestCase = object
 
-#: Simulated seconds after which anything must have happened.
+T = TypeVar("T")
+
+#: Seconds after which anything must have happened.
 PATIENCE_SECONDS = 120.0
 
 
@@ -40,6 +47,41 @@ class SimulatedHosts(_TestCase):
             if due is None or due > end:
                 self.fail(f"this did not happen within {seconds:g} s: {what}")
             self.clock.step()
+
+    @property
+    def _real_clock(self) -> IReactorTime | None:
+        """The reactor, if the tests do not run in simulated time."""
+        return None
+
+    async def _sleep(self, seconds: float) -> None:
+        if self._real_clock is None:
+            self.clock.advance(seconds)
+        else:
+            await deferLater(self._real_clock, seconds)
+
+    async def _until(self, condition: Callable[[], object], what: str, seconds: float = PATIENCE_SECONDS) -> None:
+        """Wait for a condition. In real time, C{seconds} is not the limit, because the machine may be busy."""
+        if (reactor := self._real_clock) is None:
+            self.advance_until(condition, what, seconds)
+            return
+        end = reactor.seconds() + PATIENCE_SECONDS / 2
+        while not condition():
+            self.assertLess(reactor.seconds(), end, f"this did not happen: {what}")
+            await self._sleep(0.001)
+
+    async def _result_or_failure(
+        self, deferred: Deferred[T], what: str, seconds: float = PATIENCE_SECONDS
+    ) -> T | Failure:
+        self.assertIsInstance(deferred, Deferred)
+        outcomes: list[T | Failure] = []
+        deferred.addBoth(outcomes.append)
+        await self._until(lambda: outcomes, what, seconds)
+        return outcomes[0]
+
+    async def _result(self, deferred: Deferred[T], what: str) -> T:
+        if isinstance(outcome := await self._result_or_failure(deferred, what), Failure):
+            outcome.raiseException()
+        return outcome
 
     def assert_released(self) -> None:
         """Fail unless all connections end within a second, and no timer remains."""

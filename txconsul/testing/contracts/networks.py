@@ -10,51 +10,24 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Generator
-from typing import TYPE_CHECKING, Any
+from functools import cached_property
+from typing import Any
 
 from twisted.internet.defer import Deferred, inlineCallbacks
-from twisted.internet.error import CannotListenError, ConnectionDone, DNSLookupError
-from twisted.internet.interfaces import IListeningPort, IProtocolFactory
-from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
+from twisted.internet.error import CannotListenError, DNSLookupError
+from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
+from twisted.internet.protocol import DatagramProtocol, Factory
 from twisted.internet.task import deferLater
-from twisted.python.failure import Failure
 from zope.interface.verify import verifyObject
 
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 from txconsul.interfaces import INetwork
-
-if TYPE_CHECKING:
-    from twisted.trial.unittest import TestCase as _TestCase
-else:
-    _TestCase = object
+from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
+from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
 
 #: A test for C{inlineCallbacks}.
 _Test = Generator[Deferred[Any], Any, None]
-
-
-class Echo(Protocol):
-    """Returns all received data; closes the connection after C{bye}."""
-
-    def dataReceived(self, data: bytes) -> None:
-        assert self.transport is not None
-        self.transport.write(data)
-        if data.endswith(b"bye"):
-            self.transport.loseConnection()
-
-
-class Collector(Protocol):
-    """Collects the received data until the connection ends."""
-
-    def __init__(self) -> None:
-        self.data = b""
-        self.ended: Deferred[bytes] = Deferred()
-
-    def dataReceived(self, data: bytes) -> None:
-        self.data += data
-
-    def connectionLost(self, reason: Failure = Failure(ConnectionDone())) -> None:  # noqa: B008
-        self.ended.callback(self.data)
 
 
 class Datagrams(DatagramProtocol):
@@ -93,13 +66,32 @@ class EchoDatagrams(DatagramProtocol):
         self.transport.write(datagram, addr)
 
 
-class NetworkContract(_TestCase):
+class NetworkContract(StreamContract):
     """The tests for all networks."""
 
-    timeout = 30
+    timeout = PATIENCE_SECONDS
 
     def make_network(self) -> INetwork:
+        """Return a new network, on the time of the running reactor."""
         raise NotImplementedError
+
+    @cached_property
+    def _stream_network(self) -> INetwork:
+        return self.make_network()
+
+    @property
+    def _real_clock(self) -> IReactorTime:
+        clock: IReactorTime = self._stream_network.clock
+        return clock
+
+    def _ways_to_connect(self, *, with_flow_control: bool) -> list[Connect]:
+        async def connect(factory: Factory) -> Collector:
+            network = self._stream_network
+            number = (await self.listen(network, "tcp:0:interface=127.0.0.1", factory)).getHost().port  # type: ignore[attr-defined]
+            client: Collector = await network.connect(f"tcp:127.0.0.1:{number}", Factory.forProtocol(Collector))
+            return client
+
+        return [connect]
 
     @inlineCallbacks
     def listen(
@@ -123,7 +115,7 @@ class NetworkContract(_TestCase):
         verifyObject(IListeningPort, port)
         address = port.getHost()
         client = yield network.connect(f"tcp:127.0.0.1:{address.port}", Factory.forProtocol(Collector))
-        big = os.urandom(3_000_000)
+        big = payload(3_000_000)
         client.transport.write(big)
         client.transport.write(b"bye")
         data = yield client.ended
@@ -212,7 +204,7 @@ class NetworkContract(_TestCase):
     def test_http(self) -> _Test:
         """HTTP connections work: responses, a large body with flow control, and an error for a large request."""
         network = self.make_network()
-        large = os.urandom(1_000_000)
+        large = payload(1_000_000)
         factory = HTTPFactory(
             lambda request: HTTPResponse(200, b"", large if request.target == b"/large" else request.body),
             network.clock,
@@ -228,7 +220,7 @@ class NetworkContract(_TestCase):
         self.assertTrue(data.endswith(large))
         client = yield network.connect(destination, Factory.forProtocol(Collector))
         client.transport.write(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2000000\r\n\r\n" + b"a" * 2_000_000)
-        while not client.data:
+        while b"\r\n" not in client.data:
             yield self.turn(network)
         self.assertTrue(client.data.startswith(b"HTTP/1.1 413 "))
         client.transport.loseConnection()

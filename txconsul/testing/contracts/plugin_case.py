@@ -1,4 +1,4 @@
-"""What the contract tests of certificate authorities, auth methods and metric exporters share."""
+"""What the contract tests of all plugins but transports and stores share."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from functools import cached_property, wraps
 from typing import TypeVar
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
 from txconsul.interfaces import INetwork
 from txconsul.testing.contracts.hosts import SimulatedHosts
@@ -24,20 +26,30 @@ class PluginCase(SimulatedHosts):
         """The plugin's network. A test case can listen on it in C{setUp}, as the server that the plugin needs."""
         return self.make_network()
 
+    @property
+    def _real_clock(self) -> IReactorTime | None:
+        clock: IReactorTime = self.network.clock
+        return None if clock is self.clock else clock
+
 
 Case = TypeVar("Case", bound=PluginCase)
 
 
 def advancing_time(
     test: Callable[[Case], Coroutine[Deferred[None], object, None]],
-) -> Callable[[Case], Deferred[None]]:
-    """Run a test that is a coroutine, on the simulated network or on a real one."""
+) -> Callable[[Case], Deferred[None] | None]:
+    """Run a test that is a coroutine, on the simulated network or on a real one. Only that needs C{TestCase}."""
 
     @wraps(test)
-    def run(case: Case) -> Deferred[None]:
+    def run(case: Case) -> Deferred[None] | None:
         running = Deferred.fromCoroutine(test(case))
-        if case.network.clock is case.clock:
-            case.advance_until(lambda: running.called, "the plugin responds")
-        return running
+        if case._real_clock is not None:
+            return running
+        outcomes: list[Failure | None] = []
+        running.addBoth(outcomes.append)
+        case.advance_until(lambda: outcomes, "the plugin responds; if it needs threads or sockets, see make_network")
+        if outcomes[0] is not None:
+            outcomes[0].raiseException()
+        return None
 
     return run

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.error import CannotListenError
-from twisted.internet.interfaces import IListeningPort
+from twisted.internet.interfaces import IListeningPort, IReactorTime
 from twisted.internet.protocol import DatagramProtocol, Factory
-from twisted.internet.task import deferLater
 from twisted.python.components import proxyForInterface
-from twisted.python.failure import Failure
 from zope.interface.verify import verifyObject
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
@@ -25,12 +23,10 @@ from txconsul.interfaces import INetwork, ITransportProvider
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
-from txconsul.testing.contracts.hosts import PATIENCE_SECONDS, SimulatedHosts
-from txconsul.testing.contracts.networks import Collector, Echo
+from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
+from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
 from txconsul.testing.free_ports import LOOPBACK, FreePorts
 from txconsul.transports.context import Link, Traffic, TransportContext
-
-T = TypeVar("T")
 
 _TRAFFIC: Mapping[Link, Sequence[Traffic]] = {
     "lan": ["gossip"],
@@ -38,11 +34,9 @@ _TRAFFIC: Mapping[Link, Sequence[Traffic]] = {
     "wan": ["gossip", "calls"],
     "clients": ["requests"],
 }
-#: What all protocols use of a connection's transport, and what all but gossip use in addition.
-_STREAM_METHODS = ("write", "writeSequence", "loseConnection", "abortConnection", "getPeer", "getHost")
-_FLOW_CONTROL = ("pauseProducing", "resumeProducing", "registerProducer", "unregisterProducer")
 #: The default size of gossip's largest packet.
 _PACKET_BYTES = 1400
+_ECHO = Factory.forProtocol(Echo)
 
 
 def server_context(directory: Path, node_name: str, datacenter: str, link: Link, traffic: Traffic) -> TransportContext:
@@ -119,7 +113,7 @@ class _End(NamedTuple):
         return self.host, self.port
 
 
-class TransportContract(SimulatedHosts):
+class TransportContract(StreamContract):
     """
     Tests of an L{ITransportProvider<txconsul.interfaces.ITransportProvider>}. Mix this into a trial C{TestCase}.
 
@@ -145,6 +139,17 @@ class TransportContract(SimulatedHosts):
 
     # ---- the two ends ----
 
+    @property
+    def _real_clock(self) -> IReactorTime | None:
+        return self.reactor
+
+    def _ways_to_connect(self, *, with_flow_control: bool) -> list[Connect]:
+        async def connect(use: tuple[Link, Traffic], factory: Factory) -> Collector:
+            caller, callee = await self._open_link(*use, factory)
+            return await self._result(self._connect(caller, *callee.address), "connect")
+
+        return [partial(connect, use) for use in self._uses() if not with_flow_control or use[1] != "gossip"]
+
     @cached_property
     def _hosts(self) -> list[tuple[INetwork, str]]:
         if self.reactor is not None:
@@ -154,6 +159,10 @@ class TransportContract(SimulatedHosts):
     @cached_property
     def _directory(self) -> Path:
         return Path(self.mktemp())
+
+    @cached_property
+    def _contexts(self) -> dict[tuple[int, str], TransportContext]:
+        return {}
 
     @cached_property
     def _ports(self) -> Iterator[int]:
@@ -166,13 +175,17 @@ class TransportContract(SimulatedHosts):
 
     def _context(self, side: int, link: Link, traffic: Traffic, port: int = 8301) -> TransportContext:
         datacenter = "dc2" if link == "wan" and side else "dc1"
-        context = server_context(self._directory, f"node{side + 1}", datacenter, link, traffic)
+        if (side, datacenter) not in self._contexts:
+            self._contexts[side, datacenter] = server_context(
+                self._directory, f"node{side + 1}", datacenter, link, traffic
+            )
+        context = replace(self._contexts[side, datacenter], link=link, traffic=traffic, metrics=Metrics())
         return replace(context, advertised=(self._hosts[side][1], port)) if traffic == "gossip" else context
 
     def _uses(self) -> list[tuple[Link, Traffic]]:
         return [(link, traffic) for link in self.links for traffic in _TRAFFIC[link]]
 
-    async def _open_link(self, link: Link, traffic: Traffic) -> tuple[_End, _End]:
+    async def _open_link(self, link: Link, traffic: Traffic, factory: Factory = _ECHO) -> tuple[_End, _End]:
         """The side that connects, and the side that accepts."""
         plain_side = {("wan", "calls"): 1, ("clients", "requests"): 0}.get((link, traffic))
         ends = []
@@ -185,13 +198,13 @@ class TransportContract(SimulatedHosts):
             end = _End(network, host, port, traffic == "gossip", _Packets(), [])
             self.addCleanup(lambda opened: Deferred.fromCoroutine(self._close(opened)), end)
             if side or end.has_datagrams:
-                await self._listen(end)
+                await self._listen(end, factory)
             ends.append(end)
         return ends[0], ends[1]
 
-    async def _listen(self, end: _End) -> None:
+    async def _listen(self, end: _End, factory: Factory = _ECHO) -> None:
         where = f"{end.port}:interface={end.host}"
-        end.ports.append(await self._result(end.network.listen(f"tcp:{where}", Factory.forProtocol(Echo)), "listen"))
+        end.ports.append(await self._result(end.network.listen(f"tcp:{where}", factory), "listen"))
         if end.has_datagrams:
             end.ports.append(await self._result(end.network.datagrams(f"udp:{where}", end.packets), "datagrams"))
 
@@ -203,27 +216,10 @@ class TransportContract(SimulatedHosts):
         connected: Deferred[Collector] = end.network.connect(f"tcp:{host}:{port}", Factory.forProtocol(Collector))
         return connected
 
-    async def _until(self, condition: Callable[[], object], what: str, seconds: float = PATIENCE_SECONDS) -> None:
-        if self.reactor is None:
-            self.advance_until(condition, what, seconds)
-        while self.reactor is not None and not condition():
-            await deferLater(self.reactor, 0.001)
-
-    async def _result(self, deferred: Deferred[T], what: str) -> T:
-        results: list[T | Failure] = []
-        deferred.addBoth(results.append)
-        await self._until(lambda: results, what)
-        if isinstance(result := results[0], Failure):
-            result.raiseException()
-        return result
-
     async def _echo(self, caller: _End, callee: _End, data: bytes) -> None:
         client = await self._result(self._connect(caller, *callee.address), "connect")
-        transport: Any = client.transport
-        for name in _STREAM_METHODS if caller.has_datagrams else (*_STREAM_METHODS, *_FLOW_CONTROL):
-            self.assertTrue(hasattr(transport, name), f"the connection's transport has no {name}")
-        transport.write(data)
-        transport.writeSequence([b"b", b"ye"])
+        client.transport.write(data)
+        client.transport.writeSequence([b"b", b"ye"])
         received = await self._result(client.ended, "the connection ends")
         self.assertTrue(received == data + b"bye", "the data of a stream has changed")
 
@@ -250,7 +246,7 @@ class TransportContract(SimulatedHosts):
     async def test_streams(self) -> None:
         """A connection carries data unchanged in both directions, and ends after the last byte."""
         for use in self._uses():
-            await self._echo(*await self._open_link(*use), os.urandom(300_000))
+            await self._echo(*await self._open_link(*use), payload(300_000))
 
     async def test_closedPort(self) -> None:
         """A connection to a closed port fails, or ends without data."""
@@ -263,7 +259,7 @@ class TransportContract(SimulatedHosts):
         """A port that is in use is refused with C{CannotListenError}."""
         for use in self._uses():
             _, end = await self._open_link(*use)
-            second = end.network.listen(f"tcp:{end.port}:interface={end.host}", Factory.forProtocol(Echo))
+            second = end.network.listen(f"tcp:{end.port}:interface={end.host}", _ECHO)
             await self._result(self.assertFailure(second, CannotListenError), "listen fails")
 
     async def test_resolve(self) -> None:
@@ -274,7 +270,7 @@ class TransportContract(SimulatedHosts):
                 self.assertEqual(await self._result(end.network.resolve_all(end.host), "resolve_all"), [end.host])
 
     async def _exchange_packets(self, first: _End, second: _End) -> None:
-        packets = [b"\0", b"second", os.urandom(_PACKET_BYTES)]
+        packets = [b"\0", b"second", payload(_PACKET_BYTES)]
         for sender, receiver in ((first, second), (second, first)):
             received = receiver.packets.received
             received.clear()
