@@ -217,6 +217,10 @@ def _describe_member(member: Member) -> str:
     return " ".join([printable(member.name), address, *[printable(f"{key}={member.tags[key]}") for key in member.tags]])
 
 
+#: C{twist} looks for this name.
+Options = GossipOptions
+
+
 def makeService(options: GossipOptions) -> IService:
     reactor = global_reactor()
     monotonic(reactor)
