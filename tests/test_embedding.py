@@ -238,6 +238,20 @@ class RunningTests(TestCase):
         meta = json.loads(await self.ask(agent, "GET", "/v1/agent/self"))["Meta"]
         self.assertEqual((meta["a"], meta["b"]), ("2", "dict"))
 
+    async def test_freePorts(self) -> None:
+        """Agents on one address get free ports, and advertise them."""
+        host, _ = own_address()
+        ports = dict.fromkeys(("http", "dns", "server", "serf_lan", "serf_wan", "grpc_tls"), 0)
+        keys = {"bind_addr": host, "client_addr": host, "ports": ports}
+        server = await self.start({**SERVER, **keys, "addresses": {"grpc": f"tcp:0:interface={host}"}})
+        client = await self.start({**keys, "retry_join": server.addresses["serf_lan"]})
+        chosen = [address for agent in (server, client) for some in agent.addresses.values() for address in some]
+        self.assertEqual((len(chosen), len(set(chosen))), (11, 11))
+        before = server.addresses
+        await server.reload()
+        self.assertEqual(server.addresses, before)
+        self.assertEqual(json.loads(await self.ask(client, "GET", "/v1/status/leader")), before["server"][0])
+
     async def test_ownNetwork(self) -> None:
         """A client agent without servers listens, on the application's network, and is not ready."""
         network = FreePorts(reactor)

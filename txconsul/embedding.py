@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import sys
+import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import ExitStack, closing
 from functools import partial
 
 from twisted.application.service import Service
@@ -34,11 +37,14 @@ from txconsul.language.go.flags import FlagError, HelpRequested
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.nested_reactor import NestedReactor
+from txconsul.system.ports import PortReservation
 
 __all__ = ["AgentService", "make_agent"]
 
 #: Settings of the log's output, which belongs to the application.
 _LOG_KEYS = ("enable_syslog", "log_file", "log_json", "log_level")
+#: The keys of the block C{ports} that are listeners.
+_LISTENERS = ("http", "https", "dns", "grpc", "grpc_tls", "server", "serf_lan", "serf_wan")
 
 _log = Logger("txconsul.agent")
 
@@ -53,13 +59,13 @@ def make_agent(
 ) -> AgentService:
     """
     Validate a configuration as C{txconsul agent} does, and return an agent that is not started yet. This creates the
-    data directory, and opens nothing.
+    data directory, and nothing listens yet.
 
     The agent leaves the process as it is: signal handlers, log observers, the garbage collector, the limit of open
     files and the reactor's clock. It never stops the reactor, and does not notify systemd.
 
     @param configuration: keys and values as in a configuration file in JSON. Paths may be C{os.PathLike}. It counts as
-        the last file.
+        the last file. Here, unlike in files and flags, the port 0 is a free one; see L{AgentService.addresses}.
     @param flags: those of C{txconsul agent}, such as C{["-dev"]} or C{["-config-dir", "/etc/consul.d"]}.
     @param plugins: objects that provide interfaces of plugins. The configuration selects them by their names. They need
         not be installed, and come before installed ones with the same name.
@@ -71,8 +77,9 @@ def make_agent(
     reactor = global_reactor() if reactor is None else reactor
     plugins = tuple(plugins)
     _verify_arguments(configuration, flags, plugins, network)
+    free_ports = _FreePorts()
     try:
-        settings = json.dumps(configuration, default=_json_value, allow_nan=False)
+        settings = json.dumps(free_ports.fill_in(configuration), default=_json_value, allow_nan=False)
         parsed_flags = agent_flags(list(flags))
     except (TypeError, ValueError, FlagError, HelpRequested) as error:
         raise ConfigurationError(f"invalid configuration: {error}") from None
@@ -81,7 +88,35 @@ def make_agent(
         loaded = load(parsed_flags, settings=settings, received=received, for_start=True, plugins=plugins)
         return validate_configuration(loaded, reactor)
 
-    return AgentService(read, reactor, network)
+    return AgentService(read, reactor, network, free_ports)
+
+
+class _FreePorts:
+    """
+    The ports that the system has chosen for an agent. They are needed before it listens, since it advertises them.
+
+    @ivar release: ends their reservation. That also happens when this object is collected.
+    """
+
+    def __init__(self) -> None:
+        self._reserved = ExitStack()
+        self.release = weakref.finalize(self, self._reserved.close)
+
+    def _reserve(self) -> int:
+        return self._reserved.enter_context(closing(PortReservation(""))).number
+
+    def fill_in(self, configuration: Mapping[str, object]) -> dict[str, object]:
+        """Return a configuration with a free port for each 0 in C{ports}, and in C{tcp:0} of C{addresses}."""
+        filled = dict(configuration)
+        if isinstance(ports := filled.get("ports"), Mapping):
+            free = [name for name in _LISTENERS if ports.get(name) == 0 and ports[name] is not False]
+            filled["ports"] = {**ports, **{name: self._reserve() for name in free}}
+        if isinstance(addresses := filled.get("addresses"), Mapping):
+            fill = partial(re.sub, r"(\btcp6?:(?:port=)?)0\b", lambda match: f"{match[1]}{self._reserve()}")
+            filled["addresses"] = {
+                key: fill(text) if isinstance(text, str) else text for key, text in addresses.items()
+            }
+        return filled
 
 
 def _verify_arguments(configuration: object, flags: object, plugins: Iterable[object], network: object) -> None:
@@ -130,11 +165,12 @@ class AgentService(Service):
     again. Cancelling one of its Deferreds has no effect on the agent.
     """
 
-    def __init__(self, read: Reread, reactor: IReactorTime, network: INetwork | None) -> None:
+    def __init__(self, read: Reread, reactor: IReactorTime, network: INetwork | None, free_ports: _FreePorts) -> None:
         """Use L{make_agent} instead."""
         self._read = read
         self._reactor = reactor
         self._network = network
+        self._free_ports = free_ports
         self._configuration = read()
         self._run = _Run(self._on_stopping)
 
@@ -143,7 +179,8 @@ class AgentService(Service):
         """
         The configured addresses on which the agent listens, such as C{{"http": ["127.0.0.1:8500"], ...}}. The keys are
         those of the block C{ports}: C{http}, C{https}, C{dns}, C{grpc}, C{grpc_tls}, C{server}, C{serf_lan} and
-        C{serf_wan}. A disabled port has an empty list. A Unix socket is given by its path.
+        C{serf_wan}. A disabled port has an empty list. A Unix socket is given by its path. For the port 0,
+        this has the one that was chosen, also before the start; it stays the same after a reload or a restart.
         """
         configuration = self._configuration
         wan = configuration.serf_wan_bind
@@ -235,6 +272,7 @@ class AgentService(Service):
 
     def _on_stopping(self) -> None:
         super().stopService()
+        self._free_ports.release()
 
 
 class _Outcome:
