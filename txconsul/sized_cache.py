@@ -45,7 +45,7 @@ class Budget:
     @ivar caches: all of them. Several may have the same name.
     @ivar extra_bytes: returns what is added to the limit.
     @ivar trim_later: called if more must be evicted than one call may do. It should call L{trim} in a later turn.
-    @ivar sending_bytes: see L{Rendering<txconsul.door.cached_responses.Rendering>}.
+    @ivar sending_bytes: see L{Rendering<txconsul.door.read_responses.Rendering>}.
     """
 
     def __init__(self, bytes_max: int = CLIENT_BYTES) -> None:

@@ -9,7 +9,7 @@ from tests.state.driving import Driven
 from txconsul.dns.message import CLIENT_SUBNET, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, SRV
 from txconsul.dns.resource_records import at_port, parse_address, service_address, service_port, weight_of
 from txconsul.dns.settings import DNSSettings
-from txconsul.door.request_routing import AgentStatus
+from txconsul.door.door_context import AgentStatus
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,

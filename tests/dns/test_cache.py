@@ -151,8 +151,8 @@ class FollowedViewTests(SynchronousTestCase):
         for touched in ({("service", "many")}, None):
             asking.ask("many.service.consul")
             self.assertEqual((asking.server.cache.watched(), len(served.store.watches) <= 1), (1, True))
-            views = [*served.context.views._views.values()]
-            served.context.views.invalidate(touched)  # type: ignore[arg-type]
+            views = [*served.door.views._views.values()]
+            served.door.views.invalidate(touched)  # type: ignore[arg-type]
             self.assertEqual((asking.server.cache.watched(), len(views)), (0, 1))
 
 

@@ -15,8 +15,9 @@ from tests.endpoints.serving import Served, evaluated
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
-from txconsul.door.cached_reads import View, Views
+from txconsul.door.cached_reads import Views
 from txconsul.door.method_registry import Read
+from txconsul.door.read_responses import View
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import PermissionDenied
@@ -57,7 +58,7 @@ class ViewsTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.served = Served()
-        self.views = self.served.context.views
+        self.views = self.served.door.views
 
     def call(self, method: str, request: Any) -> Any:
         """Ask the door."""
@@ -184,7 +185,7 @@ class SharingTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.served = Served()
-        self.views = self.served.context.views
+        self.views = self.served.door.views
 
     def read(self, method: str, request: Any, authorizer: Authorizer) -> Any:
         """Read through the views, and wait for the result."""
@@ -281,7 +282,7 @@ class BoundsTests(SynchronousTestCase):
 
     def test_manyDropped(self) -> None:
         """A write that changes thousands of views drops all at once, and they are freed in steps."""
-        views, store = self.served.context.views, self.served.store
+        views, store = self.served.door.views, self.served.store
         assert isinstance(self.endpoint, Read)
         other = self.read(views, "other")
         for number in range(2500):
@@ -318,7 +319,7 @@ class BoundsTests(SynchronousTestCase):
 
     def test_pieces(self) -> None:
         """A long rendering is made once, as far as it is read, and counts as far as it is made."""
-        view, made = self.read(self.served.context.views, "a"), []
+        view, made = self.read(self.served.door.views, "a"), []
 
         def render(value: Any) -> Iterator[bytes]:
             for number in range(5):
@@ -327,7 +328,7 @@ class BoundsTests(SynchronousTestCase):
 
         first, second = (iter(view.rendering("long", render)) for _ in range(2))
         self.assertEqual([next(first), next(first), next(second)], [b"0", b"1", b"0"])
-        self.assertEqual((made, self.served.context.views._views.size), ([0, 1], self.empty_view_bytes("a") + 2))
+        self.assertEqual((made, self.served.door.views._views.size), ([0, 1], self.empty_view_bytes("a") + 2))
         self.assertEqual((b"".join(second), b"".join(first)), (b"1234", b"234"))
         self.assertEqual(made, [0, 1, 2, 3, 4])
 
@@ -337,7 +338,7 @@ class BoundsTests(SynchronousTestCase):
         """
         budget = self.served.context.budget
         budget.sending_bytes = before = budget.bytes_max - 2
-        view = self.read(self.served.context.views, "a")
+        view = self.read(self.served.door.views, "a")
         first, second = (iter(view.rendering("long", lambda value: iter([b"a", b"b", b"c", b"d"]))) for _ in range(2))
         self.assertEqual((b"".join(first), b"".join(second)), (b"abcd", b"abcd"))
         self.assertEqual(budget.sending_bytes, before + 2)
@@ -354,7 +355,7 @@ class BoundsTests(SynchronousTestCase):
                 made.append(number)
                 yield b"%d" % number
 
-        reading = iter(self.read(self.served.context.views, "a").rendering("long", render))
+        reading = iter(self.read(self.served.door.views, "a").rendering("long", render))
         self.assertEqual([next(reading), next(reading)], [b"0", b"1"])
         self.served.context.budget.change(0)
         made.clear()
@@ -364,7 +365,7 @@ class BoundsTests(SynchronousTestCase):
 
     def register_again(self) -> None:
         """Have all views dropped."""
-        for steps in self.served.context.views.invalidate(None):
+        for steps in self.served.door.views.invalidate(None):
             for _ in steps:
                 pass
 
@@ -374,7 +375,7 @@ class SlicesTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.served = Served()
-        self.served.context.slices = self.served.context.views._slices = TimeSlicer(self.served.clock, 0.0, 0.001)
+        self.served.context.slices = self.served.door.views._slices = TimeSlicer(self.served.clock, 0.0, 0.001)
         for number in range(350):
             request = register("n1", "web")
             assert request.service is not None

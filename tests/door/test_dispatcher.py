@@ -11,8 +11,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.door.key_requests import get, put
 from tests.endpoints.serving import SECOND, Served
 from txconsul.codec.gomsgpack import decode
-from txconsul.door.method_registry import ReadResponse, RoutingRule
-from txconsul.door.request_routing import AgentStatus, NextHop, place
+from txconsul.door.door_context import AgentStatus, NextHop
+from txconsul.door.method_registry import RoutingRule
+from txconsul.door.read_responses import ReadResponse
+from txconsul.door.request_routing import place
 from txconsul.errors import (
     BadRequest,
     InvalidRequest,

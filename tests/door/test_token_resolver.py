@@ -11,7 +11,7 @@ from tests.door.guarded import Guarded, an_id
 from tests.door.key_requests import get, put
 from tests.endpoints.serving import Served
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import NextHop
 from txconsul.door.token_resolver import ACLNotFound, NewTokens, RootDenied, StateTokenResolver
 from txconsul.errors import NoLeader, PermissionDenied, ServerUnreachable, TxconsulError
 from txconsul.language.go.time import pack_time

@@ -121,7 +121,7 @@ class Client:
     def cached(self) -> Response:
         """The server's response."""
         try:
-            index, value, *_ = self._server.served.context.views.read(self._read, self._request, self._token, finish)
+            index, value, *_ = self._server.served.door.views.read(self._read, self._request, self._token, finish)
         except TxconsulError as error:
             return Response(None, str(error))
         return Response(index, plain(value))

@@ -27,7 +27,7 @@ from tests.state.sequences import (
     session_row,
     settled,
 )
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.records.catalog.requests import (
     ChecksInStateRequest,
     DCSpecificRequest,

@@ -12,9 +12,9 @@ from twisted.internet.task import Clock
 from txconsul.door.agent_context import AgentContext
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.dispatcher import Door
+from txconsul.door.door_context import AgentStatus
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import Read
-from txconsul.door.request_routing import AgentStatus
 from txconsul.door.server_context import ServerContext
 from txconsul.driver import Waiter, finish
 from txconsul.endpoints.methods import METHODS

@@ -8,8 +8,8 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
-from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import NextHop
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import ServerUnreachable
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage

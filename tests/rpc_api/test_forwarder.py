@@ -12,8 +12,8 @@ from tests.rpc.linked import Agent, Known, datacenter
 from tests.rpc_api.key_requests import get, put
 from txconsul.codec.config_entry import entry_from
 from txconsul.codec.gomsgpack import pack
-from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import NextHop
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import (
     BadRequest,
     CallLost,

@@ -17,8 +17,8 @@ from tests import vectors
 from tests.rpc.grpc_client import Client, framed
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.authorizer import ALLOW_ALL
-from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import AgentStatus
+from txconsul.door.door_context import AgentStatus
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import NoLeader, PermissionDenied
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import (

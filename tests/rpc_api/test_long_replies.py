@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc_api.long_values import CROWDED, ENTRIES, INSTANCES, SERVICES, VALUES
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import finish
 from txconsul.endpoints.ui import node_rows
 from txconsul.records.ui import InstanceDump, NodeInfo

@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
-from txconsul.door.cached_reads import View
-from txconsul.door.method_registry import ReadResponse, RoutingRule
+from txconsul.door.method_registry import RoutingRule
+from txconsul.door.read_responses import ReadResponse, View
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.cached_reads import View
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse, View
 from txconsul.driver import finish
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.requests import ServiceSpecificRequest

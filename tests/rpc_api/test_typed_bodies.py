@@ -18,7 +18,7 @@ from tests.rpc_api.key_requests import get, put
 from tests.rpc_api.long_values import VALUES
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, pack
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.records.catalog.nodes import CheckServiceNode, Node

@@ -22,7 +22,6 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.dns import message
 from txconsul.dns.server import DNSServer
-from txconsul.door.cached_reads import Views
 from txconsul.door.dispatcher import Door
 from txconsul.door.instance_selection import Selections
 from txconsul.door.token_resolver import StateTokenResolver
@@ -147,7 +146,7 @@ class FreshCopy:
         context.store, context.slices, context.metrics, context.rng = self.store, _AtOnce(), Metrics(), Random(0)
         context.agent = dataclasses.replace(self._agent.server.context.agent, cache=None)
         context.budget = budget = Budget(0)
-        context.views, context.selections = Views(self.store, context.slices, budget), Selections(budget)
+        context.selections = Selections(budget)
         context.consensus = _LeadingConsensus(context.consensus)
         context.forwarder, context.ask, context.other_datacenters = self, self.call, lambda: [*self.others]
         context.token_resolver = StateTokenResolver(

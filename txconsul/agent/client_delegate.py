@@ -19,9 +19,7 @@ from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.door.dispatcher import Door
-from txconsul.door.door_context import DoorContext
-from txconsul.door.request_routing import AgentStatus
-from txconsul.door.retries import RequestForwarder
+from txconsul.door.door_context import AgentStatus, DoorContext, RequestForwarder
 from txconsul.endpoints.methods import METHODS
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork

@@ -24,7 +24,7 @@ from txconsul.api.route_definition import (
     reads,
     render_nothing,
 )
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import peering as methods
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
     from txconsul.api.route_definition import PreparedCall
     from txconsul.api.settings import HTTPSettings
-    from txconsul.door.method_registry import AgentResponse, CacheStatus, ReadResponse
+    from txconsul.door.method_registry import AgentResponse
+    from txconsul.door.read_responses import CacheStatus, ReadResponse
     from txconsul.records.query import QueryOptions
 
 V = TypeVar("V")

@@ -17,7 +17,8 @@ from twisted.internet.defer import Deferred
 from txconsul.api.request_target import RequestTarget, cache_control, read_options, with_cache_control
 from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value, meta_head, unchanged, view_response
 from txconsul.codec import json
-from txconsul.door.method_registry import AgentResponse, Method, ReadResponse
+from txconsul.door.method_registry import AgentResponse, Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest
 from txconsul.interfaces import ICaller
 from txconsul.metrics.instruments import Counter, Sample

@@ -25,7 +25,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.api.txn_input import OpInput, read_operation
 from txconsul.codec import json
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import txn
 from txconsul.endpoints.kv.keys import STORING_VERBS
 from txconsul.endpoints.txn import writes

@@ -35,7 +35,8 @@ from txconsul.api.route_definition import (
     required_name,
 )
 from txconsul.codec.json_pieces import map_rows
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import ui
 from txconsul.endpoints.ui import behind_gateway
 from txconsul.errors import BadRequest, NotFound

@@ -15,7 +15,7 @@ from txconsul.dns.authoritative_responses import QuestionSubject
 from txconsul.dns.catalog_lookups import IDoor, Instances, Read
 from txconsul.dns.message import HEADER_BYTES, QUESTION_POINTER, RECORD_FIELDS, SRV
 from txconsul.dns.queries import DNSQuery, Form, lower_question
-from txconsul.door.cached_reads import View
+from txconsul.door.read_responses import View
 from txconsul.sized_cache import Budget, SizedCache
 
 #: Responses in random order that are kept for one question and form.

@@ -14,7 +14,8 @@ from twisted.python.failure import Failure
 
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import dns_lookups, query_execution, reads
 from txconsul.endpoints.mesh import gateways
 from txconsul.errors import TxconsulError, UnknownMethod

@@ -44,7 +44,7 @@ from txconsul.dns.queries import DNSQuery, form_of, is_supported, split_query
 from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.recursor import Recursor
 from txconsul.dns.settings import DNSSettings
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork

@@ -6,29 +6,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
-from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar
+from typing import NoReturn, Protocol
 
-from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
 
-from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.errors import InvalidRequest
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.base import Record
-from txconsul.records.query import ReadRequest, WriteRequest
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
-
-T = TypeVar("T")
-R = TypeVar("R", bound=ReadRequest | WriteRequest)
-
-
-class ACLDisabled(TxconsulError):
-    """ACLs are disabled."""
-
-    status = 401
-    text = "ACL support disabled"
 
 
 class LoginIdentity(Record, frozen=True):
@@ -105,34 +90,3 @@ class ACLContext:
     def has_tokens(self) -> bool:
         """Whether this datacenter has tokens. Secondary ones can leave them to the primary."""
         return self.is_primary or (self.replicates_tokens and bool(self.replication_token()))
-
-
-def require_acls(request: T, server: ServerContext) -> T:
-    """
-    Return the request unchanged if ACLs are enabled. This is a L{txconsul.door.method_registry.Redirect}.
-
-    @raise ACLDisabled: ACLs are disabled.
-    """
-    if server.token_resolver is None:
-        raise ACLDisabled()
-    return request
-
-
-def redirect_to_tokens(request: R, server: ServerContext) -> R:
-    """Address an ACL request to the primary datacenter if this one stores no tokens."""
-    require_acls(request, server)
-    if server.acl.has_tokens or request.datacenter == server.primary:
-        return request
-    return replace(request, datacenter=server.primary)
-
-
-def require_tokens(request: R, server: ServerContext) -> R:
-    """
-    Return an ACL request unchanged if its datacenter stores tokens.
-
-    @raise InvalidRequest: it is for this datacenter, which has no tokens.
-    """
-    require_acls(request, server)
-    if not server.acl.has_tokens and request.datacenter in ("", server.status.datacenter):
-        raise InvalidRequest("Token replication is required for auth methods to function")
-    return request

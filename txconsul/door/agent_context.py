@@ -12,7 +12,7 @@ import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Exposed

@@ -17,15 +17,18 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import TokenUnresolved
-from txconsul.door.method_registry import Read, ReadResponse
+from txconsul.door.cached_reads import Views
+from txconsul.door.method_registry import Read
+from txconsul.door.read_responses import ReadResponse
+from txconsul.door.token_watches import TokenWatches
 from txconsul.errors import RequestRefused, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.records.query import ITSELF, ReadRequest
 from txconsul.state.db.watches import Wait
 
 if TYPE_CHECKING:
-    from txconsul.door.cached_reads import ReadResult
     from txconsul.door.door_context import DoorContext
+    from txconsul.door.read_responses import ReadResult
     from txconsul.door.server_context import ReadIndexWaiter, ServerContext
     from txconsul.records.query import Context
 
@@ -84,6 +87,8 @@ class BlockingQuery:
         "_server",
         "_tables",
         "_timer",
+        "_token_watches",
+        "_views",
         "_watch",
         "done",
     )
@@ -91,6 +96,8 @@ class BlockingQuery:
     def __init__(
         self,
         server: ServerContext,
+        views: Views,
+        token_watches: TokenWatches,
         endpoint: Read,
         request: ReadRequest,
         context: Context,
@@ -105,6 +112,8 @@ class BlockingQuery:
         """
         options = request.options
         self._server = server
+        self._views = views
+        self._token_watches = token_watches
         self._endpoint = endpoint
         self._request = request
         self._context = context
@@ -119,7 +128,7 @@ class BlockingQuery:
         self._timer: IDelayedCall | None = server.clock.callLater(wait, self._on_timeout)
         server.blocking += 1
         if context is not ITSELF and endpoint.checks_token:
-            server.token_watches.watch(context.token, self._on_timeout)
+            token_watches.watch(context.token, self._on_timeout)
         if read_indexes is not None:
             read_indexes.watch(self._give_up)
         if reading is None:
@@ -187,8 +196,8 @@ class BlockingQuery:
             return
         server = self._server
         try:
-            authorizer = server.authorize(self._context, self._endpoint)
-            result = server.views.read(self._endpoint, self._request, authorizer)
+            authorizer = server.authorize(self._context, self._endpoint.checks_token)
+            result = self._views.read(self._endpoint, self._request, authorizer)
         except TokenUnresolved as error:
             error.known.addCallbacks(lambda _: self._read(force), self._fail)
             return
@@ -252,7 +261,7 @@ class BlockingQuery:
         timer, self._timer = self._timer, None
         if timer is not None:
             self._server.blocking -= 1
-            self._server.token_watches.unwatch(self._context.token, self._on_timeout)
+            self._token_watches.unwatch(self._context.token, self._on_timeout)
             if self._read_indexes is not None:
                 self._read_indexes.unwatch(self._give_up)
             if timer.active():

@@ -23,14 +23,13 @@ from twisted.python.failure import Failure
 
 from txconsul.codec import typed_msgpack
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.cached_responses import Rendering
+from txconsul.door.read_responses import OUTDATED, ROW_BYTES, Generation, Needs, ReadResult, View
 from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.records.field_declarations import Kind, Shape
-from txconsul.records.memory_size import text_size
 from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
 from txconsul.sized_cache import Budget, SizedCache
-from txconsul.state.db.watches import Key, Wait, Watches
+from txconsul.state.db.watches import Key, Watches
 
 if TYPE_CHECKING:
     from txconsul.acl.authorizer import PolicyAuthorizer
@@ -39,109 +38,14 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-#: Bytes for a view with its key and its watch, and for each row, beside the records of the state.
+#: Bytes for a view with its key and its watch.
 VIEW_BYTES = 1500
-_ROW_BYTES = 300
 #: Steps of 50 views that one write may drop. If it changes more, all views are dropped, and freed later.
 _DROP_STEPS_MAX = 40
 #: If a read checks more names than this, a token needs the permission for their common prefix to share the view.
 _NAMES_MAX = 32
 
 _ANY = Shape(Kind.ANY, object, False)
-
-#: What a read needs: verbs and types of resources, each with some names or with a prefix.
-_Needs = tuple[tuple[str, str, tuple[str, ...] | str], ...]
-
-
-class _Generation(msgspec.Struct, gc=False):
-    """The views that were made since all were dropped at once."""
-
-    is_current: bool = True
-
-
-#: Of a view that was dropped, or that is not in a server's cache.
-_OUTDATED = _Generation(False)
-
-
-class View:
-    """
-    One cached value.
-
-    @ivar value: rows. Nobody may change them.
-    @ivar index: the index of the state that they are from.
-    @ivar derived: renderings and other things that were made from the value, by their form; see L{keep}.
-    @ivar filtered: whether rows were left out for the tokens that share this view.
-    @ivar needs: the permissions that a token needs to share it.
-    @ivar size: about how many bytes it takes, with what is derived.
-    @ivar waiters: the requests that wait for the value; None when it is there.
-    @ivar on_growth: called with the size of each derived thing.
-    @ivar key: in a server's cache.
-    @ivar generation: says whether the value is known to be of this server's present state.
-    """
-
-    __slots__ = (
-        "__weakref__",
-        "budget",
-        "derived",
-        "filtered",
-        "generation",
-        "index",
-        "key",
-        "needs",
-        "on_growth",
-        "size",
-        "value",
-        "wait",
-        "waiters",
-    )
-
-    def __init__(self, value: Sized, on_growth: Callable[[View, int], object], budget: Budget) -> None:
-        self.budget = budget
-        self.key: Hashable = None
-        self.value = value
-        self.index = 0
-        self.derived: dict[Hashable, Any] = {}
-        self.filtered = False
-        self.needs: _Needs = ()
-        self.size = len(value) * _ROW_BYTES
-        self.waiters: list[Deferred[View]] | None = None
-        self.wait: Wait | None = None
-        self.generation = _OUTDATED
-        self.on_growth = on_growth
-
-    def keep(self, form: Hashable, derived: object, size: int) -> None:
-        """
-        Cache something that was made from the value, as long as the view. It must not refer to the view.
-
-        @param size: its bytes, which count for the limit of the cache.
-        """
-        self.derived[form] = derived
-        self.on_growth(self, size)
-
-    def rendering(self, form: Hashable, render: Callable[[Any], bytes | Iterator[bytes]]) -> bytes | Rendering:
-        """
-        The value encoded in one form, such as JSON. Each form is rendered once and cached.
-
-        @param form: identifies this rendering.
-        @param render: C{value -> bytes}, or an iterator of pieces, which may be called again.
-        """
-        data: bytes | Rendering | None = self.derived.get(form)
-        if data is not None:
-            return data
-        rendered = render(self.value)
-        if isinstance(rendered, bytes):
-            self.keep(form, rendered, text_size(len(rendered)))
-            return rendered
-        render_again = partial(render, self.value)
-        on_growth = partial(_add_size, ref(self))
-        data = self.derived[form] = Rendering(rendered, render_again, on_growth, self.budget)  # type: ignore[arg-type]
-        return data
-
-
-def _add_size(weak_view: ref[View], size: int) -> None:
-    view = weak_view()
-    if view is not None:
-        view.on_growth(view, text_size(size))
 
 
 class _RecordingAuthorizer(Authorizer):
@@ -176,7 +80,7 @@ class _RecordingAuthorizer(Authorizer):
     def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
         return [row for row in rows if visible(self, row)]
 
-    def needs(self) -> _Needs:
+    def needs(self) -> Needs:
         """The permissions that were checked."""
         if not (self._names or self._whole_types):
             return ()
@@ -189,7 +93,7 @@ class _RecordingAuthorizer(Authorizer):
         )
 
 
-def _grants(decision: PolicyAuthorizer, needs: _Needs) -> bool:
+def _grants(decision: PolicyAuthorizer, needs: Needs) -> bool:
     """Whether some rules have all of these permissions."""
     readable = decision.readable_types
     for verb, resource, names in needs:
@@ -205,8 +109,6 @@ def _grants(decision: PolicyAuthorizer, needs: _Needs) -> bool:
     return True
 
 
-#: C{(index, value, view, hidden)}: the view is None if the value is not cached; C{hidden} says that rows were left out.
-ReadResult = tuple[int, Any, View | None, bool]
 _RunSteps = Callable[[Generator[None, None, object]], object]
 
 
@@ -225,7 +127,7 @@ class Views:
         self._slices = slices
         self._views: SizedCache[Hashable, View] = SizedCache("views", budget, on_evicted=self._mark_outdated)
         self._watches = Watches()
-        self._generation = _Generation()
+        self._generation = Generation()
         self._count_growth = self._on_growth  # one object for all views
         store.caches.append(self)
 
@@ -364,7 +266,7 @@ class Views:
         if type(authorizer) is _RecordingAuthorizer:
             view.needs = authorizer.needs()
         waiting, view.waiters = view.waiters, None
-        self._on_growth(view, len(view.value) * _ROW_BYTES)
+        self._on_growth(view, len(view.value) * ROW_BYTES)
         for waiter in waiting or ():
             waiter.callback(view)
 
@@ -386,7 +288,7 @@ class Views:
             self._mark_outdated(view)
 
     def _mark_outdated(self, view: View) -> None:
-        view.generation = _OUTDATED
+        view.generation = OUTDATED
         if view.wait is not None:
             self._watches.cancel(view.wait)
             view.wait = None
@@ -400,7 +302,7 @@ class Views:
         freeing = _free_in_steps(self._views.take_all(), self._watches)
         self._watches = Watches()
         self._generation.is_current = False
-        self._generation = _Generation()
+        self._generation = Generation()
         return [freeing]
 
 

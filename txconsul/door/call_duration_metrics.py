@@ -11,7 +11,8 @@ from twisted.python.failure import Failure
 
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Endpoint, T
+from txconsul.door.method_registry import Endpoint
+from txconsul.door.read_responses import T
 from txconsul.metrics.instruments import Sample
 from txconsul.records.query import ITSELF, Context
 

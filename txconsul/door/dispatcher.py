@@ -19,14 +19,15 @@ from zope.interface import implementer
 
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
-from txconsul.door.cached_reads import ReadResult
-from txconsul.door.door_context import SLICE_SECONDS, DoorContext
+from txconsul.door.cached_reads import Views
+from txconsul.door.door_context import SLICE_SECONDS, DoorContext, NextHop
 from txconsul.door.forwarding import Forwarding
-from txconsul.door.method_registry import Endpoint, Read, ReadResponse, RoutingRule, ServerMethod, T, Write
+from txconsul.door.method_registry import Endpoint, Read, RoutingRule, ServerMethod, Write, as_server
+from txconsul.door.read_responses import ReadResponse, ReadResult, T
 from txconsul.door.request_metrics import RequestMetrics, with_timer
-from txconsul.door.request_routing import NextHop, place
+from txconsul.door.request_routing import place
 from txconsul.door.retries import Retry
-from txconsul.door.token_watches import ACL_KEYS
+from txconsul.door.token_watches import ACL_KEYS, TokenWatches
 from txconsul.driver import TimeSlicer
 from txconsul.errors import (
     NoLeader,
@@ -59,6 +60,8 @@ class Door:
 
     @param methods: every method by its name.
     @ivar counts: the metrics of the door.
+    @ivar views: in a server, the cached values of reads.
+    @ivar token_watches: calls back when the permissions of a token change.
     @ivar asked: the number of calls of each method.
     """
 
@@ -76,16 +79,19 @@ class Door:
         self._forwarding = Forwarding(context, self._hold)
         self._follower_reads: FollowerReads | None = None
         self._watches = Watches()
-        if (server := context.as_server) is not None:
+        if (server := as_server(context)) is not None:
             from txconsul.door.follower_reads import FollowerReads
             from txconsul.door.writes import Writes
 
             #: For reads and writes of the state. A client agent forwards them all, and does not load their code.
             self._server = server
             self._watches = server.store.watches
+            self.views = Views(server.store, server.slices, server.budget)
+            server.read_state = self._read_state
             self._writes = Writes(server, self._timers, self._forwarded_slices, self._route, self._hold)
             if (indexes := server.read_indexes) is not None:
                 self._follower_reads = FollowerReads(server, indexes, self._evaluate, self._route, self._forwarding)
+        self.token_watches = TokenWatches(context, self._watches)
         for name, timer in self._timers.items():
             endpoint = methods[name]
             if isinstance(endpoint, Read):
@@ -116,7 +122,7 @@ class Door:
         @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
         keys: list[Key] = []
-        server = self.context.as_server
+        server = as_server(self.context)
         for method, request in calls:
             endpoint = self._methods[method]
             call_keys: Iterable[Key] | None = None
@@ -139,8 +145,8 @@ class Door:
 
         @return: call this to cancel.
         """
-        self.context.token_watches.watch(token, callback)
-        return partial(self.context.token_watches.unwatch, token, callback)
+        self.token_watches.watch(token, callback)
+        return partial(self.token_watches.unwatch, token, callback)
 
     def leader_changed(self) -> None:
         """
@@ -157,8 +163,8 @@ class Door:
         self.context.closing = True
         self.leader_changed()
         self._watches.wake_all()
-        self.context.token_watches.close()
-        server = self.context.as_server
+        self.token_watches.close()
+        server = as_server(self.context)
         if server is not None and server.kv_events is not None:
             server.kv_events.wake_all()
 
@@ -189,7 +195,7 @@ class Door:
                     return self._writes.write(endpoint, request, context, retry)
                 if rule is _READ:
                     return self._read(endpoint, request, context, retry)
-                return self._run_timed(endpoint, request, self.context.authorize(context, endpoint))
+                return self._run_timed(endpoint, request, self.context.authorize(context, endpoint.checks_token))
             except _NOT_YET:
                 return self._retry_when_ready(Failure(), endpoint, request, context, retry)
         if self._follower_reads is not None and where is NextHop.LEADER and endpoint.reads_state:
@@ -272,7 +278,7 @@ class Door:
 
     def _obstacle(self) -> str:
         """Why this server can neither lead nor apply entries; empty if it can, and in a client agent."""
-        server = self.context.as_server
+        server = as_server(self.context)
         return "" if server is None else server.consensus.obstacle
 
     def _no_leader_error(self) -> NoLeader:
@@ -332,23 +338,32 @@ class Door:
         @param indexes: if a follower serves a read that must not be stale.
         """
         server = self._server
-        authorizer = server.authorize(context, endpoint)
+        authorizer = server.authorize(context, endpoint.checks_token)
         if not isinstance(endpoint, Read):
             return self._run_timed(endpoint, request, authorizer)
         work = self._forwarded_slices.result if type(context) is Relayed else None
-        outcome: Any = server.views.read(endpoint, request, authorizer, work)
+        outcome: Any = self.views.read(endpoint, request, authorizer, work)
         if type(outcome) is Deferred:
             outcome.addCallback(self._count_query, endpoint, request)
             if request.options.min_query_index > 0 and not server.closing:
-                return BlockingQuery(server, endpoint, request, context, False, outcome, indexes).done
+                return BlockingQuery(
+                    server, self.views, self.token_watches, endpoint, request, context, False, outcome, indexes
+                ).done
             return outcome.addCallback(lambda result: server.read_response(*result))
         index, value, view, hidden = outcome
         if endpoint.counted_as:
             self._queries[endpoint.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
             absent = endpoint.absent is not None and endpoint.absent(value)
-            return BlockingQuery(server, endpoint, request, context, absent, None, indexes).done
+            return BlockingQuery(
+                server, self.views, self.token_watches, endpoint, request, context, absent, None, indexes
+            ).done
         return server.read_response(index, value, view, hidden)
+
+    def _read_state(self, method: str, request: Any, authorizer: Authorizer) -> ReadResult | Deferred[ReadResult]:
+        endpoint = self._methods[method]
+        assert isinstance(endpoint, Read)
+        return self.views.read(endpoint, request, authorizer)
 
     def _count_query(self, result: ReadResult, endpoint: Read, request: Any) -> ReadResult:
         if endpoint.counted_as:

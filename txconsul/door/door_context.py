@@ -8,28 +8,24 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from enum import Enum
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any, ClassVar, NamedTuple, Protocol
 
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.agent_context import AgentContext, AgentIntrospection, require_part
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
-from txconsul.door.cached_reads import View
-from txconsul.door.method_registry import Endpoint, ReadResponse, T
-from txconsul.door.request_routing import AgentStatus
-from txconsul.door.retries import RequestForwarder
-from txconsul.door.token_watches import TokenWatches
+from txconsul.door.read_responses import ReadResponse, T, View
 from txconsul.driver import TimeSlicer
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.query import ITSELF, Context
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.sized_cache import Budget
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
 
 #: Seconds for all long reads together, in one turn of the reactor.
 SLICE_SECONDS = 0.004
@@ -42,6 +38,47 @@ Ask = Callable[[str, object, Context], Any]
 #: mesh needs an intention.
 _ONLY_INTENTIONS_DENY = Authorizer()
 _ONLY_INTENTIONS_DENY.default = False
+
+
+class NextHop(Enum):
+    """Where a request goes next."""
+
+    HERE = "here"
+    LEADER = "leader"
+    SERVER = "server"
+    DATACENTER = "datacenter"
+    NOWHERE = "nowhere"  # there is no leader: try again until the deadline
+
+
+class AgentStatus(NamedTuple):
+    """
+    What an agent knows of its own role.
+
+    @ivar caught_up: this server's state was as new as its leader's at least once since the start. Before that, the
+        state may be empty, or older than earlier responses of this server, and is not read.
+    @ivar is_replica: this server is a read replica.
+    """
+
+    datacenter: str
+    is_server: bool
+    is_leader: bool
+    leader_known: bool
+    caught_up: bool
+    is_replica: bool = False
+
+
+class RequestForwarder(Protocol):
+    """Sends requests to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
+
+    def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
+        """
+        Forward a request, once.
+
+        @param where: the leader, any server, or another datacenter.
+        @return: a Deferred of what the door there returned. It fails as the door there did, or with
+            L{ServerUnreachable}, L{CallLost} or C{CallTimedOut}. Cancelling it cancels the request there, too.
+        @raise Unavailable: no such server is known.
+        """
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -65,13 +102,15 @@ class DoorContext:
         disabled.
     @ivar agent: the other parts of the agent. They use the door, so this is replaced when they are made.
     @ivar slices: runs long reads in time slices.
-    @ivar token_watches: calls back when the permissions of a token change.
     @ivar log: for lines that a request can cause.
     @ivar closing: the agent stops: no blocking query may wait.
     @ivar searching_until: until then, a client agent that has just started may not have found its servers yet, and
         requests wait for them.
     @ivar blocking: the number of blocking queries that wait.
     """
+
+    #: Whether this is a server's context; see L{txconsul.door.method_registry.as_server}.
+    has_state: ClassVar[bool] = False
 
     status: AgentStatus
     ask: Ask
@@ -93,16 +132,10 @@ class DoorContext:
 
     def __post_init__(self) -> None:
         self.slices = TimeSlicer(self.clock, SLICE_SECONDS)
-        self.token_watches = TokenWatches(self)
         self.log = ThrottledLog(self.clock, "txconsul.endpoints")
         self.closing = False
         self.searching_until = 0.0
         self.blocking = 0
-
-    @property
-    def as_server(self) -> ServerContext | None:
-        """This context, if it is a server's. Client agents do not load that class."""
-        return None
 
     @property
     def introspection(self) -> AgentIntrospection:
@@ -137,13 +170,14 @@ class DoorContext:
             error.known.addErrback(lambda _: None)
             return authorizer
 
-    def authorize(self, context: Context, endpoint: Endpoint) -> Authorizer:
+    def authorize(self, context: Context, checks_token: bool) -> Authorizer:
         """
-        The permissions of the token of a request to this method.
+        Return the permissions of a request's token.
 
+        @param checks_token: whether its method needs one.
         @raise PermissionDenied: there is no such token, and it matters.
         """
-        if context is ITSELF or not endpoint.checks_token:
+        if context is ITSELF or not checks_token:
             return ALLOW_ALL
         return self.authorizer(context.token)
 

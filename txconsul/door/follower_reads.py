@@ -14,9 +14,11 @@ from twisted.internet.defer import Deferred
 
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.blocking_query import Unfinished
+from txconsul.door.door_context import NextHop
 from txconsul.door.forwarding import Forwarding
-from txconsul.door.method_registry import Endpoint, Read, ReadResponse, ServerMethod
-from txconsul.door.request_routing import NextHop, place
+from txconsul.door.method_registry import Endpoint, Read, ServerMethod
+from txconsul.door.read_responses import ReadResponse
+from txconsul.door.request_routing import place
 from txconsul.door.retries import Retry
 from txconsul.door.server_context import ReadIndexWaiter, ServerContext
 from txconsul.errors import NotYetWritten

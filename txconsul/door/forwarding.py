@@ -6,9 +6,8 @@ from msgspec.structs import replace
 from twisted.internet.defer import CancelledError
 from twisted.python.failure import Failure
 
-from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Endpoint, Write
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import DoorContext, NextHop
+from txconsul.door.method_registry import Endpoint, Write, as_server
 from txconsul.door.retries import Hold, Retry, blocking_seconds, may_repeat
 from txconsul.errors import NoKnownServers, NoPathToDatacenter, TxconsulError
 from txconsul.records.base import Record
@@ -56,7 +55,7 @@ class Forwarding:
         return response.addErrback(self._on_forward_failed, endpoint, request, context, retry, where, started)
 
     def _is_local_token(self, secret: str) -> bool:
-        server = self._agent.as_server
+        server = as_server(self._agent)
         token = None if server is None else server.store.tables.acl.tokens.rows.get(secret)
         return token is not None and token.local
 

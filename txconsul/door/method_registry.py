@@ -31,6 +31,7 @@ from typing import (
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
 
+from txconsul.door.read_responses import ReadResponse, T, Value
 from txconsul.errors import TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -42,7 +43,6 @@ if TYPE_CHECKING:
 
     from txconsul.caching.entry import CachedType
     from txconsul.door.authorizer import Authorizer
-    from txconsul.door.cached_reads import View
     from txconsul.door.door_context import DoorContext
     from txconsul.door.leader_context import LeaderContext
     from txconsul.door.server_context import ServerContext
@@ -51,14 +51,12 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
     # typing has defaults since Python 3.13
-    Value = typing_extensions.TypeVar("Value", covariant=True, default=Any)
     Declared = typing_extensions.TypeVar("Declared", bound=Record, default=Record)
     Query = typing_extensions.TypeVar("Query", bound=ReadRequest, default=ReadRequest)
     Outcome = typing_extensions.TypeVar("Outcome", default=object)
 else:
-    Value, Declared, Query, Outcome = map(TypeVar, ("Value", "Declared", "Query", "Outcome"))
+    Declared, Query, Outcome = map(TypeVar, ("Declared", "Query", "Outcome"))
 
-T = TypeVar("T")
 Request = TypeVar("Request", contravariant=True)
 Result = TypeVar("Result", covariant=True)
 Prepared = TypeVar("Prepared", covariant=True)
@@ -74,47 +72,6 @@ class RoutingRule(Enum):
     PRIMARY = "primary"  # on the leader of the primary datacenter, whichever is named
     SERVER = "server"  # on the server that is called
     AGENT = "agent"  # on the agent that is called, whichever datacenter is named
-
-
-class CacheStatus(msgspec.Struct, frozen=True):
-    """
-    How the agent's cache responded.
-
-    @ivar hit: the response was in the cache.
-    @ivar age: in seconds; 0 while it is kept current.
-    """
-
-    hit: bool
-    age: float
-
-
-class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
-    """
-    The value of a read, with its index and other metadata.
-
-    @ivar index: the index of the state that the value is from.
-    @ivar last_contact: seconds since the responding server's last contact with its leader.
-    @ivar view: has the value and its renderings, if they are cached.
-    @ivar hidden: rows were left out that the token may not read.
-    @ivar from_leader: the leader responded because another server's response was too old.
-    @ivar streamed: a client agent has the value from a subscription.
-    """
-
-    index: int
-    value: Value
-    last_contact: float = 0.0
-    known_leader: bool = True
-    view: View | None = None
-    cached: CacheStatus | None = None
-    from_leader: bool = False
-    hidden: bool = False
-    streamed: bool = False
-
-    def with_value(self, value: T) -> ReadResponse[T]:
-        """A response with the same metadata and another value, which has no view."""
-        return ReadResponse(
-            self.index, value, self.last_contact, self.known_leader, None, self.cached, self.from_leader, self.hidden
-        )
 
 
 class AgentResponse(msgspec.Struct, Generic[Value], frozen=True):
@@ -231,6 +188,11 @@ def call_method(
     @param call: L{txconsul.interfaces.ICaller.call} of the door, the cache or another caller.
     """
     return cast("Deferred[Result]", maybeDeferred(call, method.name, request, context))
+
+
+def as_server(context: DoorContext) -> ServerContext | None:
+    """Return a context if it is a server's. Client agents do not load that class, so this is no C{isinstance}."""
+    return context if context.has_state else None  # type: ignore[return-value]
 
 
 @dataclass(frozen=True, slots=True)

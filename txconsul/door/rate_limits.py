@@ -22,7 +22,7 @@ from zope.interface import implementer
 
 from txconsul.acl.shared_rate import BURST_SECONDS, MAINTENANCE, ORDINARY, RENEWAL, SharedRate, reserve_of
 from txconsul.door.authorizer import TokenUnresolved
-from txconsul.door.method_registry import RoutingRule
+from txconsul.door.method_registry import RoutingRule, as_server
 from txconsul.errors import RetryElsewhere, RetryLater, TooManyRequests, TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.net.throttled_log import ThrottledLog
@@ -320,7 +320,7 @@ class RateLimiter:
     def _importance(self, method: str, request: object, context: Context) -> float:
         if method not in _ANTI_ENTROPY_METHODS:
             return _IMPORTANCE.get(method, ORDINARY)
-        server = self._agent.as_server
+        server = as_server(self._agent)
         if type(context) is Relayed and server is not None:
             # RPC does not mark anti-entropy. Its requests are about nodes with an agent, which have this check.
             is_anti_entropy = server.store.catalog.check(getattr(request, "node", ""), SERF_HEALTH) is not None

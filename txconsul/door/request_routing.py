@@ -6,38 +6,8 @@ Source: Consul's consistency modes.
 
 from __future__ import annotations
 
-from enum import Enum
-from typing import NamedTuple
-
+from txconsul.door.door_context import AgentStatus, NextHop
 from txconsul.door.method_registry import RoutingRule
-
-
-class NextHop(Enum):
-    """Where a request goes next."""
-
-    HERE = "here"
-    LEADER = "leader"
-    SERVER = "server"
-    DATACENTER = "datacenter"
-    NOWHERE = "nowhere"  # there is no leader: try again until the deadline
-
-
-class AgentStatus(NamedTuple):
-    """
-    What an agent knows of its own role.
-
-    @ivar caught_up: this server's state was as new as its leader's at least once since the start. Before that, the
-        state may be empty, or older than earlier responses of this server, and is not read.
-    @ivar is_replica: this server is a read replica.
-    """
-
-    datacenter: str
-    is_server: bool
-    is_leader: bool
-    leader_known: bool
-    caught_up: bool
-    is_replica: bool = False
-
 
 # Enum members that each request needs: looking them up in their class is slow.
 _AGENT, _SERVER, _READ, _HERE = RoutingRule.AGENT, RoutingRule.SERVER, RoutingRule.READ, NextHop.HERE

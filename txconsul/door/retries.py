@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING
 
 from txconsul.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import NextHop
 from txconsul.errors import (
     CallLost,
     LeaderNotTracked,
@@ -29,7 +29,6 @@ from txconsul.errors import (
 from txconsul.records.base import Record
 
 if TYPE_CHECKING:
-    from twisted.internet.defer import Deferred
     from twisted.python.failure import Failure
 
     from txconsul.door.method_registry import Endpoint
@@ -45,20 +44,6 @@ _NOT_CARRIED_OUT = (NoLeader, ServerUnreachable, LeaderNotTracked)
 RouteAgain = Callable[["Endpoint", Record, "Context", "Retry | None"], object]
 #: Holds a request until there is a leader, or after a failure for a pause, and then routes it again.
 Hold = Callable[["Endpoint", Record, "Context", "Retry | None", "Failure | None"], object]
-
-
-class RequestForwarder(Protocol):
-    """Sends requests to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
-
-    def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
-        """
-        Forward a request, once.
-
-        @param where: the leader, any server, or another datacenter.
-        @return: a Deferred of what the door there returned. It fails as the door there did, or with
-            L{ServerUnreachable}, L{CallLost} or C{CallTimedOut}. Cancelling it cancels the request there, too.
-        @raise Unavailable: no such server is known.
-        """
 
 
 class Retry:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import InitVar, dataclass, field
-from typing import Any, BinaryIO, Protocol
+from typing import Any, BinaryIO, ClassVar, Protocol
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -14,11 +14,11 @@ from twisted.internet.defer import Deferred
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.cached_reads import View, Views
+from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import ReadResponse, T
+from txconsul.door.read_responses import ReadResponse, ReadResult, T, View
 from txconsul.driver import Waiter
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -28,6 +28,7 @@ from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotState
 from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest
+from txconsul.records.query import ReadRequest
 from txconsul.records.raft.log import Configuration
 from txconsul.state.catalog.overview import Overview
 from txconsul.state.commands import encode_command
@@ -226,7 +227,7 @@ class ServerContext(DoorContext):
     What only a server has: Raft, and the parts that work on the replicated state.
 
     @ivar store: the state.
-    @ivar views: the cached values of reads.
+    @ivar read_state: runs a read of this state by its method's name, or takes its cached value. The door sets it.
     @ivar node_name: C{server ID -> node name}; empty if it is not known.
     @ivar autopilot: the health of the group of servers.
     @ivar acl: what the ACL methods need.
@@ -241,6 +242,8 @@ class ServerContext(DoorContext):
     @ivar overview: the cached health of the whole catalog.
     """
 
+    has_state: ClassVar[bool] = True
+
     store: Store
     consensus: RaftAccess
     leader: LeaderContext
@@ -252,6 +255,7 @@ class ServerContext(DoorContext):
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
     read_indexes: ReadIndexWaiter | None = None
     risks_promotion: Callable[[], bool] = lambda: False
+    read_state: Callable[[str, ReadRequest, Authorizer], ReadResult | Deferred[ReadResult]] = field(init=False)
     mesh_authority: InitVar[MeshAuthority | None] = None
     peering_tokens: InitVar[PeeringTokenIssuer | None] = None
 
@@ -261,13 +265,8 @@ class ServerContext(DoorContext):
             self.authority = mesh_authority
         if peering_tokens is not None:
             self.peering = peering_tokens
-        self.views = Views(self.store, self.slices, self.budget)
         self.selections = Selections(self.budget)
         self.overview = Overview(self.clock.seconds())
-
-    @property
-    def as_server(self) -> ServerContext:
-        return self
 
     def propose(self, command: Command, record: Record) -> Deferred[Any]:
         """Commit a command through Raft, and return its result."""

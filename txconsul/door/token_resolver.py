@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import NextHop
 from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
@@ -83,7 +83,7 @@ class StateTokenResolver:
     @param is_primary: whether this is the primary datacenter; only that one is bootstrapped.
     @param key_lists: see L{TokenAuthorizer}.
     @param wall_ns: the time of day, in ns since 1970.
-    @param caught_up: whether the state may be read; see L{txconsul.door.request_routing.AgentStatus}.
+    @param caught_up: whether the state may be read; see L{txconsul.door.door_context.AgentStatus}.
     @param is_leader: whether this server leads, and so has every token.
     @param arrival: waits for a token that only the leader has; see L{NewTokens}.
     @param seconds: monotonic, for the metrics.

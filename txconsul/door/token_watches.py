@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING
 from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import TokenUnresolved
+from txconsul.door.door_context import DoorContext
 from txconsul.driver import Alarm
 from txconsul.errors import PermissionDenied, TxconsulError
-from txconsul.state.db.watches import Wait, table
+from txconsul.state.db.watches import Wait, Watches, table
 
 if TYPE_CHECKING:
-    from txconsul.door.door_context import DoorContext
     from txconsul.door.long_reads import Steps
 
 #: Permissions depend on these, and so do responses.
@@ -58,8 +58,10 @@ class TokenWatches:
     after C{acl.token_ttl} and C{acl.policy_ttl}.
     """
 
-    def __init__(self, context: DoorContext) -> None:
+    def __init__(self, context: DoorContext, watches: Watches) -> None:
+        """@param watches: those of a server's state."""
         self._context = context
+        self._watches = watches
         self._tokens: dict[str, _Token] = {}
         self._alarm = Alarm(context.clock, lambda: context.slices.result(self._check()))
         self._wait: Wait | None = None
@@ -107,13 +109,12 @@ class TokenWatches:
 
     def _await_next_check(self) -> None:
         self._unwatch_state()
-        if (server := self._context.as_server) is not None:
-            self._wait = server.store.watches.wait(ACL_KEYS, self._check_soon)
+        self._wait = self._watches.wait(ACL_KEYS, self._check_soon)
         self._alarm.start(max(CHECK_SECONDS, self._pause_until - self._context.clock.seconds()))
 
     def _unwatch_state(self) -> None:
-        if self._wait is not None and (server := self._context.as_server) is not None:
-            server.store.watches.cancel(self._wait)
+        if self._wait is not None:
+            self._watches.cancel(self._wait)
             self._wait = None
 
     def _check_soon(self) -> None:

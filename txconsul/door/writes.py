@@ -50,7 +50,7 @@ class Writes:
         """Authorize and commit a write. Returns its reply, or a Deferred of it."""
         server = self.server
         started = self.seconds()
-        authorizer = server.authorize(context, endpoint)
+        authorizer = server.authorize(context, endpoint.checks_token)
         prepared = endpoint.function(server.store, request, authorizer, server.leader)
         write = _Write(self, endpoint, request, context, retry, authorizer, started)
         if type(prepared) is GeneratorType:

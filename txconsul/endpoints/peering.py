@@ -14,7 +14,8 @@ from twisted.internet.defer import Deferred
 
 from txconsul.connect.peering_token import check_peer_name, read_token
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, ReadResponse, RoutingRule, RowReply, Rows, read, server, write
+from txconsul.door.method_registry import NoCommit, RoutingRule, RowReply, Rows, read, server, write
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time

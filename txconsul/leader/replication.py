@@ -24,7 +24,8 @@ from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
 from txconsul.door.long_reads import Steps, in_steps
-from txconsul.door.method_registry import Method, ReadResponse, call_method
+from txconsul.door.method_registry import Method, call_method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.following import Incomplete, follow
 from txconsul.language.duration import SECOND

@@ -30,7 +30,7 @@ from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, compile_map_encoder, decoder, encoder, from_wire, pack, unpack
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.codec.msgpack_pieces import StepReader, Steps, encode_record, pieces
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind, Shape, fields_of

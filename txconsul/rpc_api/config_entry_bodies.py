@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from txconsul.codec.config_entry import packer_for, read_entry, read_request, request_content, write_entry
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader, Steps, list_header, map_header
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import finish
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record

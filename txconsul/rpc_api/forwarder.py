@@ -16,8 +16,8 @@ from twisted.python.failure import Failure
 
 from txconsul import errors
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import NextHop
+from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import blocking_seconds
 from txconsul.driver import finish
 from txconsul.endpoints import peering
@@ -81,7 +81,7 @@ class SnapshotRequester(Protocol):
 
 class Forwarder:
     """
-    Sends an agent's requests to other servers; a L{RequestForwarder<txconsul.door.retries.RequestForwarder>}.
+    Sends an agent's requests to other servers; a L{RequestForwarder<txconsul.door.door_context.RequestForwarder>}.
 
     @ivar call_timeout: timeout in seconds for calls that are not blocking queries; it may be changed.
     @ivar results: the last results of reads, which servers need not send again.
@@ -138,7 +138,7 @@ class Forwarder:
 
     def send(self, where: NextHop, method: str, request: Any, context: Context) -> Deferred[Any]:
         """
-        See L{RequestForwarder<txconsul.door.retries.RequestForwarder>}. A request that came by RPC is forwarded
+        See L{RequestForwarder<txconsul.door.door_context.RequestForwarder>}. A request that came by RPC is forwarded
         unchanged if the server can read it, and its reply is returned as an L{RawReply}.
         """
         server = self._choose_server(where, method, request, context)

@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peering import coder
 from txconsul.codec.protobuf import Coder, parse_message, reader
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import peering as methods
 from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.operator.cluster import transfer_leader

@@ -16,7 +16,8 @@ from twisted.internet.defer import maybeDeferred
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peering import coder
 from txconsul.codec.protobuf import Coder, declare_messages, writer
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import peering as peering_methods
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest

@@ -23,7 +23,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.door_context import SLICE_SECONDS, DoorContext
 from txconsul.door.long_reads import Steps, in_steps
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import Alarm, FairQueue
 from txconsul.endpoints.catalog import reads as catalog
 from txconsul.errors import BadRequest, NoLeader, PermissionDenied, TxconsulError, Unavailable

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from txconsul.codec.gomsgpack import BadMessage, LazyConverter, decoder, encoder, from_wire
 from txconsul.codec.msgpack_pieces import StepReader, Steps
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import finish
 from txconsul.endpoints.ui import ServiceRows, node_rows, topologies
 from txconsul.records.base import Record

@@ -16,9 +16,10 @@ from msgspec.structs import replace
 
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.cached_reads import VIEW_BYTES, View, request_bytes, without_options
+from txconsul.door.cached_reads import VIEW_BYTES, request_bytes, without_options
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import Read, ReadResponse
+from txconsul.door.method_registry import Read
+from txconsul.door.read_responses import ReadResponse, View
 from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET

@@ -24,8 +24,7 @@ from zlib import crc32
 
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.cached_responses import Rendering
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse, Rendering
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import IndexedReply

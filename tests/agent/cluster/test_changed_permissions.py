@@ -68,11 +68,11 @@ class ChangedPermissionsTests(SynchronousTestCase):
         self.write(f"acl/token/{self.accessor}", method="DELETE")
         self.cluster.advance(0.1)
         self.assertEqual([self.get(agent, CACHED).status for agent in (self.server, self.client)], [403, 403])
-        self.assertEqual(len(self.client.agent.context.token_watches), 0)
+        self.assertEqual(len(self.client.agent.delegate.door.token_watches), 0)
 
     def test_otherServers(self):
         """Servers of Consul and of earlier releases end no query. The client agent notices the change by itself."""
-        self.patch(self.server.agent.context.token_watches, "watch", lambda secret, callback: None)
+        self.patch(self.server.agent.delegate.door.token_watches, "watch", lambda secret, callback: None)
         self.assertEqual(len(self.get(self.client, CACHED).json()), 1)
         self.cluster.advance(1)
         self.revoke()
@@ -94,7 +94,7 @@ class ChangedPermissionsTests(SynchronousTestCase):
         self.cluster.advance(0.1)
         self.assertEqual([self.successResultOf(query).json() for query in waiting], [[], [], []])
         self.assertEqual(self.successResultOf(peerings).status, 403)
-        self.assertEqual(len(self.server.agent.context.token_watches), 0)
+        self.assertEqual(len(self.server.agent.delegate.door.token_watches), 0)
 
     def test_events(self):
         """A request that waits for user events gets none that its token may no longer read."""

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from tests.agent.cluster.datacenters import ClusterTestCase
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context
 

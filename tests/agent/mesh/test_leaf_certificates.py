@@ -24,7 +24,7 @@ from txconsul.agent.mesh.leaf_certificates import (
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
 from txconsul.connect.leaf_signing_requests import read_leaf_subject
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh.ca import SigningTooOften
 from txconsul.errors import NoKnownServers, PermissionDenied
 from txconsul.language.go.time import pack_time

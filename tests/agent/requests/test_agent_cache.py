@@ -13,7 +13,8 @@ from tests.agent.caching import CachedServer
 from txconsul.agent.requests.agent_cache import FETCH_SECONDS, NoCachedResponse
 from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.caching.entry import FAILURES_FREE, FetchLimits
-from txconsul.door.method_registry import Read, ReadResponse
+from txconsul.door.method_registry import Read
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest, NoLeader, PermissionDenied, TooManyRequests
 from txconsul.language.duration import SECOND

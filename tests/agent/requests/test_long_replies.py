@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.requests import long_replies
 from txconsul.agent.requests.long_replies import LONG_ROWS, LOOK_SECONDS, LongReplies
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.testing import MemoryCluster
 
 

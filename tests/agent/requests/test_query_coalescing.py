@@ -8,8 +8,8 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
-from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import NextHop
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import CallLost, NoLeader
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import ServiceSpecificRequest

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.configuration.sections.cluster import ACL
 from txconsul.agent.requests.remote_token_resolver import DISABLED_SECONDS, RemoteTokenResolver
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import InvalidRequest, NoKnownServers, PermissionDenied, TxconsulError
 from txconsul.language.go.time import pack_time

@@ -21,8 +21,8 @@ from twisted.trial.unittest import TestCase
 
 from tests.clients.consul.beside_consul import consul
 from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, ProcessTestCase, environment
+from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import Read
-from txconsul.door.request_routing import NextHop
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.errors import InvalidRequest, NoLeader, NotFound, PermissionDenied, ServerUnreachable
 from txconsul.net.direct import DirectNetwork

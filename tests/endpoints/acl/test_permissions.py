@@ -21,7 +21,8 @@ from txconsul.agent.local.permissions import Permissions
 from txconsul.agent.local_state import LocalState
 from txconsul.connect.peering_token import encode_token
 from txconsul.connect.spiffe import ServiceID
-from txconsul.door.method_registry import AgentResponse, ReadResponse, Write
+from txconsul.door.method_registry import AgentResponse, Write
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT

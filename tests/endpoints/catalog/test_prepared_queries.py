@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries
 from tests.endpoints.serving import Served
 from txconsul.door.instance_selection import Selections, select
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import TimeSlicer, finish
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.catalog.query_execution import failover_targets
@@ -385,7 +385,7 @@ class ExecutionTests(SynchronousTestCase):
         for number in range(250):
             served.instance(number, "critical" if number % 10 == 0 else "passing")
         served.put(name="large")
-        served.context.slices = served.context.views._slices = TimeSlicer(served.clock, 0.0, 0.001)
+        served.context.slices = served.door.views._slices = TimeSlicer(served.clock, 0.0, 0.001)
         request = PreparedQueryExecuteRequest(datacenter="dc1", query_id_or_name="large")
         waiting = [served.call("PreparedQuery.Execute", request) for _ in range(2)]
         self.assertNoResult(waiting[0])

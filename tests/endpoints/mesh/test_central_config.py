@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, Upstream

@@ -10,7 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.dispatcher import Door
-from txconsul.door.method_registry import ReadResponse, disable_feature
+from txconsul.door.method_registry import disable_feature
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.gossiping import Gossiping
 from tests.endpoints.serving import Served
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, Unavailable
 from txconsul.records.operator.keyring import KeyringRequest, KeyringResponse, KeyringResponses
 from txconsul.serf.keyring_file import read_keyring

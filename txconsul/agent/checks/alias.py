@@ -17,7 +17,8 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
-from txconsul.door.method_registry import Method, ReadResponse, call_method
+from txconsul.door.method_registry import Method, call_method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.reads import node_checks, node_services
 from txconsul.errors import TxconsulError
 from txconsul.following import follow

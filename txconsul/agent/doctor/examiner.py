@@ -27,6 +27,7 @@ from txconsul.agent.pools.tags import is_waiting_replica
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
+from txconsul.door.method_registry import as_server
 from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_server
 from txconsul.endpoints.operator.diagnosis_rules.diagnosis import diagnose, diagnose_unreachable, diagnose_without_token
 from txconsul.endpoints.operator.diagnosis_rules.wording import plain_error
@@ -158,7 +159,7 @@ class Examiner:
     async def _diagnose_without_token(self) -> Diagnosis:
         request = DCSpecificRequest(datacenter=self._datacenter)
         leaders = await self._ask_each(self._other_servers(), "Status.Leader", request, "")
-        if (server := self._context.as_server) is not None:
+        if (server := as_server(self._context)) is not None:
             leaders.append(server.consensus.leader_address)
         return diagnose_without_token(leaders, self._datacenter, self._wall_ns())
 
@@ -166,7 +167,7 @@ class Examiner:
 
     async def _diagnose_remote(self, datacenter: str, token: str) -> Diagnosis:
         """A server of that datacenter checks the token and examines. A client agent asks through its own servers."""
-        own = self._context.as_server
+        own = as_server(self._context)
         if own is None:
             servers, seconds = self._other_servers(), REMOTE_SECONDS + 2 * HEAD_START_SECONDS
         else:

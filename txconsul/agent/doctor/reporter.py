@@ -17,6 +17,7 @@ from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
+from txconsul.door.method_registry import as_server
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -77,7 +78,7 @@ class Reporter:
         """
         self._configuration = configuration
         self._pools = pools
-        self._server = context.as_server
+        self._server = as_server(context)
         self._wall_ns = wall_ns
         self._probes = probes
         self._tls = tls

@@ -14,7 +14,8 @@ from txconsul.agent.grpc_services.calls import Request, unary
 from txconsul.agent.mesh.blocking_watch import BlockingWatch
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import ReadResponse, call_method
+from txconsul.door.method_registry import as_server, call_method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import BadRequest
 from txconsul.grpc.server import ResponseSource, Serve, ServerCall
@@ -94,7 +95,7 @@ class ConnectCAService(Broadcast[bytes]):
             self.fail(error)
 
     def _root_message(self, root: CARoot) -> Message:
-        server = self.agent.as_server  # only the state has the time of the rotation
+        server = as_server(self.agent)  # only the state has the time of the rotation
         stored = root if server is None else server.store.tables.ca_roots.rows.get(root.id, root)
         seconds, nanos = divmod(unpack_time(stored.rotated_out_at), SECOND)
         return build_message(

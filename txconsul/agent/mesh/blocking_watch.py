@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.backoff import Backoff
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.following import follow
 

@@ -14,7 +14,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from txconsul.agent.mesh.queries import ProxyQueries
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh.envoy_customizations import is_json_setting, of_service
 from txconsul.records.catalog.services import NodeService
 from txconsul.storage.disk_thread import Worker

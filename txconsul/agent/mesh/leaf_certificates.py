@@ -34,7 +34,8 @@ from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
 from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
-from txconsul.door.method_registry import CacheStatus, ReadResponse, call_method
+from txconsul.door.method_registry import call_method
+from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import Cancelled, TxconsulError

@@ -8,7 +8,8 @@ from typing import TypeVar
 from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.queries import WAIT_SECONDS, ProxyQueries, Request
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import peering
 from txconsul.endpoints.catalog import reads
 from txconsul.errors import TxconsulError

@@ -14,7 +14,8 @@ from twisted.internet.task import deferLater
 from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.connect.sni import internal_server_name
-from txconsul.door.method_registry import ReadResponse, call_method
+from txconsul.door.method_registry import call_method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.catalog.query_execution import execute
 from txconsul.records.catalog.nodes import CheckServiceNode

@@ -18,7 +18,8 @@ from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import Method, ReadResponse, call_method
+from txconsul.door.method_registry import Method, call_method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import PermissionDenied
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.services import Locality

@@ -8,7 +8,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from txconsul.agent.mesh.queries import WAIT_SECONDS, ProxyQueries
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries, federation, gateways
 from txconsul.endpoints.mesh.intentions import match as match_intentions

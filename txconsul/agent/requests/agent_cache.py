@@ -29,9 +29,8 @@ from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverE
 from txconsul.caching.entry import CachedResponse, CachedType, CacheEntry, CacheOptions, FetchLimits, WaitingRequest
 from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
-from txconsul.door.cached_reads import View
 from txconsul.door.forwarding import CACHE_SOURCE
-from txconsul.door.method_registry import CacheStatus, ReadResponse
+from txconsul.door.read_responses import CacheStatus, ReadResponse, View
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import RequestRefused, TooManyRequests, TxconsulError, Unavailable

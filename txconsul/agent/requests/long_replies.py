@@ -15,7 +15,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import T
+from txconsul.door.read_responses import T
 from txconsul.driver import Alarm, TimeSlicer
 
 #: A shorter list is freed at once.

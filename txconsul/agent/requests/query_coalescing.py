@@ -26,12 +26,11 @@ from txconsul.caching.single_flight import (
 )
 from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
-from txconsul.door.cached_reads import View
-from txconsul.door.door_context import SLICE_SECONDS
+from txconsul.door.door_context import SLICE_SECONDS, NextHop, RequestForwarder
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import Read, ReadResponse
-from txconsul.door.request_routing import NextHop
-from txconsul.door.retries import RequestForwarder, blocking_seconds
+from txconsul.door.method_registry import Read
+from txconsul.door.read_responses import ReadResponse, View
+from txconsul.door.retries import blocking_seconds
 from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError

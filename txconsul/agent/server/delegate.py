@@ -38,8 +38,7 @@ from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.authorizer import TokenResolver
-from txconsul.door.door_context import Ask
-from txconsul.door.retries import RequestForwarder
+from txconsul.door.door_context import Ask, RequestForwarder
 from txconsul.gossip.pool import GossipPool
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.interfaces import INetwork

@@ -31,11 +31,9 @@ from txconsul.door.acl_context import ACLContext
 from txconsul.door.authorizer import TokenResolver
 from txconsul.door.call_duration_metrics import CALL, MeasuredDoor
 from txconsul.door.dispatcher import Door
-from txconsul.door.door_context import Ask
+from txconsul.door.door_context import AgentStatus, Ask, RequestForwarder
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import disable_feature
-from txconsul.door.request_routing import AgentStatus
-from txconsul.door.retries import RequestForwarder
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import NewTokens, StateTokenResolver
 from txconsul.driver import TimeSlicer

@@ -22,10 +22,8 @@ from twisted.python.failure import Failure
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.streaming.subscription import Shared, Subscription
 from txconsul.door.blocking_query import wait_seconds
-from txconsul.door.door_context import SLICE_SECONDS
+from txconsul.door.door_context import SLICE_SECONDS, NextHop, RequestForwarder
 from txconsul.door.forwarding import CACHE_SOURCE
-from txconsul.door.request_routing import NextHop
-from txconsul.door.retries import RequestForwarder
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.gossip.pool import GossipPool

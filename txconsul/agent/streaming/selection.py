@@ -12,7 +12,8 @@ from weakref import ref
 from msgspec import Struct
 
 from txconsul.door import long_reads
-from txconsul.door.cached_reads import View, request_bytes
+from txconsul.door.cached_reads import request_bytes
+from txconsul.door.read_responses import View
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.health import CRITICAL, PASSING

@@ -26,7 +26,7 @@ from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.long_reads import STEP_ROWS, Steps
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND

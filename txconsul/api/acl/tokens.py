@@ -35,7 +35,8 @@ from txconsul.api.route_definition import (
     respond,
 )
 from txconsul.codec import json
-from txconsul.door.method_registry import Method, ReadResponse, call_method
+from txconsul.door.method_registry import Method, call_method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import tokens
 from txconsul.endpoints.acl.tokens import BOOTSTRAP_REFUSED
 from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError

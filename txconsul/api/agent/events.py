@@ -15,7 +15,7 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import HIDDEN, json_value
 from txconsul.api.route_definition import IGNORED, PreparedCall, Route, calls, datacenter, reads, required_name
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.agent import events
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.http.request import Request

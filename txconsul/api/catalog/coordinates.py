@@ -31,7 +31,7 @@ from txconsul.api.route_definition import (
     reads,
     render_nothing,
 )
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import coordinates as methods
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request

@@ -46,7 +46,8 @@ from txconsul.api.service_instance_cache import RenderedInstances, ToJSON
 from txconsul.api.wan_addresses import translating_converter, uses_wan_addresses, with_wan_address
 from txconsul.codec.json import PlainMap
 from txconsul.codec.json_pieces import Members, map_rows
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads as catalog
 from txconsul.endpoints.catalog import registration as catalog_writes
 from txconsul.endpoints.mesh import gateways

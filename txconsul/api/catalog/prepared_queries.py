@@ -38,7 +38,8 @@ from txconsul.api.route_definition import (
 )
 from txconsul.api.wan_addresses import uses_wan_addresses, with_wan_address
 from txconsul.codec import json
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import prepared_queries, query_execution
 from txconsul.errors import InvalidRequest, MethodNotAllowed, NotFound
 from txconsul.http.request import Request

@@ -22,7 +22,8 @@ from txconsul.api.route_definition import (
     options_of,
     render_result,
 )
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.kv import browsing, history
 from txconsul.errors import NotFound
 from txconsul.http.request import Request

@@ -25,7 +25,8 @@ from txconsul.api.route_definition import (
     render_result,
 )
 from txconsul.codec.json_pieces import map_rows
-from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.door.method_registry import Method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.kv import keys as kv
 from txconsul.endpoints.kv import pages, replication_status
 from txconsul.endpoints.kv.keys import EXPIRY_CONDITION

@@ -30,7 +30,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.codec.json_pieces import map_rows
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.kv import keys as kv
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request

@@ -26,7 +26,7 @@ from txconsul.api.route_definition import (
     required_name,
 )
 from txconsul.codec import json
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.kv import sessions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request

@@ -33,7 +33,7 @@ from txconsul.api.route_definition import (
     render_result,
     render_value,
 )
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import ca
 from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import BadRequest

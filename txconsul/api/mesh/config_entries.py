@@ -31,7 +31,7 @@ from txconsul.api.route_definition import (
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request

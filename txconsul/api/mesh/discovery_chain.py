@@ -25,7 +25,7 @@ from txconsul.api.route_definition import (
     respond,
 )
 from txconsul.codec import json
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import discovery_chain
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request

@@ -20,7 +20,7 @@ from txconsul.api.route_definition import (
     required_name,
 )
 from txconsul.codec.json import to_json
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import federation
 from txconsul.http.response import HTTPResponse
 from txconsul.records.mesh.federation import FederationState, FederationStateOf

@@ -34,7 +34,8 @@ from txconsul.api.route_definition import (
     respond,
 )
 from txconsul.codec.json_pieces import map_rows
-from txconsul.door.method_registry import ReadResponse, call_method
+from txconsul.door.method_registry import call_method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import intentions
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request

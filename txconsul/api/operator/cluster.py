@@ -28,7 +28,7 @@ from txconsul.api.route_definition import (
     render_nothing,
     respond,
 )
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.operator import cluster, status
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request

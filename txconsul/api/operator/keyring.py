@@ -12,7 +12,7 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route, calls, read_body, render_nothing
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.operator import keyring
 from txconsul.errors import BadRequest, InvalidRequest, several
 from txconsul.http.request import Request

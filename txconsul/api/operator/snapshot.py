@@ -24,7 +24,7 @@ from txconsul.api.route_definition import (
     render_result,
     respond,
 )
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.operator import snapshot
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse

@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from txconsul.acl.rule_explanation import RuleSource, explain, sources_of
-from txconsul.door.acl_context import require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import RoutingRule, call_method, server
 from txconsul.endpoints.acl.objects import read_policies, read_roles
+from txconsul.endpoints.acl.redirects import require_acls
 from txconsul.endpoints.acl.validation import merge_service_identities
 from txconsul.errors import BadRequest
 from txconsul.records.acl.explanation import ExplainRequest, Explanation

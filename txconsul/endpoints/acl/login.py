@@ -14,11 +14,11 @@ import msgspec
 from msgspec.structs import replace
 
 from txconsul.acl.name_validation import is_auth_method
-from txconsul.door.acl_context import require_tokens
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import RoutingRule, server
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, validate_binding_rule
+from txconsul.endpoints.acl.redirects import require_tokens
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
 from txconsul.endpoints.acl.validation import is_uuid

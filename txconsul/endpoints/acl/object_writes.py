@@ -15,9 +15,9 @@ from txconsul.acl.ignored_restrictions import ignored_restrictions
 from txconsul.acl.name_validation import check_policy_name, is_role
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules
-from txconsul.door.acl_context import require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import RoutingRule, write
+from txconsul.endpoints.acl.redirects import require_acls
 from txconsul.endpoints.acl.validation import Find, failure_prefix, first_of, is_uuid, normalize_role, resolve_links
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote

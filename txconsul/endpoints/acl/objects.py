@@ -14,10 +14,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from txconsul.door import long_reads
-from txconsul.door.acl_context import require_acls, require_tokens
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import Method, ReadResponse, Redirect, RoutingRule, RowReply, Rows, read, write
+from txconsul.door.method_registry import Method, Redirect, RoutingRule, RowReply, Rows, read, write
+from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
+from txconsul.endpoints.acl.redirects import require_acls, require_tokens
 from txconsul.endpoints.acl.validation import failure_prefix
 from txconsul.errors import InvalidRequest
 from txconsul.records.acl import objects as acl

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, TypeVar
 from msgspec.structs import replace
 
 from txconsul.acl.token_policies import policies_of, synthetic_policy
-from txconsul.door.acl_context import redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import ReadResponse, RoutingRule, Rows, server
+from txconsul.door.method_registry import RoutingRule, Rows, server
+from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
+from txconsul.endpoints.acl.redirects import redirect_to_tokens, require_acls
 from txconsul.errors import BadRequest, PermissionDenied
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET, TEMPLATES, Template

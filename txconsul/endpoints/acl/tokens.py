@@ -15,24 +15,15 @@ from twisted.internet.defer import Deferred
 
 from txconsul.acl.token_policies import synthetic_policy, templated_policies
 from txconsul.door import long_reads
-from txconsul.door.acl_context import ACLDisabled, redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import (
-    Method,
-    ReadResponse,
-    Result,
-    RoutingRule,
-    Rows,
-    call_method,
-    read,
-    server,
-    write,
-)
+from txconsul.door.method_registry import Method, Result, RoutingRule, Rows, call_method, read, server, write
+from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.endpoints.acl.objects import stub_of
+from txconsul.endpoints.acl.redirects import redirect_to_tokens, require_acls
 from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
 from txconsul.endpoints.acl.validation import failure_prefix, first_of, is_uuid
-from txconsul.errors import InvalidRequest, RequestRefused, TxconsulError
+from txconsul.errors import ACLDisabled, InvalidRequest, RequestRefused, TxconsulError
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import (

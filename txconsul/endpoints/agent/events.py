@@ -21,7 +21,8 @@ from txconsul.door.agent_context import EventBuffer, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import ReadResponse, RoutingRule, server
+from txconsul.door.method_registry import RoutingRule, server
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import (
     InvalidRequest,
     NoKnownServers,

@@ -18,11 +18,11 @@ from twisted.logger import Logger
 from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
-from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Instances
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import METHODS, Read, ReadResponse, RoutingRule, call_method, server
+from txconsul.door.method_registry import METHODS, Read, RoutingRule, as_server, call_method, server
+from txconsul.door.read_responses import ReadResponse, ReadResult
 from txconsul.door.rtt_sort import distance_of, instance_node
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, readable_query
@@ -133,7 +133,7 @@ def _watch_keys(agent: DoorContext, request: PreparedQueryExecuteRequest) -> tup
     The watch keys of a prepared query's local result. None in a client agent, and if the result depends on the client's
     address, or on a token that only the primary datacenter has.
     """
-    server = agent.as_server
+    server = as_server(agent)
     if server is None:
         return None
     queries = table("prepared-queries")
@@ -144,12 +144,9 @@ def _watch_keys(agent: DoorContext, request: PreparedQueryExecuteRequest) -> tup
     near = request.source.node or service.near
     if near == IP or (query.token and not server.acl.has_tokens):
         return None
-    keys = (queries, *_health_read().watch_keys(server.store, _health_request(server, service, request.connect)))
+    health = cast(Read, METHODS[health_service_nodes.name])
+    keys = (queries, *health.watch_keys(server.store, _health_request(server, service, request.connect)))
     return (*keys, table("coordinates")) if near else keys
-
-
-def _health_read() -> Read:
-    return cast(Read, METHODS[health_service_nodes.name])
 
 
 def _health_request(server: ServerContext, service: ServiceQuery, connect: bool) -> ServiceSpecificRequest:
@@ -222,7 +219,7 @@ def _run(
             server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered
         )
 
-    health = server.views.read(_health_read(), request, ALLOW_ALL if request.connect else authorizer)
+    health = server.read_state(health_service_nodes.name, request, ALLOW_ALL if request.connect else authorizer)
     if isinstance(health, Deferred):  # all queries that wait for this read continue in one turn
         return health.addCallback(lambda result: server.slices.queue(select_instances(result)))
     return server.slices.result(select_instances(health))

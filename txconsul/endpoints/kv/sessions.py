@@ -12,7 +12,8 @@ import msgspec
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, ReadResponse, RoutingRule, Rows, read, server, write
+from txconsul.door.method_registry import NoCommit, RoutingRule, Rows, read, server, write
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest

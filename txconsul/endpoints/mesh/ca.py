@@ -17,7 +17,8 @@ from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, trust_domain
 from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import ReadResponse, RoutingRule, call_method, read, server
+from txconsul.door.method_registry import RoutingRule, call_method, read, server
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, Unavailable
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -20,7 +20,8 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import NoCommit, ReadResponse, RoutingRule, call_method, read, server, write
+from txconsul.door.method_registry import NoCommit, RoutingRule, call_method, read, server, write
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, PermissionDenied, several
 from txconsul.language.go.quote import quote

@@ -16,7 +16,8 @@ from twisted.python.failure import Failure
 from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import ReadResponse, RoutingRule, call_method, read, server, write
+from txconsul.door.method_registry import RoutingRule, call_method, read, server, write
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, NotYetWritten, RequestRefused
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -17,7 +17,8 @@ from twisted.python.failure import Failure
 
 from txconsul.door.agent_context import MemberPool, MemberPools, require_part
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import ReadResponse, call_method, server
+from txconsul.door.method_registry import call_method, server
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.records.operator.keyring import KeyringRequest, KeyringResponse, KeyringResponses

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import objects
 from txconsul.endpoints.acl import tokens as token_methods
 from txconsul.errors import TxconsulError

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.door.long_reads import Steps, in_steps
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import InvalidRequest
 from txconsul.leader.replication import Change, call_datacenter, may_read, run_steps

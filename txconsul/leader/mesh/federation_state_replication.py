@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import federation
 from txconsul.leader.replication import Change, call_datacenter
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -1,0 +1,47 @@
+"""Refuse ACL requests, or choose their datacenter, before they are routed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, TypeVar
+
+from msgspec.structs import replace
+
+from txconsul.errors import ACLDisabled, InvalidRequest
+from txconsul.records.query import ReadRequest, WriteRequest
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+
+T = TypeVar("T")
+R = TypeVar("R", bound=ReadRequest | WriteRequest)
+
+
+def require_acls(request: T, server: ServerContext) -> T:
+    """
+    Return the request unchanged if ACLs are enabled. This is a L{txconsul.door.method_registry.Redirect}.
+
+    @raise ACLDisabled: ACLs are disabled.
+    """
+    if server.token_resolver is None:
+        raise ACLDisabled()
+    return request
+
+
+def redirect_to_tokens(request: R, server: ServerContext) -> R:
+    """Address an ACL request to the primary datacenter if this one stores no tokens."""
+    require_acls(request, server)
+    if server.acl.has_tokens or request.datacenter == server.primary:
+        return request
+    return replace(request, datacenter=server.primary)
+
+
+def require_tokens(request: R, server: ServerContext) -> R:
+    """
+    Return an ACL request unchanged if its datacenter stores tokens.
+
+    @raise InvalidRequest: it is for this datacenter, which has no tokens.
+    """
+    require_acls(request, server)
+    if not server.acl.has_tokens and request.datacenter in ("", server.status.datacenter):
+        raise InvalidRequest("Token replication is required for auth methods to function")
+    return request
