@@ -25,8 +25,8 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from zope.interface import implementer
 
 from txconsul.cli.commands.tls.certificates import SigningAuthority, new_authority
-from txconsul.door.method_registry import ReadResponse
-from txconsul.door.request_routing import NextHop
+from txconsul.door.door_context import NextHop
+from txconsul.door.read_responses import ReadResponse
 from txconsul.interfaces import ICaller
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.tls.certificates import certificates, pair

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from tests.endpoints.serving import Served
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.request_target import ReadDefaults
 from txconsul.api.route_table import ROUTES
 from txconsul.api.settings import HTTPSettings
@@ -41,7 +41,7 @@ class Asking:
 
     def __init__(self, **changes: Any) -> None:
         self.served = Served()
-        self.api = API(self.served.door, settings(**changes), ROUTES)
+        self.api = APIDispatcher(self.served.door, settings(**changes), ROUTES)
         self._heads: dict[str, Head] = {}
 
     def head(self, method: bytes, target: bytes, lines: dict[bytes, bytes]) -> Head:

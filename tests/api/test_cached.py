@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.caching import CachedServer
 from tests.api.asking import settings
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.request_target import ReadDefaults
 from txconsul.api.route_table import ROUTES
 from txconsul.errors import NoKnownServers, NoLeader, RemoteError, ServerUnreachable
@@ -31,7 +31,7 @@ class CachedTests(SynchronousTestCase):
         """Begin with other settings."""
         self.server = CachedServer()
         self.server.register("n1")
-        self.api = API(self.server.door, settings(**changes), ROUTES, self.server.cache)
+        self.api = APIDispatcher(self.server.door, settings(**changes), ROUTES, self.server.cache)
 
     def raw(self, target: str, **headers: str) -> Any:
         """Return the response, or a Deferred."""

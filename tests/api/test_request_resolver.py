@@ -7,7 +7,7 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import settings
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.errors import TxconsulError
@@ -45,7 +45,7 @@ class CacheTests(SynchronousTestCase):
     def test_sameAsWithoutCache(self) -> None:
         """After a request with another name, each target has the result that it has without a cache."""
         random, metrics = Random(25), Metrics()
-        api = API(None, settings(blocked=["/v1/kv/secret", "/v1/health/service/ab"]), ())
+        api = APIDispatcher(None, settings(blocked=["/v1/kv/secret", "/v1/health/service/ab"]), ())
 
         api.budget.change(1 << 40)
         cached, uncached = (RequestResolver(api, ROUTES_WITH_ACL, metrics) for _ in range(2))
@@ -61,7 +61,7 @@ class CacheTests(SynchronousTestCase):
 
     def test_namesShareOneEntry(self) -> None:
         """Names take no room in the cache, and long targets are not cached."""
-        resolver = RequestResolver(API(None, settings(), ()), ROUTES_WITH_ACL, Metrics())
+        resolver = RequestResolver(APIDispatcher(None, settings(), ()), ROUTES_WITH_ACL, Metrics())
         for number in range(10):
             outcome(resolver, b"GET", b"/v1/kv/%d/a.b?stale" % number)
             outcome(resolver, b"GET", b"/v1/health/service/web-%d?passing" % number)

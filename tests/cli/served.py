@@ -7,7 +7,7 @@ from io import BytesIO
 from tests.agent.local_agent import LocalAgent
 from tests.api.asking import Asking, settings
 from tests.cli.invoking import Outcome, invoke
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.cli.api_client import Client, Request, Response
 from txconsul.net.http.agent_settings import ClientSettings
@@ -24,7 +24,7 @@ class ServedAgent:
         self.local = LocalAgent()
         self.asking = Asking()
         self.asking.served = self.local.served
-        self.asking.api = API(self.local.served.door, settings(), ROUTES)
+        self.asking.api = APIDispatcher(self.local.served.door, settings(), ROUTES)
 
     def stop(self) -> None:
         """Stop the checks."""

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from tests.api.asking import Asking
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.door.token_resolver import StateTokenResolver
 from txconsul.language.go.time import pack_time
@@ -25,7 +25,7 @@ class Controlled(Asking):
         server, wall = served.context, served.leader.wall
         server.token_resolver = StateTokenResolver(served.store, "dc1", "a", wall, default=False)
         self.granting = server.acl
-        self.api = API(served.door, self.api.settings, ROUTES_WITH_ACL)
+        self.api = APIDispatcher(served.door, self.api.settings, ROUTES_WITH_ACL)
         self.beginning = ACLInitialization(
             served.store,
             served.consensus.propose,

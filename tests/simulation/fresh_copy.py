@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.listeners.http import http_settings
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.dns import message
 from txconsul.dns.server import DNSServer
@@ -168,7 +168,9 @@ class FreshCopy:
         key = (agent.name, method, target, body, token)
         if key not in self._answers:
             if agent.name not in self._apis:
-                self._apis[agent.name] = API(self, http_settings(agent.agent.reloading.current), ROUTES_WITH_ACL)
+                self._apis[agent.name] = APIDispatcher(
+                    self, http_settings(agent.agent.reloading.current), ROUTES_WITH_ACL
+                )
             request = Request(method.encode(), target.encode(), {b"x-consul-token": token.encode()}, "unix", body=body)
             response = _now(self._apis[agent.name](request), target)
             data = response.body if isinstance(response.body, bytes) else b"".join(map(_now, response.body))

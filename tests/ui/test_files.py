@@ -11,7 +11,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking, settings
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.responses import UI_DISABLED
 from txconsul.api.route_table import ROUTES
 from txconsul.http.response import HTTPResponse
@@ -27,7 +27,9 @@ class WebTests(SynchronousTestCase):
     def serve(self, content_path: str = "/panel/", directory: str = "") -> Asking:
         """An API with the UI there."""
         asking = Asking()
-        asking.api = API(asking.served.door, settings(), [*ROUTES, *web_routes(content_path, directory, "dc<1>")])
+        asking.api = APIDispatcher(
+            asking.served.door, settings(), [*ROUTES, *web_routes(content_path, directory, "dc<1>")]
+        )
         return asking
 
     def page(self, answer: HTTPResponse) -> str:
@@ -105,7 +107,7 @@ class WebTests(SynchronousTestCase):
     def test_disabled(self) -> None:
         """Both addresses say how to enable the UI."""
         asking = Asking()
-        asking.api = API(asking.served.door, settings(), [*ROUTES, *disabled_routes("/ui/")])
+        asking.api = APIDispatcher(asking.served.door, settings(), [*ROUTES, *disabled_routes("/ui/")])
         for path, status in {"/": 200, "/ui/": 404, "/ui/dc1/services": 404}.items():
             answer = asking.ask("GET", path)
             self.assertEqual((answer.status, answer.body), (status, UI_DISABLED))

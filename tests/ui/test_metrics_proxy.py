@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking, settings
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.ui.metrics_proxy import metrics_route
 
@@ -27,7 +27,7 @@ class MetricsProxyTests(SynchronousTestCase):
             return succeed((207, "text/x", b"found"))
 
         asking = Asking()
-        asking.api = API(asking.served.door, settings(), [*ROUTES, metrics_route(base_url, paths, fetch)])
+        asking.api = APIDispatcher(asking.served.door, settings(), [*ROUTES, metrics_route(base_url, paths, fetch)])
         return asking
 
     def test_forward(self) -> None:

@@ -20,11 +20,12 @@ from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import V
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.request_log import HIDDEN, redact_target, without_tokens
 from txconsul.api.request_resolver import CACHED_TARGET_BYTES_MAX
 from txconsul.api.request_target import BadQuery, RequestTarget, parse_query
-from txconsul.api.route_definition import V, datacenter
+from txconsul.api.route_definition import datacenter
 from txconsul.codec import json
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import NotCaughtUp, NotYetWritten, TxconsulError
@@ -74,7 +75,7 @@ class AuditLog:
 
     def __init__(
         self,
-        api: API,
+        api: APIDispatcher,
         authorizer: Callable[[str], Authorizer],
         write: Callable[[bytes], object],
         wall_ns: Callable[[], int],

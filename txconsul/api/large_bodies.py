@@ -10,20 +10,17 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.route_definition import PreparedCall
+from txconsul.api.actions import API, PreparedCall
 from txconsul.codec import json
 from txconsul.endpoints.acl.large_requests import authorize_large
 from txconsul.errors import TooLarge
 from txconsul.http.request import Request
 from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.query import Context
-
-if TYPE_CHECKING:
-    from txconsul.api.request_dispatch import API
 
 #: A body is large above one of these. A transaction with 128 reads is not.
 SMALL_BYTES_MAX = 128 << 10
@@ -72,7 +69,7 @@ _RULES: dict[bytes, _Rule | None] = {
 
 def serve_with_limits(api: API, call: PreparedCall, request: Request) -> object:
     """
-    Serve a request whose body may be large; see L{txconsul.api.route_definition.Serve}.
+    Serve a request whose body may be large; see L{txconsul.api.actions.Serve}.
 
     @raise TooLarge: the route accepts no body of this size.
     @raise PermissionDenied: the token may not send one.
@@ -86,9 +83,9 @@ def serve_with_limits(api: API, call: PreparedCall, request: Request) -> object:
     return _if_permitted(api, call, rule.resources, partial(_serve_large, api, call, request, rule))
 
 
-def authorize_archive(api: API, request: Request) -> object:
+def authorize_archive(api: API, token: str) -> object:
     """Check the token of a request that restores a snapshot, while that is still arriving."""
-    return api.door.call(authorize_large.name, LargeRequest(resources=("acl",)), Context(token=api.token_of(request)))
+    return api.door.call(authorize_large.name, LargeRequest(resources=("acl",)), Context(token=token))
 
 
 def _serve_large(api: API, call: PreparedCall, request: Request, rule: _Rule) -> object:

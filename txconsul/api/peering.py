@@ -10,20 +10,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, PARTITION, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
-from txconsul.api.route_definition import (
-    PARTITION,
-    PreparedCall,
-    Route,
-    calls,
-    decode_path,
-    options_of,
-    read_body,
-    reads,
-    render_nothing,
-)
+from txconsul.api.route_definition import Route, calls, decode_path, options_of, read_body, reads, render_nothing
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import peering as methods
 from txconsul.errors import BadRequest, NotFound

@@ -16,11 +16,12 @@ from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
+from txconsul.api.actions import API, PreparedCall
 from txconsul.api.large_bodies import UNCHECKED_BYTES_MAX, serve_with_limits
 from txconsul.api.request_log import without_tokens
 from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.request_target import BadCacheControl, BadQuery, Misdirected, TooManyParameters, parse_query
-from txconsul.api.route_definition import PreparedCall, Route
+from txconsul.api.route_definition import Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
@@ -55,7 +56,7 @@ class _Headers(Struct, frozen=True, gc=False):
     has_tenancy: bool
 
 
-class API:
+class APIDispatcher(API):
     """The application of an HTTP listener."""
 
     def __init__(
@@ -71,28 +72,29 @@ class API:
         budget: Budget | None = None,
     ) -> None:
         """
-        @param cache: called instead of C{door} where C{?cached} has an effect.
         @param metrics: receives the request metrics.
         @param seconds: monotonic time.
-        @param do_long: runs steps, and returns their result or a Deferred; the default runs them all at once.
+        @param do_long: the default runs all steps at once.
         @param parse_in_thread: the default uses no thread.
-        @param budget: for the caches of the API and of its listeners.
         """
-        self.do_long = do_long
-        self.parse_in_thread = parse_in_thread
-        self.door = door
-        self.cache = door if cache is None else cache
-        self.settings = settings
+        budget = budget or Budget()
+        super().__init__(
+            door,
+            door if cache is None else cache,
+            settings,
+            do_long,
+            parse_in_thread,
+            budget,
+            responses.body_cache(budget),
+            RenderedInstances(budget, settings.is_server),
+            ThrottledLog(seconds, "txconsul.http"),
+            HTTPResponse(200, settings.common_head + responses.JSON, b"true"),
+        )
         self._seconds = seconds
-        self.budget = budget = budget or Budget()
-        self.bodies = responses.body_cache(budget)
-        self.instances = RenderedInstances(budget, settings.is_server)
         self._compress = responses.Compressor(budget).compress
-        self.log = ThrottledLog(seconds, "txconsul.http")
         resolver = RequestResolver(self, routes, metrics or Metrics())
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
-        self.true_response = HTTPResponse(200, settings.common_head + responses.JSON, b"true")
         #: For requests without a token. A L{PreparedCall} that a head keeps is valid while this is the same object.
         self._anonymous = Context()
 

@@ -11,10 +11,10 @@ import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import pairwise
-from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 from txconsul.api import responses
+from txconsul.api.actions import API, PreparedCall
 from txconsul.api.blocked_endpoints import is_blocked
 from txconsul.api.catalog_request_metrics import COUNTED, count_requests
 from txconsul.api.request_target import (
@@ -27,16 +27,13 @@ from txconsul.api.request_target import (
     read_options,
     without_false,
 )
-from txconsul.api.route_definition import PreparedCall, Route
+from txconsul.api.route_definition import Route
 from txconsul.errors import BadRequest, Forbidden, MethodNotAllowed
 from txconsul.http.response import HTTPResponse
 from txconsul.metrics.instruments import OTHER, Counter, Sample
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.query import Context
 from txconsul.sized_cache import SizedCache
-
-if TYPE_CHECKING:
-    from txconsul.api.request_dispatch import API
 
 #: The share of the budget for cached calls, and the longest of their targets.
 CACHED_CALLS_SHARE = 1 / 32

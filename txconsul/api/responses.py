@@ -8,25 +8,21 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from html import escape
 from itertools import chain
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
+from txconsul.api.actions import API, PreparedCall
 from txconsul.api.request_target import Misdirected, Redirected
+from txconsul.api.settings import HTTPSettings
 from txconsul.codec import json
 from txconsul.codec.json_pieces import PIECE_BYTES, pieces, weigh
+from txconsul.door.method_registry import AgentResponse
+from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.errors import MethodNotAllowed, TxconsulError
 from txconsul.http.response import HTTPResponse
 from txconsul.http.streaming import slices
 from txconsul.language.duration import SECOND
-from txconsul.records.query import DEFAULT
+from txconsul.records.query import DEFAULT, QueryOptions
 from txconsul.sized_cache import Budget, SizedCache
-
-if TYPE_CHECKING:
-    from txconsul.api.request_dispatch import API
-    from txconsul.api.route_definition import PreparedCall
-    from txconsul.api.settings import HTTPSettings
-    from txconsul.door.method_registry import AgentResponse
-    from txconsul.door.read_responses import CacheStatus, ReadResponse
-    from txconsul.records.query import QueryOptions
 
 V = TypeVar("V")
 

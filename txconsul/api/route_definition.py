@@ -1,5 +1,5 @@
 """
-What a route is, and how it prepares and serves a request.
+Routes, and the functions that their actions are made of.
 
 A route is a path with an L{Action} for each HTTP method. What follows from the target alone, such as the request
 record, is cached: records are immutable, and clients repeat themselves.
@@ -8,96 +8,37 @@ record, is cached: records are immutable, and clients repeat themselves.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
+from txconsul.api.actions import (
+    API,
+    BOTH,
+    Action,
+    Build,
+    Prepare,
+    PreparedCall,
+    Rename,
+    Render,
+    Tenancy,
+    V,
+)
 from txconsul.api.request_target import RequestTarget, cache_control, read_options, with_cache_control
 from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value, meta_head, unchanged, view_response
 from txconsul.codec import json
 from txconsul.door.method_registry import AgentResponse, Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest
+from txconsul.http.request import Request
+from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
-from txconsul.metrics.instruments import Counter, Sample
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.query import NOWHERE, Context, QueryOptions, QuerySource
 
-if TYPE_CHECKING:
-    from txconsul.api.request_dispatch import API
-    from txconsul.http.request import Request
-    from txconsul.http.response import HTTPResponse
-
 R = TypeVar("R", bound=Record)
-V = TypeVar("V")
-
-
-class Tenancy(NamedTuple):
-    """Which parameters of the Enterprise edition a path refuses instead of ignoring."""
-
-    namespace: bool = False
-    partition: bool = False
-
-    def check_query(self, target: RequestTarget) -> None:
-        """@raise BadRequest: the query names a namespace or partition."""
-        if self.namespace and target.get("ns"):
-            raise BadRequest('Invalid query parameter: "ns" - Namespaces are a Consul Enterprise feature')
-        if self.partition and target.get("partition"):
-            raise BadRequest('Invalid query parameter: "partition" - Partitions are a Consul Enterprise feature')
-
-    def check_headers(self, request: Request) -> None:
-        """@raise BadRequest: a header names a namespace or partition."""
-        if self.namespace and request.header(b"x-consul-namespace"):
-            raise BadRequest('Invalid header: "X-Consul-Namespace" - Namespaces are a Consul Enterprise feature')
-        if self.partition and request.header(b"x-consul-partition"):
-            raise BadRequest('Invalid header: "X-Consul-Partition" - Partitions are a Consul Enterprise feature')
-
-
-#: Neither namespaces nor partitions.
-BOTH = Tenancy(True, True)
-PARTITION = Tenancy(False, True)
-IGNORED = Tenancy()
-
-#: The cached body of a request that has had no response yet; it matches no result.
-_NO_BODY: tuple[object, bytes] = (object(), b"")
-
-#: Returns the response, or a result for L{Action.render}, or a Deferred of either.
-Serve = Callable[["API", "PreparedCall", "Request"], object]
-#: Makes a request record from the target alone.
-Prepare = Callable[["API", RequestTarget, bytes], V]
-#: Copies a request record, with another name from the end of the path.
-Rename = Callable[[V, bytes], V]
-#: Makes a request record from the target and the body.
-Build = Callable[["API", "PreparedCall", "Request"], V]
-#: Makes the response from the result of a method.
-Render = Callable[["API", "PreparedCall", V], "HTTPResponse"]
-
-
-def _refuse_result(api: API, call: PreparedCall, result: object) -> NoReturn:
-    raise TypeError(f"not a response: {type(result).__name__}")
-
-
-class Action(NamedTuple):
-    """
-    What one HTTP method of a path does.
-
-    @ivar prepare: C{(api, target, path_suffix) -> anything}, cached for the target.
-    @ivar meta_on_error: whether errors have the headers of an index, too, as some of Consul's do.
-    @ivar render: makes the response if C{serve} returns the result of a method.
-    @ivar rename: a faster C{prepare}, from its result for the same query and another name. Neither name is empty.
-    @ivar variants: actions that replace this one if the query has their parameter. The first counts.
-    """
-
-    serve: Serve
-    prepare: Prepare[object] | None = None
-    tenancy: Tenancy = BOTH
-    meta_on_error: bool = False
-    render: Render[Any] = _refuse_result
-    rename: Rename[Any] | None = None
-    variants: tuple[tuple[str, Action], ...] = ()
 
 
 class Route(NamedTuple):
@@ -109,32 +50,6 @@ class Route(NamedTuple):
 
     path: bytes
     methods: dict[str, Action]
-
-
-class PreparedCall(msgspec.Struct):
-    """
-    What follows from a request's head: its action, the prepared record, the token, and its metrics. It is cached as
-    long as the same requests come.
-
-    @ivar path_suffix: the path after the route's own.
-    @ivar control: the Cache-Control header.
-    @ivar accepts_gzip: whether the client accepts gzip.
-    @ivar cached_body: the last short body, and the value that it was made from.
-    @ivar is_repeated: whether a body was made for it before.
-    """
-
-    action: Action
-    target: RequestTarget
-    path_suffix: bytes
-    prepared: Any
-    pretty: bool
-    context: Context
-    timer: Sample
-    errors: Counter | None
-    control: str = ""
-    accepts_gzip: bool = False
-    cached_body: tuple[object, bytes] = _NO_BODY
-    is_repeated: bool = False
 
 
 def datacenter(api: API, target: RequestTarget) -> str:

@@ -11,18 +11,9 @@ from collections.abc import Sequence
 import msgspec
 from twisted.internet.defer import Deferred
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, Action, PreparedCall
 from txconsul.api.responses import json_value, meta_fields
-from txconsul.api.route_definition import (
-    IGNORED,
-    Action,
-    PreparedCall,
-    Route,
-    check_cache_control,
-    datacenter,
-    options_of,
-    respond,
-)
+from txconsul.api.route_definition import Route, check_cache_control, datacenter, options_of, respond
 from txconsul.api.txn_input import OpInput, read_operation
 from txconsul.codec import json
 from txconsul.door.read_responses import ReadResponse

@@ -12,28 +12,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from txconsul.api import responses
+from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Action, Prepare, PreparedCall, Render, V
 from txconsul.api.catalog.nodes_and_services import of_gateway
 from txconsul.api.mesh.intentions import render_intentions
-from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.route_definition import (
-    BOTH,
-    IGNORED,
-    PARTITION,
-    Action,
-    Prepare,
-    PreparedCall,
-    R,
-    Render,
-    Route,
-    V,
-    datacenter,
-    of_datacenter,
-    of_node,
-    options_of,
-    reads,
-    required_name,
-)
+from txconsul.api.route_definition import R, Route, datacenter, of_datacenter, of_node, options_of, reads, required_name
 from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse

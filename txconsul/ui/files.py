@@ -22,11 +22,11 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, Action, PreparedCall
 from txconsul.api.request_resolver import NotAPath
 from txconsul.api.request_target import Redirected
 from txconsul.api.responses import UI_DISABLED, json_value
-from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route, decode_path
+from txconsul.api.route_definition import Route, decode_path
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.ui.own_files import VERSION_LENGTH, UIFiles, read_files

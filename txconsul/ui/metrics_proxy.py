@@ -14,8 +14,8 @@ from urllib.parse import quote, unquote, urlsplit
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route, call_door, render_result
+from txconsul.api.actions import API, IGNORED, Action, PreparedCall
+from txconsul.api.route_definition import Route, call_door, render_result
 from txconsul.endpoints import ui
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request

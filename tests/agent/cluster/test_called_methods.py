@@ -18,7 +18,7 @@ from tests.agent.grpc_services.messages import AUTH_METHOD, QUERY, UDP, bearer_t
 from tests.api.asking import settings
 from tests.api.route_samples import AGENT_DATA, DATA, SAMPLES, Request, Sample
 from tests.dns.asking import question
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import CALLED
@@ -234,7 +234,7 @@ class CalledMethodTests(GRPCTestCase):
         }
 
     def test_routes(self) -> None:
-        api, found = API(None, settings(), ROUTES_WITH_ACL), defaultdict(set)
+        api, found = APIDispatcher(None, settings(), ROUTES_WITH_ACL), defaultdict(set)
         for number, sample in enumerate([*SAMPLES, Sample("GET", "config/")]):
             if sample.status is None or sample.target.startswith(("/", "txconsul/")):
                 continue

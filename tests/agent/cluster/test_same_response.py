@@ -23,7 +23,7 @@ from tests.api.route_samples import (
     path,
     signing_variables,
 )
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES_WITH_ACL
 from txconsul.net.http.http1 import Response
 from txconsul.records.acl.builtin_policies import ANONYMOUS
@@ -61,7 +61,7 @@ class SameResponseTests(Files):
 
     def test_everyRouteHasSample(self) -> None:
         """A new route needs a sample in L{tests.api.route_samples}."""
-        api = API(None, settings(), ROUTES_WITH_ACL)
+        api = APIDispatcher(None, settings(), ROUTES_WITH_ACL)
         routes = {route.path.decode(): route.methods for route in ROUTES_WITH_ACL}
         missing = {(path, method) for path, methods in routes.items() for method in methods}
         for sample in SAMPLES:

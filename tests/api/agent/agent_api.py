@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
 from tests.api.asking import Asking, settings
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.http.response import HTTPResponse
 
@@ -23,7 +23,7 @@ class AgentTestCase(SynchronousTestCase):
         self.addCleanup(self.agent.running.stop_all)
         self.asking = Asking()
         self.asking.served = self.agent.served
-        self.asking.api = API(self.agent.served.door, settings(), ROUTES)
+        self.asking.api = APIDispatcher(self.agent.served.door, settings(), ROUTES)
 
     def put(self, path: str, body: Any = None, status: int = 200) -> str:
         """Tell the agent something. @return: its answer."""

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.api.asking import Asking, settings
 from tests.endpoints.serving import Served
 from txconsul.api.agent import prometheus
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.http.request import Request
 from txconsul.metrics.metrics import Exposed, Metrics
@@ -151,7 +151,7 @@ class TimesTests(SynchronousTestCase):
             return now[0]
 
         served = Served()
-        api = API(served.door, settings(), ROUTES, None, metrics, seconds)
+        api = APIDispatcher(served.door, settings(), ROUTES, None, metrics, seconds)
         for method, target in (("GET", "/v1/kv/a"), ("GET", "/v1/kv/b?recurse"), ("BREW", "/"), ("GET", "/v1/no/such")):
             api(Request(method.encode(), target.encode(), {}, "127.0.0.1:4000"))
         rows = [(one["Labels"], one["Count"], one["Mean"]) for one in metrics.document()["Samples"]]
@@ -164,7 +164,7 @@ class TimesTests(SynchronousTestCase):
         """Requests of the catalog are counted under Consul's names: all, those that succeeded, those that failed."""
         metrics = Metrics()
         served = Served()
-        api = API(served.door, settings(), ROUTES, None, metrics, served.clock.seconds)
+        api = APIDispatcher(served.door, settings(), ROUTES, None, metrics, served.clock.seconds)
         for target in ("/v1/catalog/nodes", "/v1/catalog/nodes", "/v1/catalog/nodes?filter=Nope+==+1"):
             api(Request(b"GET", target.encode(), {}, "127.0.0.1:4000"))
         counted = {one["Name"]: one["Count"] for one in metrics.document()["Counters"]}
@@ -177,7 +177,7 @@ class TimesTests(SynchronousTestCase):
         """A blocking query is measured when it is answered or cancelled."""
         metrics = Metrics()
         served = Served()
-        api = API(served.door, settings(), ROUTES, None, metrics, served.clock.seconds)
+        api = APIDispatcher(served.door, settings(), ROUTES, None, metrics, served.clock.seconds)
         for seconds in (2.0, 3.0):
             answer = api(Request(b"GET", b"/v1/kv/a?index=1&wait=9s", {}, "127.0.0.1:4000"))
             assert isinstance(answer, Deferred)

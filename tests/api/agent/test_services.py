@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred
 from tests.agent.local_agent import LocalAgent
 from tests.api.agent.agent_api import AgentTestCase
 from tests.api.asking import settings
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.http.response import HTTPResponse
 
@@ -149,7 +149,7 @@ class DefinitionTests(AgentTestCase):
     def test_anything(self, body: Any) -> None:
         """Any JSON is accepted or refused, and does not break the agent."""
         agent = LocalAgent()
-        api = API(agent.served.door, settings(), ROUTES)
+        api = APIDispatcher(agent.served.door, settings(), ROUTES)
         self.asking.api = api
         for path in ("service/register", "check/register", "check/update/none"):
             answer = self.asking.ask("PUT", f"/v1/agent/{path}", json.dumps(body).encode())
@@ -188,7 +188,7 @@ class AnswerTests(AgentTestCase):
         for path, empty in (("id", {"AggregatedStatus": "critical", "Service": None, "Checks": None}), ("name", [])):
             answer = self.get(f"health/service/{path}/none", 404)
             self.assertEqual(json.loads(answer.body), empty)  # type: ignore[arg-type]
-        self.asking.api = API(self.agent.served.door, settings(keep_unprintable=True), ROUTES)
+        self.asking.api = APIDispatcher(self.agent.served.door, settings(keep_unprintable=True), ROUTES)
         head = self.get("health/service/id/a%0d%0aX-B:1?format=text", 404).head
         self.assertNotIn(b"\r\nX-B", head)
 

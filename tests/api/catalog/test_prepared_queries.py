@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.caching import CachedServer
 from tests.api.asking import Asking, settings
 from txconsul.api.catalog.prepared_queries import _instance_json
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.http.response import HTTPResponse
@@ -153,7 +153,7 @@ class CachedTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.asking = Asking()
         self.served = self.asking.served = served = CachedServer()
-        self.asking.api = API(served.door, settings(), ROUTES, served.cache)
+        self.asking.api = APIDispatcher(served.door, settings(), ROUTES, served.cache)
         served.register("n1")
         answer = self.asking.ask("POST", "/v1/query", b'{"Name": "q", "Service": {"Service": "web"}}')
         self.assertEqual(answer.status, 200)

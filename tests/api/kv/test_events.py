@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.api.asking import Asking, settings
 from tests.door.guarded import Guarded
 from tests.http.connected import Transport, get
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.endpoints.kv.events import QUIET_SECONDS, EventsDisabled
 from txconsul.errors import IndexNotReached, NoKnownServers, NoLeader, NotYetUpgraded, PermissionDenied, RetryElsewhere
@@ -162,7 +162,7 @@ class StreamTests(SynchronousTestCase):
         """The token C{boss} may read keys that begin with C{a}."""
         self.served = Guarded()
         self.served.keep_events()
-        api = API(self.served.door, settings(), ROUTES)
+        api = APIDispatcher(self.served.door, settings(), ROUTES)
         self.factory = HTTPFactory(api, self.served.clock, now_utc=lambda: 0)
 
     def follow(self, query: str = "", *lines: bytes, token: bytes = b"boss") -> Transport:
@@ -221,7 +221,7 @@ class StreamTests(SynchronousTestCase):
     def test_hiddenAtTheEnd(self) -> None:
         """A poll whose events are all hidden still ends in time, also if these come with its last moment."""
         index = self.put(b"a")
-        api = API(self.served.door, settings(), ROUTES)
+        api = APIDispatcher(self.served.door, settings(), ROUTES)
         found: list[Any] = []
         polls: Any = [
             api(Request(b"GET", f"{EVENTS}?from={index}&wait=5s".encode(), {b"x-consul-token": b"boss"}, ""))

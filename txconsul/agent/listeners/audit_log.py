@@ -12,7 +12,7 @@ from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.audit import AuditSink
 from txconsul.agent.environment import Environment
 from txconsul.agent.logs.file import CannotLog
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.door.authorizer import Authorizer
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -32,7 +32,7 @@ class Auditing:
 
     def __init__(
         self,
-        api: API,
+        api: APIDispatcher,
         authorizer: Callable[[str], Authorizer],
         facility: str,
         clock: IReactorTime,

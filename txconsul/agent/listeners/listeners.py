@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -31,7 +30,7 @@ from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.api.body_limits import Bodies
 from txconsul.api.client_request_counts import RequestCounting
 from txconsul.api.large_bodies import authorize_archive
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.request_log import RequestLog
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
@@ -71,7 +70,7 @@ class Listeners:
         configuration: AgentConfiguration,
         network: INetwork,
         environment: Environment,
-        api: API,
+        api: APIDispatcher,
         *,
         ports_network: INetwork,
         dns_door: IDoor,
@@ -109,7 +108,7 @@ class Listeners:
         self._log = log
         self._auditing = auditing
         self._log_level = configuration.log.level
-        self._bodies = Bodies(api.settings, partial(authorize_archive, api))
+        self._bodies = Bodies(api.settings, lambda request: authorize_archive(api, api.token_of(request)))
         self._ports = Ports(ports_network, configuration)
         self._http: HTTPFactory | None = None
         self._countings: list[RequestCounting] = []

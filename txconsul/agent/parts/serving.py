@@ -25,7 +25,7 @@ from txconsul.agent.parts.local import LocalParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.reloading import Reloading
 from txconsul.agent.requests.default_token import with_token
-from txconsul.api.request_dispatch import API
+from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.dns.server import DNSServer
 from txconsul.door.agent_context import AgentContext
 from txconsul.storage.limited_worker import LimitedWorker
@@ -52,7 +52,7 @@ class ServingParts:
     ) -> None:
         self._basic, self._cluster, self._requests, self._local = basic, cluster, requests, local
         configuration, stores, context = basic.configuration, basic.stores, requests.context
-        self.api = API(
+        self.api = APIDispatcher(
             requests.door,
             http_settings(configuration),
             http_routes(configuration, basic.network, stores.configuration),
@@ -111,7 +111,7 @@ class ServingParts:
             basic.stores.configuration,
         )
 
-    def _make_listeners(self, api: API, auditing: Auditing, introspection: Introspection) -> Listeners:
+    def _make_listeners(self, api: APIDispatcher, auditing: Auditing, introspection: Introspection) -> Listeners:
         basic, cluster, requests, registrations = self._basic, self._cluster, self._requests, self._local.registrations
         configuration, context = basic.configuration, requests.context
 

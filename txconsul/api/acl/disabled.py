@@ -6,8 +6,8 @@ Source: Consul's documentation of its HTTP API.
 
 from __future__ import annotations
 
-from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route
+from txconsul.api.actions import API, IGNORED, Action, PreparedCall
+from txconsul.api.route_definition import Route
 from txconsul.errors import ACLDisabled
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse

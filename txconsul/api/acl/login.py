@@ -9,16 +9,8 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN, read_acl_body
-from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import (
-    Action,
-    PreparedCall,
-    Route,
-    call_door,
-    datacenter,
-    render_result,
-    render_value,
-)
+from txconsul.api.actions import API, Action, PreparedCall
+from txconsul.api.route_definition import Route, call_door, datacenter, render_result, render_value
 from txconsul.endpoints.acl import login
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request

@@ -12,21 +12,9 @@ from urllib.parse import unquote_plus
 from msgspec.structs import replace
 
 from txconsul.api.acl.tokens import IGNORED_HASH, delete_action, read_acl_body, render_or_404
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, Action, Build, Prepare, PreparedCall
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.route_definition import (
-    Action,
-    Build,
-    Prepare,
-    PreparedCall,
-    Route,
-    calls,
-    datacenter,
-    decode_path,
-    options_of,
-    reads,
-    required_name,
-)
+from txconsul.api.route_definition import Route, calls, datacenter, decode_path, options_of, reads, required_name
 from txconsul.door.method_registry import METHODS, Method
 from txconsul.endpoints.acl import login, object_writes
 from txconsul.endpoints.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, ROLE, ACLObject

@@ -11,11 +11,9 @@ from functools import partial
 from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, Action, PreparedCall
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import (
-    Action,
-    PreparedCall,
     Route,
     call_door,
     calls,

@@ -12,14 +12,11 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, Action, PreparedCall, Render
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import gzip_meta_head, json_value, meta_head, text_response
 from txconsul.api.route_definition import (
-    Action,
-    PreparedCall,
     R,
-    Render,
     Route,
     call_door,
     calls,

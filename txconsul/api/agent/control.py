@@ -10,24 +10,11 @@ from collections.abc import Iterator
 
 from twisted.internet.defer import Deferred
 
+from txconsul.api.actions import API, IGNORED, PARTITION, Action, Prepare, PreparedCall, Tenancy
 from txconsul.api.agent import prometheus
-from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import JSON, UI_DISABLED
-from txconsul.api.route_definition import (
-    IGNORED,
-    PARTITION,
-    Action,
-    Prepare,
-    PreparedCall,
-    R,
-    Route,
-    Tenancy,
-    of_nothing,
-    reads,
-    render_value,
-    respond,
-)
+from txconsul.api.route_definition import R, Route, of_nothing, reads, render_value, respond
 from txconsul.door.method_registry import Method
 from txconsul.endpoints.agent import control
 from txconsul.errors import BadRequest, InvalidRequest

@@ -11,10 +11,10 @@ from typing import Any
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, PreparedCall
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import HIDDEN, json_value
-from txconsul.api.route_definition import IGNORED, PreparedCall, Route, calls, datacenter, reads, required_name
+from txconsul.api.route_definition import Route, calls, datacenter, reads, required_name
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.agent import events
 from txconsul.errors import InvalidRequest, PermissionDenied

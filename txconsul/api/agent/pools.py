@@ -6,19 +6,9 @@ Source: Consul's documentation of the agent HTTP API.
 
 from __future__ import annotations
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, PARTITION, PreparedCall
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.route_definition import (
-    IGNORED,
-    PARTITION,
-    PreparedCall,
-    Route,
-    calls,
-    datacenter,
-    decode_path,
-    reads,
-    render_nothing,
-)
+from txconsul.api.route_definition import Route, calls, datacenter, decode_path, reads, render_nothing
 from txconsul.endpoints.agent import control
 from txconsul.endpoints.operator.members import pool_members
 from txconsul.http.request import Request

@@ -11,20 +11,13 @@ from collections.abc import Callable
 import msgspec
 from twisted.internet.defer import Deferred
 
+from txconsul.api.actions import API, IGNORED, Action, Build, Prepare, PreparedCall, Render, V
 from txconsul.api.field_aliases import service_definition, standalone_check
-from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import filtered_head, json_value
 from txconsul.api.route_definition import (
-    IGNORED,
-    Action,
-    Build,
-    Prepare,
-    PreparedCall,
     R,
-    Render,
     Route,
-    V,
     calls,
     decode_path,
     read_body,

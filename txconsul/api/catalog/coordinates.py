@@ -10,15 +10,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Prepare, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_head
 from txconsul.api.route_definition import (
-    BOTH,
-    IGNORED,
-    PARTITION,
-    Prepare,
-    PreparedCall,
     R,
     Route,
     calls,

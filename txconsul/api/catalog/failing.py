@@ -5,18 +5,9 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.route_definition import (
-    Action,
-    PreparedCall,
-    Route,
-    call_door,
-    datacenter,
-    options_of,
-    prepared_record,
-    render_value,
-)
+from txconsul.api.route_definition import Route, call_door, datacenter, options_of, prepared_record, render_value
 from txconsul.endpoints.catalog.failing import failing
 from txconsul.errors import BadRequest, NotFound, TxconsulError
 from txconsul.http.request import Request

@@ -15,21 +15,12 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
+from txconsul.api.actions import API, BOTH, PARTITION, Action, Prepare, PreparedCall, Rename, Render, Tenancy, V
 from txconsul.api.field_aliases import deregistration, registration
-from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget, read_options
 from txconsul.api.route_definition import (
-    BOTH,
-    PARTITION,
-    Action,
-    Prepare,
-    PreparedCall,
     R,
-    Rename,
-    Render,
     Route,
-    Tenancy,
-    V,
     calls,
     datacenter,
     of_node,

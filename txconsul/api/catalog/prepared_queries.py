@@ -14,13 +14,10 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget, with_cache_control
 from txconsul.api.responses import JSON, consistency_head, consistency_mode, format_json, json_value, meta_head
 from txconsul.api.route_definition import (
-    IGNORED,
-    Action,
-    PreparedCall,
     R,
     Route,
     call_door,

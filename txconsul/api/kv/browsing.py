@@ -4,24 +4,12 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
+from txconsul.api.actions import API, Action, Prepare, PreparedCall, Render, V
 from txconsul.api.kv.events import parse_index
 from txconsul.api.kv.extensions import WRITE, call_extension, page_limit
-from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
-from txconsul.api.route_definition import (
-    Action,
-    Prepare,
-    PreparedCall,
-    R,
-    Render,
-    Route,
-    V,
-    check_cache_control,
-    datacenter,
-    options_of,
-    render_result,
-)
+from txconsul.api.route_definition import R, Route, check_cache_control, datacenter, options_of, render_result
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.kv import browsing, history

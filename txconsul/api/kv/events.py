@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from txconsul.api.actions import API, Action, PreparedCall
 from txconsul.api.kv.extensions import WRITE, call_extension
-from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget, read_wait
-from txconsul.api.route_definition import Action, PreparedCall, Route, call_door, datacenter, render_result
+from txconsul.api.route_definition import Route, call_door, datacenter, render_result
 from txconsul.endpoints.kv import events
 from txconsul.endpoints.kv.events import EventsDisabled
 from txconsul.errors import BadRequest, NotYetUpgraded, TooManyRequests, TxconsulError

@@ -8,16 +8,13 @@ from urllib.parse import urlencode
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from txconsul.api.actions import API, Action, PreparedCall, V
 from txconsul.api.kv.keys import KeyWrite, prepare_put, render_write_result
-from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
 from txconsul.api.route_definition import (
-    Action,
-    PreparedCall,
     R,
     Route,
-    V,
     check_cache_control,
     datacenter,
     of_datacenter,

@@ -15,19 +15,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from txconsul.api import responses
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, BOTH, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.route_definition import (
-    BOTH,
-    Action,
-    PreparedCall,
-    Route,
-    calls,
-    check_cache_control,
-    datacenter,
-    options_of,
-    prepared_record,
-)
+from txconsul.api.route_definition import Route, calls, check_cache_control, datacenter, options_of, prepared_record
 from txconsul.codec import json
 from txconsul.codec.json_pieces import map_rows
 from txconsul.door.read_responses import ReadResponse

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import msgspec
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import (
-    PreparedCall,
     Route,
     calls,
     datacenter,

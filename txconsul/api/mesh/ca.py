@@ -12,14 +12,10 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, BOTH, IGNORED, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import bytes_response, cache_head, gzip_meta_head, json_value
 from txconsul.api.route_definition import (
-    BOTH,
-    IGNORED,
-    Action,
-    PreparedCall,
     Route,
     call_door,
     calls,

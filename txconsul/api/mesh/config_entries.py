@@ -11,13 +11,10 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, PARTITION, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head, text_response
 from txconsul.api.route_definition import (
-    PARTITION,
-    Action,
-    PreparedCall,
     Route,
     calls,
     datacenter,

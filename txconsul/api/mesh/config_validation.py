@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
+from txconsul.api.actions import API, Action, PreparedCall
 from txconsul.api.mesh.config_entries import decode_entry
-from txconsul.api.request_dispatch import API
 from txconsul.api.responses import json_value
-from txconsul.api.route_definition import Action, PreparedCall, Route, datacenter
+from txconsul.api.route_definition import Route, datacenter
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import config_entries

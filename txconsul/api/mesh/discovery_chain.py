@@ -11,19 +11,10 @@ from typing import Annotated
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import consistency_head, error_response, meta_head, view_response
-from txconsul.api.route_definition import (
-    Action,
-    PreparedCall,
-    Route,
-    datacenter,
-    options_of,
-    reads,
-    required_name,
-    respond,
-)
+from txconsul.api.route_definition import Route, datacenter, options_of, reads, required_name, respond
 from txconsul.codec import json
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import discovery_chain

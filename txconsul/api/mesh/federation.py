@@ -6,19 +6,10 @@ Source: Consul's own agents and gateways, which use it; it has no page in the do
 
 from __future__ import annotations
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_fields, meta_head
-from txconsul.api.route_definition import (
-    IGNORED,
-    PreparedCall,
-    Route,
-    datacenter,
-    of_datacenter,
-    options_of,
-    reads,
-    required_name,
-)
+from txconsul.api.route_definition import Route, datacenter, of_datacenter, options_of, reads, required_name
 from txconsul.codec.json import to_json
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import federation

@@ -13,14 +13,10 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, BOTH, IGNORED, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import cache_head, consistency_head, json_value, meta_head
 from txconsul.api.route_definition import (
-    BOTH,
-    IGNORED,
-    Action,
-    PreparedCall,
     Route,
     calls,
     datacenter,

@@ -9,14 +9,10 @@ from __future__ import annotations
 import msgspec
 from twisted.internet.defer import Deferred
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, PARTITION, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import consistency_head, consistency_mode, json_value, meta_fields, meta_head, text_response
 from txconsul.api.route_definition import (
-    IGNORED,
-    PARTITION,
-    Action,
-    PreparedCall,
     Route,
     calls,
     check_cache_control,

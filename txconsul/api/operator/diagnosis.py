@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, PreparedCall
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.route_definition import IGNORED, PreparedCall, Route, calls, datacenter, reads
+from txconsul.api.route_definition import Route, calls, datacenter, reads
 from txconsul.endpoints.operator import cluster
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request

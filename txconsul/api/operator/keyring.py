@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, Action, PreparedCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
-from txconsul.api.route_definition import IGNORED, Action, PreparedCall, Route, calls, read_body, render_nothing
+from txconsul.api.route_definition import Route, calls, read_body, render_nothing
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.operator import keyring
 from txconsul.errors import BadRequest, InvalidRequest, several

@@ -11,19 +11,9 @@ from typing import IO, TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.request_dispatch import API
+from txconsul.api.actions import API, IGNORED, Action, PreparedCall, V
 from txconsul.api.responses import meta_head
-from txconsul.api.route_definition import (
-    IGNORED,
-    Action,
-    PreparedCall,
-    Route,
-    V,
-    call_door,
-    datacenter,
-    render_result,
-    respond,
-)
+from txconsul.api.route_definition import Route, call_door, datacenter, render_result, respond
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.operator import snapshot
 from txconsul.http.request import Request

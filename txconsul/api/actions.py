@@ -1,0 +1,141 @@
+"""The action of a route for one HTTP method, and its arguments: the API and the prepared call."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, NamedTuple, NoReturn, TypeVar
+
+import msgspec
+from twisted.internet.defer import Deferred
+
+from txconsul.api.request_target import RequestTarget
+from txconsul.api.service_instance_cache import RenderedInstances
+from txconsul.api.settings import HTTPSettings
+from txconsul.door.agent_context import Parser
+from txconsul.door.long_reads import Steps
+from txconsul.errors import BadRequest
+from txconsul.http.request import Request
+from txconsul.http.response import HTTPResponse
+from txconsul.interfaces import ICaller
+from txconsul.metrics.instruments import Counter, Sample
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.query import Context
+from txconsul.sized_cache import Budget, SizedCache
+
+V = TypeVar("V")
+
+
+@dataclass(eq=False, repr=False)
+class API:
+    """
+    What the routes use of an agent. L{txconsul.api.request_dispatch.APIDispatcher} adds the handling of requests.
+
+    @ivar cache: called instead of C{door} where C{?cached} has an effect.
+    @ivar do_long: runs steps, and returns their result or a Deferred.
+    @ivar budget: for the caches of the API and of its listeners.
+    @ivar bodies: the calls that have a cached body.
+    """
+
+    door: ICaller
+    cache: ICaller
+    settings: HTTPSettings
+    do_long: Callable[[Steps[ConfigEntry]], ConfigEntry | Deferred[ConfigEntry]]
+    parse_in_thread: Parser
+    budget: Budget
+    bodies: SizedCache[int, PreparedCall]
+    instances: RenderedInstances
+    log: ThrottledLog
+    true_response: HTTPResponse
+
+
+class Tenancy(NamedTuple):
+    """Which parameters of the Enterprise edition a path refuses instead of ignoring."""
+
+    namespace: bool = False
+    partition: bool = False
+
+    def check_query(self, target: RequestTarget) -> None:
+        """@raise BadRequest: the query names a namespace or partition."""
+        if self.namespace and target.get("ns"):
+            raise BadRequest('Invalid query parameter: "ns" - Namespaces are a Consul Enterprise feature')
+        if self.partition and target.get("partition"):
+            raise BadRequest('Invalid query parameter: "partition" - Partitions are a Consul Enterprise feature')
+
+    def check_headers(self, request: Request) -> None:
+        """@raise BadRequest: a header names a namespace or partition."""
+        if self.namespace and request.header(b"x-consul-namespace"):
+            raise BadRequest('Invalid header: "X-Consul-Namespace" - Namespaces are a Consul Enterprise feature')
+        if self.partition and request.header(b"x-consul-partition"):
+            raise BadRequest('Invalid header: "X-Consul-Partition" - Partitions are a Consul Enterprise feature')
+
+
+#: Neither namespaces nor partitions.
+BOTH = Tenancy(True, True)
+PARTITION = Tenancy(False, True)
+IGNORED = Tenancy()
+
+#: The cached body of a request that has had no response yet; it matches no result.
+_NO_BODY: tuple[object, bytes] = (object(), b"")
+
+#: Returns the response, or a result for L{Action.render}, or a Deferred of either.
+Serve = Callable[[API, "PreparedCall", Request], object]
+#: Makes a request record from the target alone.
+Prepare = Callable[[API, RequestTarget, bytes], V]
+#: Copies a request record, with another name from the end of the path.
+Rename = Callable[[V, bytes], V]
+#: Makes a request record from the target and the body.
+Build = Callable[[API, "PreparedCall", Request], V]
+#: Makes the response from the result of a method.
+Render = Callable[[API, "PreparedCall", V], HTTPResponse]
+
+
+def _refuse_result(api: API, call: PreparedCall, result: object) -> NoReturn:
+    raise TypeError(f"not a response: {type(result).__name__}")
+
+
+class Action(NamedTuple):
+    """
+    What one HTTP method of a path does.
+
+    @ivar prepare: C{(api, target, path_suffix) -> anything}, cached for the target.
+    @ivar meta_on_error: whether errors have the headers of an index, too, as some of Consul's do.
+    @ivar render: makes the response if C{serve} returns the result of a method.
+    @ivar rename: a faster C{prepare}, from its result for the same query and another name. Neither name is empty.
+    @ivar variants: actions that replace this one if the query has their parameter. The first counts.
+    """
+
+    serve: Serve
+    prepare: Prepare[object] | None = None
+    tenancy: Tenancy = BOTH
+    meta_on_error: bool = False
+    render: Render[Any] = _refuse_result
+    rename: Rename[Any] | None = None
+    variants: tuple[tuple[str, Action], ...] = ()
+
+
+class PreparedCall(msgspec.Struct):
+    """
+    What follows from a request's head: its action, the prepared record, the token, and its metrics. It is cached as
+    long as the same requests come.
+
+    @ivar path_suffix: the path after the route's own.
+    @ivar control: the Cache-Control header.
+    @ivar accepts_gzip: whether the client accepts gzip.
+    @ivar cached_body: the last short body, and the value that it was made from.
+    @ivar is_repeated: whether a body was made for it before.
+    """
+
+    action: Action
+    target: RequestTarget
+    path_suffix: bytes
+    prepared: Any
+    pretty: bool
+    context: Context
+    timer: Sample
+    errors: Counter | None
+    control: str = ""
+    accepts_gzip: bool = False
+    cached_body: tuple[object, bytes] = _NO_BODY
+    is_repeated: bool = False
