@@ -20,7 +20,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Wire
 from txconsul.testing.clock import SimulatedClock
 from txconsul.transports import TransportContext
-from txconsul.transports.tls.provider import TLSTransport
+from txconsul.transports.tls.provider import TLSProvider
 
 PORT = 8301
 
@@ -50,7 +50,7 @@ class Host(DatagramProtocol):
         self.packets: list[tuple[bytes, tuple[str, int]]] = []
         self.metrics = Metrics()
         context = {"link": "lan", "traffic": "gossip", "datacenter": "dc1", "node_name": "n", **context}
-        self.network = TLSTransport().network(
+        self.network = TLSProvider().network(
             options, below, TransportContext(is_server=True, tls=tls, metrics=self.metrics, **context)
         )
 

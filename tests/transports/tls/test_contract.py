@@ -5,12 +5,12 @@ from __future__ import annotations
 from twisted.trial.unittest import TestCase
 
 from txconsul.testing import contracts
-from txconsul.transports.tls.provider import TLSTransport
+from txconsul.transports.tls.provider import TLSProvider
 
 
 class TLSTransportTests(contracts.TransportContract, TestCase):
     links = ("lan", "rpc", "wan")
     bad_options = ({"max_connections": "0"}, {"send_plaintext": "true"})
 
-    def make_provider(self) -> TLSTransport:
-        return TLSTransport()
+    def make_provider(self) -> TLSProvider:
+        return TLSProvider()

@@ -59,7 +59,7 @@ class TLSTransport:
         "_connection",
         "_creator",
         "_handshakes",
-        "_has_received",
+        "_has_begun",
         "_is_client",
         "_is_established",
         "_is_over",
@@ -93,7 +93,7 @@ class TLSTransport:
         self._size = 0
         self._producer: IProducer | None = None
         self._reason: Failure | None = None
-        self._has_received = self._is_queued = self._is_paused = False  # during the handshake
+        self._has_begun = self._is_queued = self._is_paused = False  # during the handshake
         self._is_established = self._is_over = False
         self._read_ended = self._write_ended = self._sent_close_notify = False
 
@@ -107,7 +107,7 @@ class TLSTransport:
         self._protocol.makeConnection(self)
         if self._is_client:
             connection.set_connect_state()
-            self._continue_handshake()
+            self._queue_step()
         else:
             connection.set_accept_state()
 
@@ -125,7 +125,9 @@ class TLSTransport:
         if self._is_over or self._read_ended:
             return
         if not self._is_established:
-            self._on_handshake_data(data)
+            if data:
+                self._connection.bio_write(data)
+                self._queue_step()
             return
         records = self._records
         plaintext, error = records.decrypt(data)
@@ -167,11 +169,8 @@ class TLSTransport:
 
     # ---- the handshake ----
 
-    def _on_handshake_data(self, data: bytes) -> None:
-        if not data:
-            return
-        self._connection.bio_write(data)
-        is_first, self._has_received = not self._has_received, True
+    def _queue_step(self) -> None:
+        is_first, self._has_begun = not self._has_begun, True
         handshakes = self._handshakes
         if handshakes is None:
             self._continue_handshake()
@@ -296,9 +295,12 @@ class TLSTransport:
         producer = self._producer
         self.unregisterProducer()  # Twisted's transports would wait for it
         self._send_output()
-        self.transport.loseConnection()
+        self._close_transport()
         if producer is not None:
             producer.stopProducing()
+
+    def _close_transport(self) -> None:
+        self.transport.loseConnection()
 
     def abortConnection(self) -> None:
         """Close the connection at once; unsent data is lost."""

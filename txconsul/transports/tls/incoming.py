@@ -13,7 +13,7 @@ from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import host_of
 from txconsul.transports.tls import wire
-from txconsul.transports.tls.connection import TLSConnection, TLSFailed
+from txconsul.transports.tls.connection import GossipConnection, TLSFailed
 from txconsul.transports.tls.link import TLSLink
 
 #: Seconds after which an unfinished handshake must make room for a new one, if there are too many.
@@ -123,7 +123,7 @@ class _Incoming(Protocol):
         self.transport.write(wire.UNEXPECTED_MESSAGE)
         return Protocol()
 
-    def _on_established(self, connection: TLSConnection) -> None:
+    def _on_established(self, connection: GossipConnection) -> None:
         self._link.handshakes.add()
         connection.attach(_Greeting(self))
 
@@ -163,7 +163,7 @@ class _Incoming(Protocol):
 class _Greeting(Protocol):
     """Reads the first bytes inside TLS, and hands the connection over."""
 
-    transport: TLSConnection
+    transport: GossipConnection
 
     def __init__(self, incoming: _Incoming) -> None:
         self._incoming = incoming
@@ -183,7 +183,7 @@ class _Greeting(Protocol):
 class _ReceivingProtocol(Protocol):
     """Receives the packets of one sender, and confirms them."""
 
-    transport: TLSConnection
+    transport: GossipConnection
 
     def __init__(self, acceptor: Acceptor, sender: wire.Address) -> None:
         self._acceptor = acceptor

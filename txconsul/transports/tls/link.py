@@ -15,7 +15,7 @@ from txconsul.net.dialing import factory_for
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.transports.context import TransportContext
-from txconsul.transports.tls.connection import TLSConnection, TLSFailed
+from txconsul.transports.tls.connection import GossipConnection, TLSFailed
 
 #: The default of the option C{max_connections}.
 CONNECTIONS_MAX = 128
@@ -77,9 +77,9 @@ class TLSLink:
         text = "gossip ({link}) with {host} is refused: {reason}"
         self.log.warn((host, str(reason)), text, link=self.name, host=host, reason=reason)
 
-    def create_incoming(self) -> TLSConnection:
+    def create_incoming(self) -> GossipConnection:
         """Create the TLS of an accepted connection."""
-        return TLSConnection(self.tls.serverConnectionForTLS, self._handshakes, self.clock, is_client=False)
+        return GossipConnection(self.tls, self._handshakes, self.clock, is_client=False)
 
     def dial(self, description: str, greeting: bytes, protocol: IProtocol) -> Deferred[None]:
         """
@@ -96,7 +96,7 @@ class TLSLink:
                 await deferLater(self.clock, _CERTIFICATE_SECONDS)
         except CancelledError:
             raise TLSFailed("this agent has no certificate yet") from None
-        connection = TLSConnection(self.tls.clientConnectionForTLS, self._handshakes, self.clock, is_client=True)
+        connection = GossipConnection(self.tls, self._handshakes, self.clock, is_client=True)
         try:
             await self.below.connect(description, factory_for(lambda: connection))
         except Exception:

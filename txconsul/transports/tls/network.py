@@ -15,7 +15,7 @@ from txconsul.interfaces import INetwork, IQueuedDatagramTransport, ISecureNetwo
 from txconsul.net.dialing import escape_argument
 from txconsul.net.reactor import parse_datagrams, parse_description
 from txconsul.transports.context import TransportContext
-from txconsul.transports.tls.connection import TLSConnection
+from txconsul.transports.tls.connection import GossipConnection
 from txconsul.transports.tls.incoming import Acceptor
 from txconsul.transports.tls.link import TLSLink
 from txconsul.transports.tls.outgoing import TLSPacketSender
@@ -107,7 +107,7 @@ class GossipOverTLS:
 class _StreamStarter(Protocol):
     """Hands a new connection over to the protocol of a factory."""
 
-    transport: TLSConnection
+    transport: GossipConnection
 
     def __init__(self, factory: IProtocolFactory) -> None:
         self._factory = factory

@@ -17,7 +17,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
 from txconsul.net.dialing import DialTarget
-from txconsul.transports.tls.connection import TLSConnection, TLSFailed
+from txconsul.transports.tls.connection import GossipConnection, TLSFailed
 from txconsul.transports.tls.link import TLSLink
 from txconsul.transports.tls.wire import PACKETS, Address, encode_packet, encode_sender
 
@@ -73,7 +73,7 @@ class PacketQueue:
         self._bytes = 0
         self._protocol: _SendingProtocol | None = None
         self._dialing: Deferred[None] | None = None
-        self._connection: TLSConnection | None = None
+        self._connection: GossipConnection | None = None
         self._has_confirmed = False
         self._timer: IDelayedCall | None = None
 
@@ -102,7 +102,7 @@ class PacketQueue:
             self._remove_oldest()
             self._link.drops.add()
 
-    def on_connected(self, connection: TLSConnection) -> None:
+    def on_connected(self, connection: GossipConnection) -> None:
         """The handshake is done."""
         self._connection, self._dialing = connection, None
         self._drop_stale()
@@ -191,7 +191,7 @@ class PacketQueue:
 class _SendingProtocol(Protocol):
     """One connection of a destination. @ivar destination: None once that has given up this connection."""
 
-    transport: TLSConnection
+    transport: GossipConnection
 
     def __init__(self, destination: PacketQueue) -> None:
         self.destination: PacketQueue | None = destination

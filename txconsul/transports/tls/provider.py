@@ -13,7 +13,7 @@ from txconsul.transports.providers import refuse_unknown_options
 
 
 @implementer(IPlugin, ITransportProvider)
-class TLSTransport:
+class TLSProvider:
     """Gossip over mutual TLS with the agents' certificates, without UDP."""
 
     name = "tls"
