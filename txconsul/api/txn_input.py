@@ -10,8 +10,6 @@ Source: Consul's documentation of the transaction HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
-from operator import attrgetter
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -20,11 +18,10 @@ from txconsul.codec import json
 from txconsul.records.base import Record, Text, Uint
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import NodeService, Weights
+from txconsul.records.copying import FieldsOf, copier
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnServiceOp
-
-R = TypeVar("R", NodeService, HealthCheck)
 
 
 class KVInput(Record, frozen=True):
@@ -79,6 +76,13 @@ class ServiceValue(NodeService, frozen=True):
     partition: str = ""
 
 
+_service_of = copier(
+    NodeService,
+    FieldsOf(ServiceValue, without="create_index content_hash datacenter namespace partition"),
+    given="tagged_addresses",
+)
+
+
 class ServiceInput(Record, frozen=True):
     """An operation on a service."""
 
@@ -88,8 +92,7 @@ class ServiceInput(Record, frozen=True):
 
     def to_txn_op(self) -> TxnServiceOp:
         """Convert the operation to its form in the Raft log."""
-        service = _as_base_class(NodeService, self.service)
-        service = replace(service, tagged_addresses=service.tagged_addresses or None)
+        service = _service_of(self.service, tagged_addresses=self.service.tagged_addresses or None)
         return TxnServiceOp(verb=self.verb, node=self.node, service=service)
 
 
@@ -100,6 +103,9 @@ class CheckValue(HealthCheck, frozen=True):
     partition: str = ""
 
 
+_check_of = copier(HealthCheck, FieldsOf(CheckValue, without="create_index namespace partition"))
+
+
 class CheckInput(Record, frozen=True):
     """An operation on a check."""
 
@@ -108,14 +114,7 @@ class CheckInput(Record, frozen=True):
 
     def to_txn_op(self) -> TxnCheckOp:
         """Convert the operation to its form in the Raft log."""
-        return TxnCheckOp(verb=self.verb, check=_as_base_class(HealthCheck, self.check))
-
-
-def _as_base_class(record: type[R], value: R) -> R:
-    """Copy a record as its base class, without C{create_index}, which the state store sets."""
-    names = record.__struct_fields__
-    fields = dict(zip(names, attrgetter(*names)(value), strict=True), create_index=0)
-    return record(**fields)
+        return TxnCheckOp(verb=self.verb, check=_check_of(self.check))
 
 
 class OpInput(Record, frozen=True):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
+from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest, node_of, node_values
 from txconsul.records.catalog.prepared_queries import PreparedQueryRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -93,9 +93,7 @@ class PendingWrites:
         stored = store.tables.nodes.rows.get(node.node.lower())
         if stored is None or self.get(DELETED_NODE, node.node):
             return True
-        return not skip_update and (
-            _comparable_fields(node) != _comparable_fields(stored) or bool(self.get(NODE, node.node))
-        )
+        return not skip_update and (node_values(node) != node_values(stored) or bool(self.get(NODE, node.node)))
 
     def add(self, store: Store, command: object) -> PendingWrite:
         """
@@ -175,25 +173,8 @@ class PendingWrites:
         return [*([] if stored is None else [stored.node]), *self.get(NODE_ID, id)]
 
 
-def node_of(request: RegisterRequest) -> Node:
-    """The node that a registration describes."""
-    return Node(
-        id=request.id,
-        node=request.node,
-        address=request.address,
-        datacenter=request.datacenter,
-        tagged_addresses=request.tagged_addresses,
-        meta=request.node_meta,
-        locality=request.locality,
-    )
-
-
 def _lowercase_key(*parts: str) -> tuple[str, ...]:
     return tuple(map(str.lower, parts))
-
-
-def _comparable_fields(node: Node) -> tuple[object, ...]:
-    return node.id, node.address, node.datacenter, node.tagged_addresses, node.meta, node.locality
 
 
 def _service_entries(node: str, service: NodeService) -> Iterator[Entry]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from txconsul.records.base import HIDE_JSON, OMIT_JSON, Record
+from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, Record
 from txconsul.records.catalog.services import (
     CheckType,
     ConnectProxyConfig,
@@ -93,7 +93,7 @@ class AgentServiceResponse(Record, frozen=True):
     meta: dict[str, str] | None = None
     peer_name: Annotated[str, OMIT_JSON] = ""
     port: int = 0
-    ports: Annotated[tuple[ServicePort, ...], OMIT_JSON] = ()
+    ports: Annotated[tuple[ServicePort, ...], OMIT_JSON, OMIT_WIRE] = ()
     proxy: Annotated[AgentProxy | None, OMIT_JSON] = None
     service: str = ""
     socket_path: Annotated[str, OMIT_JSON] = ""

@@ -13,6 +13,7 @@ import msgspec
 from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.copying import FieldsOf, copier
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.query import QueryMeta
@@ -30,6 +31,11 @@ class NodeInfo(Record, frozen=True):
     peer_name: Annotated[str, OMIT_JSON] = ""
     services: tuple[NodeService, ...] | None = None
     tagged_addresses: dict[str, str] | None = None
+
+
+node_info = copier(
+    NodeInfo, FieldsOf(Node, without="create_index modify_index datacenter locality"), given="meta services checks"
+)
 
 
 class ServiceInfo(Record, frozen=True):

@@ -28,13 +28,11 @@ from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
-from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest, registration_of
 from txconsul.records.catalog.prepared_queries import PreparedQuery
-from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.kv.sessions import Session
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARoot
@@ -284,11 +282,11 @@ def _registrations(rows: _Rows) -> _Values:
     yield from _group_by_node(services, service_ids)
     yield from _group_by_node(checks, check_ids)
     for key, node in sorted(rows["nodes"].items()):
-        yield write(_registration(node)), _WEIGHT
+        yield write(registration_of(node, service=None, check=None)), _WEIGHT
         for id in sorted(service_ids.get(key, ())):
-            yield write(_registration(node, service=services[key, id])), _WEIGHT
+            yield write(registration_of(node, service=services[key, id], check=None)), _WEIGHT
         for id in sorted(check_ids.get(key, ())):
-            yield write(_registration(node, check=checks[key, id])), _WEIGHT
+            yield write(registration_of(node, service=None, check=checks[key, id])), _WEIGHT
 
 
 def _group_by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, list[str]]) -> _Values:
@@ -297,20 +295,3 @@ def _group_by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, l
         ids_by_node.setdefault(node, []).append(id)
         if not count % _ROWS_PER_PAUSE:
             yield None, _PAUSE
-
-
-def _registration(node: Node, service: NodeService | None = None, check: HealthCheck | None = None) -> RegisterRequest:
-    return RegisterRequest(
-        datacenter=node.datacenter,
-        id=node.id,
-        node=node.node,
-        address=node.address,
-        tagged_addresses=node.tagged_addresses,
-        node_meta=node.meta,
-        locality=node.locality,
-        peer_name=node.peer_name,
-        create_index=node.create_index,
-        modify_index=node.modify_index,
-        service=service,
-        check=check,
-    )

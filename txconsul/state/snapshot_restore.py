@@ -19,7 +19,7 @@ from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
-from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest, node_of
 from txconsul.records.catalog.services import with_default_port
 from txconsul.records.command import Command
 from txconsul.records.config_entry.kinds import KINDS
@@ -162,18 +162,7 @@ def _restore_registration(store: Store, request: RegisterRequest) -> None:
     """Store a node, or one of its services or checks, unchanged."""
     tables, name = store.of_peer(request.peer_name).tables, request.node.lower()
     if name not in tables.nodes.rows:
-        node = Node(
-            id=request.id,
-            node=request.node,
-            address=request.address,
-            datacenter=request.datacenter,
-            tagged_addresses=request.tagged_addresses,
-            meta=request.node_meta,
-            peer_name=request.peer_name,
-            locality=request.locality,
-            create_index=request.create_index,
-            modify_index=request.modify_index,
-        )
+        node = node_of(request)
         tables.nodes.put(name, node)
         tables.raise_index(node.modify_index, "nodes", PEER + "nodes", node_index(name))
     service = request.service

@@ -13,6 +13,11 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from txconsul.language.duration import format_duration, parse_duration
+from txconsul.records.agent import AgentProxy, AgentServiceResponse, AgentUpstream
+from txconsul.records.base import Record
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.field_declarations import fields_of
+from txconsul.records.health import HealthCheck, HealthCheckDefinition
 
 Shape = Callable[[Any], object]
 
@@ -36,8 +41,14 @@ class ResultField(NamedTuple):
     shape: Shape = sort_keys
 
 
-def record(*fields: ResultField) -> Shape:
-    """Return a function that converts a JSON object to one with exactly these fields."""
+def record(*fields: ResultField, of: type[Record] = Record) -> Shape:
+    """
+    Return a function that converts a JSON object to one with exactly these fields.
+
+    @param of: its fields that Consul lacks (C{OMIT_WIRE}) follow, unless they are empty.
+    """
+    listed = {field.name for field in fields}
+    fields += _optional(" ".join(own.json for own in fields_of(of) if own.omit_wire and own.json not in listed))
 
     def shape(value: object) -> object:
         if not isinstance(value, Mapping):
@@ -109,6 +120,7 @@ _NODE = record(
     *_INDEXES,
     *_optional("Partition PeerName"),
     *_objects("Locality"),
+    of=Node,
 )
 NODES = list_of(_NODE)
 
@@ -125,6 +137,7 @@ _DEFINITION = record(
     *_string_fields("UDP GRPC OSService"),
     ResultField("GRPCUseTLS", False),
     *_optional("SessionName"),
+    of=HealthCheckDefinition,
 )
 
 
@@ -145,6 +158,7 @@ _CHECK = record(
     *_optional("PeerName"),
     ResultField("Definition", _convert_definition({}), shape=_convert_definition),
     *_INDEXES,
+    of=HealthCheck,
 )
 CHECKS = list_of(_CHECK)
 
@@ -154,6 +168,7 @@ _UPSTREAM = record(
     *_optional("Datacenter LocalBindAddress LocalBindPort LocalBindSocketPath LocalBindSocketMode Config"),
     ResultField("MeshGateway", {}),
     *_optional("CentrallyConfigured"),
+    of=AgentUpstream,
 )
 _PROXY = record(
     *_optional("EnvoyExtensions DestinationServiceName DestinationServiceID LocalServiceAddress LocalServicePort"),
@@ -164,6 +179,7 @@ _PROXY = record(
     ResultField("MeshGateway", {}),
     ResultField("Expose", {}),
     *_objects("AccessLogs"),
+    of=AgentProxy,
 )
 AGENT_SERVICE = record(
     *_optional("Kind"),
@@ -183,6 +199,7 @@ AGENT_SERVICE = record(
     *_TENANCY,
     *_optional("Datacenter"),
     *_objects("Locality"),
+    of=AgentServiceResponse,
 )
 SERVICE = list_of(
     record(

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from typing import Any, TypeVar
 
 from txconsul.language.duration import format_duration, parse_duration
-from txconsul.records.agent import CheckDefinition
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import CheckType, Weights
 from txconsul.records.field_declarations import Kind, Shape, fields_of
@@ -23,18 +22,19 @@ R = TypeVar("R", bound=Record)
 OUTPUT_SIZE_MAX = 4096
 
 #: Keys that differ from the attribute.
-_KEYS: dict[type[Record], dict[str, str]] = {
-    CheckType: {"check_id": "id", "h2_ping": "h2ping", "h2_ping_use_tls": "h2ping_use_tls", "script_args": "args"},
-    CheckDefinition: {"h2_ping": "h2ping", "h2_ping_use_tls": "h2ping_use_tls", "script_args": "args"},
-}
+_KEYS = {"h2_ping": "h2ping", "h2_ping_use_tls": "h2ping_use_tls", "script_args": "args"}
+
+
+def key_of(record: type[Record], attribute: str) -> str:
+    """Return the key of a field in a file."""
+    return "id" if record is CheckType and attribute == "check_id" else _KEYS.get(attribute, attribute)
 
 
 def from_configuration(record: type[R], values: Mapping[str, object]) -> R:
     """Convert the definition of a file, which the configuration parser has validated."""
-    keys = _KEYS.get(record, {})
     fields = {}
     for field in fields_of(record):
-        value = values.get(keys.get(field.attribute, field.attribute))
+        value = values.get(key_of(record, field.attribute))
         if value is not None:
             fields[field.attribute] = (
                 parse_duration(value)
@@ -61,13 +61,12 @@ def _from_file_value(shape: Shape, value: Any) -> object:
 
 def to_configuration(record: Record) -> dict[str, object]:
     """Convert a record to the format of a file, without empty values."""
-    keys = _KEYS.get(type(record), {})
     values = {}
     for field in fields_of(type(record)):
         value = getattr(record, field.attribute)
         if value != field.default or type(record) is Weights:
             converted = format_duration(value) if field.duration_input else _to_file_value(value)
-            values[keys.get(field.attribute, field.attribute)] = converted
+            values[key_of(type(record), field.attribute)] = converted
     return values
 
 

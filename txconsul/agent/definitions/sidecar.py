@@ -15,14 +15,20 @@ from txconsul.records.catalog.services import (
     CheckType,
     ConnectProxyConfig,
     NodeService,
+    ServiceConnect,
     ServiceDefinition,
     Upstream,
     with_default_port,
 )
+from txconsul.records.copying import FieldsOf, copier
 
 SUFFIX = "-sidecar-proxy"
 LOOPBACK = "127.0.0.1"
 _NO_CHECK = CheckType()
+_NO_CONNECT = ServiceConnect()
+_service_of = copier(
+    NodeService, FieldsOf(ServiceDefinition, without="name check checks token"), given="id service proxy connect"
+)
 
 
 def checks_of(definition: ServiceDefinition) -> tuple[CheckType, ...]:
@@ -59,27 +65,11 @@ def as_service(definition: ServiceDefinition) -> NodeService:
         proxy = msgspec.structs.replace(
             proxy, upstreams=tuple([_with_default_type(upstream) for upstream in proxy.upstreams])
         )
-    connect = definition.connect
-    plain = NodeService()
-    service = msgspec.structs.replace(
-        plain,
-        kind=definition.kind,
-        id=definition.id or definition.name,
-        service=definition.name,
-        tags=definition.tags,
-        address=definition.address,
-        meta=definition.meta,
-        port=definition.port,
-        ports=definition.ports,
-        socket_path=definition.socket_path,
-        weights=definition.weights,
-        enable_tag_override=definition.enable_tag_override,
-        locality=definition.locality,
-        tagged_addresses=definition.tagged_addresses,
-        proxy=proxy,
-        connect=plain.connect if connect is None else msgspec.structs.replace(connect, sidecar_service=None),
+    connect = msgspec.structs.replace(definition.connect, sidecar_service=None) if definition.connect else _NO_CONNECT
+    name = definition.name
+    return with_default_port(
+        _service_of(definition, id=definition.id or name, service=name, proxy=proxy, connect=connect)
     )
-    return with_default_port(service)
 
 
 def _with_default_type(upstream: Upstream) -> Upstream:

@@ -2,137 +2,64 @@
 The C{ContentHash} of a service, equal to that of Consul's agents: clients may keep one while the agent is replaced.
 
 It is the hash of the structure that Go clients read the response into (C{api.AgentService}), without its locality.
+A field that Consul 1.21 lacks is declared with C{OMIT_WIRE}, and counts only if it is set.
 
 Source: the declaration of that structure in Consul's Go client.
 """
 
 from __future__ import annotations
 
+from typing import Any
+
 from txconsul.codec.gohash import GoStruct, value_hash
-from txconsul.records.agent import AgentExposePath, AgentProxy, AgentServiceResponse, AgentUpstream
+from txconsul.records.agent import AgentExpose, AgentExposePath, AgentProxy, AgentServiceResponse, AgentUpstream
 from txconsul.records.base import Record
-from txconsul.records.catalog.services import MeshGatewayConfig, ServiceAddress, ServicePort
+from txconsul.records.catalog.services import ServiceConnect, Weights
+from txconsul.records.field_declarations import Kind, Shape, fields_of
+
+#: Where Go's structure differs from a record: its name, the fields that it lacks, and those with a fixed value.
+_GO_STRUCTS: dict[type[Record], tuple[str, tuple[str, ...], dict[str, object]]] = {
+    AgentServiceResponse: (
+        "AgentService",
+        ("Datacenter", "Locality"),
+        {"CreateIndex": 0, "ModifyIndex": 0, "ContentHash": "", "PeerName": ""},
+    ),
+    AgentProxy: ("AgentServiceConnectProxyConfig", ("MutualTLSMode",), {"EnvoyExtensions": []}),
+    AgentUpstream: ("Upstream", ("IngressHosts",), {"CentrallyConfigured": False}),
+    AgentExpose: ("ExposeConfig", (), {}),
+    AgentExposePath: ("ExposePath", (), {}),
+    ServiceConnect: ("AgentServiceConnect", ("PeerMeta",), {"Native": True, "SidecarService": None}),
+    Weights: ("AgentWeights", (), {}),
+}
 
 
 def content_hash(service: AgentServiceResponse) -> str:
-    """The hash of a service in the form of C{/v1/agent/service}."""
-    addresses = (service.tagged_addresses or {}).items()
-    # Without named ports, the hash is that of Consul 1.21, whose structure does not have them.
-    ports = {"Ports": [_port_struct(port) for port in service.ports]} if service.ports else {}
-    native = None if service.connect is None else GoStruct("AgentServiceConnect", Native=True, SidecarService=None)
-    return format(
-        value_hash(
-            GoStruct(
-                "AgentService",
-                Kind=service.kind,
-                ID=service.id,
-                Service=service.service,
-                Tags=[*(service.tags or ())],
-                Meta=service.meta or {},
-                Port=service.port,
-                **ports,
-                Address=service.address,
-                SocketPath=service.socket_path,
-                TaggedAddresses={tag: _address_struct(address) for tag, address in addresses},
-                Weights=GoStruct("AgentWeights", Passing=service.weights.passing, Warning=service.weights.warning),
-                EnableTagOverride=service.enable_tag_override,
-                CreateIndex=0,
-                ModifyIndex=0,
-                ContentHash="",
-                Proxy=None if service.proxy is None else _proxy_struct(service.proxy),
-                Connect=native,
-                PeerName="",
-            )
-        ),
-        "x",
-    )
+    """Return the hash of a service in the form of C{/v1/agent/service}."""
+    return format(value_hash(_go_struct(service)), "x")
 
 
-def _port_struct(port: ServicePort) -> GoStruct:
-    return GoStruct("ServicePort", Name=port.name, Port=port.port, Default=port.default)
+def _go_struct(record: Record) -> GoStruct:
+    name, lacking, fixed = _GO_STRUCTS.get(type(record), (type(record).__name__, (), {}))
+    values = {}
+    for field in fields_of(type(record)):
+        value = getattr(record, field.attribute)
+        if field.wire in lacking or (field.omit_wire and not value):
+            continue
+        if type(value) not in (str, int, bool):
+            is_nil = field.omit_json and value == field.default and field.shape.kind is Kind.RECORD
+            value = None if is_nil else _go_value(field.shape, value)
+        values[field.wire] = value
+    return GoStruct(name, **values | fixed)
 
 
-def _address_struct(address: ServiceAddress) -> GoStruct:
-    return GoStruct("ServiceAddress", Address=address.address, Port=address.port)
-
-
-def _proxy_struct(proxy: AgentProxy) -> GoStruct:
-    transparent, logs = proxy.transparent_proxy, proxy.access_logs
-    return GoStruct(
-        "AgentServiceConnectProxyConfig",
-        EnvoyExtensions=[],
-        DestinationServiceName=proxy.destination_service_name,
-        DestinationServiceID=proxy.destination_service_id,
-        LocalServiceAddress=proxy.local_service_address,
-        LocalServicePort=proxy.local_service_port,
-        LocalServiceSocketPath=proxy.local_service_socket_path,
-        Mode=proxy.mode,
-        TransparentProxy=_unless_empty(
-            transparent,
-            GoStruct(
-                "TransparentProxyConfig",
-                OutboundListenerPort=transparent.outbound_listener_port,
-                DialedDirectly=transparent.dialed_directly,
-            ),
-        ),
-        Config=_with_floats(proxy.config or {}),
-        Upstreams=[_upstream_struct(upstream) for upstream in proxy.upstreams or ()],
-        MeshGateway=_gateway_struct(proxy.mesh_gateway),
-        Expose=GoStruct(
-            "ExposeConfig", Checks=proxy.expose.checks, Paths=[_path_struct(path) for path in proxy.expose.paths or ()]
-        ),
-        AccessLogs=_unless_empty(
-            logs,
-            GoStruct(
-                "AccessLogsConfig",
-                Enabled=logs.enabled,
-                DisableListenerLogs=logs.disable_listener_logs,
-                Type=logs.type,
-                Path=logs.path,
-                JSONFormat=logs.json_format,
-                TextFormat=logs.text_format,
-            ),
-        ),
-    )
-
-
-def _unless_empty(record: Record, structure: GoStruct) -> GoStruct | None:
-    """The Go structure for a record; None if the record has only default values."""
-    return None if record == type(record)() else structure
-
-
-def _gateway_struct(gateway: MeshGatewayConfig) -> GoStruct:
-    return GoStruct("MeshGatewayConfig", Mode=gateway.mode)
-
-
-def _upstream_struct(upstream: AgentUpstream) -> GoStruct:
-    return GoStruct(
-        "Upstream",
-        DestinationType=upstream.destination_type,
-        DestinationPartition=upstream.destination_partition,
-        DestinationNamespace=upstream.destination_namespace,
-        DestinationPeer=upstream.destination_peer,
-        DestinationName=upstream.destination_name,
-        Datacenter=upstream.datacenter,
-        LocalBindAddress=upstream.local_bind_address,
-        LocalBindPort=upstream.local_bind_port,
-        LocalBindSocketPath=upstream.local_bind_socket_path,
-        LocalBindSocketMode=upstream.local_bind_socket_mode,
-        Config=_with_floats(upstream.config or {}),
-        MeshGateway=_gateway_struct(upstream.mesh_gateway),
-        CentrallyConfigured=False,
-    )
-
-
-def _path_struct(path: AgentExposePath) -> GoStruct:
-    return GoStruct(
-        "ExposePath",
-        ListenerPort=path.listener_port,
-        Path=path.path,
-        LocalPathPort=path.local_path_port,
-        Protocol=path.protocol,
-        ParsedFromCheck=path.parsed_from_check,
-    )
+def _go_value(shape: Shape, value: Any) -> object:
+    if shape.kind is Kind.RECORD and value is not None:
+        return _go_struct(value)
+    if shape.kind is Kind.LIST:
+        return [_go_value(shape.of, item) for item in value or ()]
+    if shape.kind is Kind.MAP:
+        return {name: _go_value(shape.of, item) for name, item in (value or {}).items()}
+    return _with_floats(value) if shape.kind is Kind.ANY else value
 
 
 def _with_floats(value: object) -> object:

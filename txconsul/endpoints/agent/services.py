@@ -7,7 +7,7 @@ Source: Consul's documentation of the agent HTTP API, services and checks.
 from __future__ import annotations
 
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -33,16 +33,31 @@ from txconsul.records.agent import (
     ServiceHealth,
     UpdateCheckRequest,
 )
-from txconsul.records.base import Record
-from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, Weights
+from txconsul.records.catalog.services import (
+    ConnectProxyConfig,
+    ExposeConfig,
+    ExposePath,
+    NodeService,
+    ServiceConnect,
+    Upstream,
+    Weights,
+)
+from txconsul.records.copying import FieldsOf, copier
 from txconsul.records.filter import filter_for, select_untyped
 from txconsul.records.health import CRITICAL, MAINTENANCE, MAINTENANCE_IDS, PASSING, WARNING, HealthCheck
-
-R = TypeVar("R", bound=Record)
 
 _KINDS_WITH_PROXY = frozenset(
     {"connect-proxy", "mesh-gateway", "terminating-gateway", "ingress-gateway", "api-gateway"}
 )
+_agent_service = copier(
+    AgentServiceResponse,
+    FieldsOf(NodeService, without="create_index modify_index locally_registered_as_sidecar peer_name"),
+    given="tags meta tagged_addresses weights datacenter proxy connect",
+)
+_agent_proxy = copier(AgentProxy, FieldsOf(ConnectProxyConfig), given="expose upstreams")
+_agent_expose = copier(AgentExpose, FieldsOf(ExposeConfig), given="paths")
+_agent_path = copier(AgentExposePath, FieldsOf(ExposePath))
+_agent_upstream = copier(AgentUpstream, FieldsOf(Upstream))
 
 
 def _local_services(server: DoorContext) -> LocalServices:
@@ -57,39 +72,22 @@ def to_agent_service(service: NodeService, datacenter: str) -> AgentServiceRespo
     weights = service.weights or Weights(passing=1, warning=1)
     if weights.passing <= 0:
         weights = msgspec.structs.replace(weights, passing=1)
-    return AgentServiceResponse(
-        kind=service.kind,
-        id=service.id,
-        service=service.service,
+    return _agent_service(
+        service,
         tags=service.tags or (),
         meta=service.meta or {},
-        port=service.port,
-        ports=service.ports,
-        address=service.address,
-        socket_path=service.socket_path,
         tagged_addresses=service.tagged_addresses or None,
-        enable_tag_override=service.enable_tag_override,
         weights=weights,
         datacenter=datacenter,
-        locality=service.locality,
         proxy=_to_agent_proxy(service.proxy) if service.kind in _KINDS_WITH_PROXY else None,
         connect=ServiceConnect(native=True) if service.connect.native else None,
     )
 
 
 def _to_agent_proxy(proxy: ConnectProxyConfig) -> AgentProxy:
-    expose = _convert(AgentExpose, proxy.expose, paths=_convert_all(AgentExposePath, proxy.expose.paths))
-    return _convert(AgentProxy, proxy, upstreams=_convert_all(AgentUpstream, proxy.upstreams), expose=expose)
-
-
-def _convert(kind: type[R], record: Record, **overrides: object) -> R:
-    """Copy a record to another class with the same fields, and override some of them."""
-    values = {name: getattr(record, name) for name in record.__struct_fields__}
-    return kind(**{**values, **overrides})
-
-
-def _convert_all(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, ...] | None:
-    return None if records is None else tuple([_convert(kind, record) for record in records])
+    paths, upstreams = proxy.expose.paths, proxy.upstreams
+    expose = _agent_expose(proxy.expose, paths=paths and tuple(map(_agent_path, paths)))
+    return _agent_proxy(proxy, expose=expose, upstreams=upstreams and tuple(map(_agent_upstream, upstreams)))
 
 
 @server("Agent.Services", LocalRequest, RoutingRule.AGENT)

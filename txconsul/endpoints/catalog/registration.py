@@ -15,13 +15,12 @@ import msgspec
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, write
-from txconsul.door.pending_writes import node_of
 from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
 from txconsul.endpoints.catalog.large_removals import before_deregistration, before_registration
 from txconsul.endpoints.mesh import envoy_customizations
 from txconsul.endpoints.mesh.service_validation import check_service
 from txconsul.errors import InvalidRequest
-from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest, node_of
 from txconsul.records.catalog.services import NodeService, with_default_port
 from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck, HealthCheckDefinition

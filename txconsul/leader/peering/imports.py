@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, RegisterRequest, registration_of
 from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck
 
@@ -94,18 +94,9 @@ def _register_request(instance: CheckServiceNode, peer: str) -> RegisterRequest:
     node, service = instance.node, instance.service
     assert node is not None
     assert service is not None
-    return RegisterRequest(
-        datacenter=node.datacenter,
-        id=node.id,
-        node=node.node,
-        address=node.address,
-        tagged_addresses=node.tagged_addresses,
-        node_meta=node.meta,
-        locality=node.locality,
-        peer_name=peer,
-        service=replace(service, peer_name=peer),
-        checks=tuple([replace(check, peer_name=peer) for check in instance.checks or ()]) or None,
-    )
+    checks = tuple([replace(check, peer_name=peer) for check in instance.checks or ()]) or None
+    request = registration_of(node, service=replace(service, peer_name=peer), check=None)
+    return replace(request, peer_name=peer, checks=checks, create_index=0, modify_index=0)
 
 
 def _comparable(instance: CheckServiceNode, peer: str) -> tuple[object, ...]:

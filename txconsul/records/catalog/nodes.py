@@ -7,6 +7,7 @@ CheckServiceNode.
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import Annotated
 
 from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Record, Uint
@@ -19,6 +20,7 @@ from txconsul.records.catalog.services import (
     ServicePort,
     Weights,
 )
+from txconsul.records.copying import FieldsOf, copier
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import WriteRequest
 
@@ -125,32 +127,32 @@ class DeregisterRequest(WriteRequest, frozen=True):
     service_id: str = ""
 
 
+_service_node = copier(
+    ServiceNode,
+    FieldsOf(Node, "node_", without="create_index modify_index locality partition peer_name"),
+    FieldsOf(NodeService, "service_", without="service locally_registered_as_sidecar"),
+    given="service_name service_tags service_weights service_meta",
+)
+_NO_WEIGHTS = Weights()
+
+#: Returns the node that a registration describes.
+node_of = copier(
+    Node, FieldsOf(RegisterRequest, "node_", without="check checks service skip_node_update token updates_locality")
+)
+#: Returns the registration of a node.
+registration_of = copier(RegisterRequest, FieldsOf(Node, "node_", without="partition"), given="service check")
+#: Returns the values of a node that a registration with its name can change.
+node_values = attrgetter(*sorted({*Node.__struct_fields__} - {"node", "partition", "create_index", "modify_index"}))
+
+
 def with_node(row: tuple[Node, NodeService]) -> ServiceNode:
-    """An instance with its node, as one record."""
+    """Return an instance with its node, as one record."""
     node, service = row
-    return ServiceNode(
-        id=node.id,
-        node=node.node,
-        address=node.address,
-        datacenter=node.datacenter,
-        tagged_addresses=node.tagged_addresses,
-        node_meta=node.meta,
-        service_kind=service.kind,
-        service_id=service.id,
+    return _service_node(
+        node,
+        service,
         service_name=service.service,
         service_tags=service.tags or (),
-        service_address=service.address,
-        service_tagged_addresses=service.tagged_addresses,
-        service_weights=service.weights or Weights(),
+        service_weights=service.weights or _NO_WEIGHTS,
         service_meta=service.meta or {},
-        service_port=service.port,
-        service_ports=service.ports,
-        service_socket_path=service.socket_path,
-        service_enable_tag_override=service.enable_tag_override,
-        service_proxy=service.proxy,
-        service_connect=service.connect,
-        service_locality=service.locality,
-        peer_name=service.peer_name,
-        create_index=service.create_index,
-        modify_index=service.modify_index,
     )

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.ui import NodeInfo, ServiceSummary
+from txconsul.records.ui import NodeInfo, ServiceSummary, node_info
 from txconsul.state.catalog.list_rows import LazyRow
 from txconsul.state.catalog.service_summaries import Summaries, listing_summary
 from txconsul.state.db.memory_release import clear_in_steps
@@ -190,17 +190,7 @@ class Listings:
         for version in [(service.meta or {}).get("version") for service in services if service.id == "consul"]:
             if version and _VERSION not in (meta or {}):
                 meta = {**(meta or {}), _VERSION: version}
-        return NodeInfo(
-            id=node.id,
-            node=node.node,
-            partition=node.partition,
-            peer_name=node.peer_name,
-            address=node.address,
-            tagged_addresses=node.tagged_addresses,
-            meta=meta,
-            services=tuple(services),
-            checks=tuple(checks),
-        )
+        return node_info(node, meta=meta, services=tuple(services), checks=tuple(checks))
 
     def _node_rows(self, name: str) -> list[LazyRow]:
         return [LazyRow(name, self.node)] if name in self._tables.nodes.rows else []

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
-from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.nodes import Node, RegisterRequest, node_of, node_values
 from txconsul.records.catalog.services import NodeService, ServiceAddress, Weights, with_default_port
 from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
 from txconsul.state.catalog.metadata_validation import check_service_metadata
@@ -122,17 +122,8 @@ class CatalogWriter:
         _require_one_peer(request, service, checks)
         key = request.node.lower()
         present = self._tables.nodes.rows.get(key)
-        if present is None or (not request.skip_node_update and _changes_node(request, present)):
-            node = Node(
-                id=request.id,
-                node=request.node,
-                address=request.address,
-                datacenter=request.datacenter,
-                tagged_addresses=request.tagged_addresses,
-                meta=request.node_meta,
-                peer_name=request.peer_name,
-                locality=request.locality,
-            )
+        node = node_of(request)
+        if present is None or (not request.skip_node_update and node_values(node) != node_values(present)):
             try:
                 self.ensure_node(index, node, request.updates_locality)
             except InvalidRequest as error:
@@ -454,18 +445,6 @@ def _affected_indexes(tables: Tables, service: NodeService) -> tuple[str, ...]:
 
 
 # ---- comparisons ----
-
-
-def _changes_node(request: RegisterRequest, node: Node) -> bool:
-    return (
-        request.id != node.id
-        or request.address != node.address
-        or request.datacenter != node.datacenter
-        or request.peer_name != node.peer_name
-        or request.tagged_addresses != node.tagged_addresses
-        or request.node_meta != node.meta
-        or request.locality != node.locality
-    )
 
 
 def _same_node(node: Node, other: Node) -> bool:

@@ -1,5 +1,5 @@
 """
-The schemas of services, checks and localities in configuration files.
+The schemas of services, checks and localities in configuration files. They follow from the records.
 
 Source: Consul's "Services configuration reference" and "Health check configuration reference".
 """
@@ -12,32 +12,56 @@ from txconsul.agent.configuration.value_types import (
     INT,
     OPAQUE,
     STRING,
-    STRING_LISTS,
-    STRING_MAP,
     STRINGS,
     BlockKind,
     BlockList,
     BlockMap,
+    Map,
     ValueKind,
 )
+from txconsul.agent.definitions.conversion import key_of
+from txconsul.records.agent import CheckDefinition
+from txconsul.records.base import Record
+from txconsul.records.catalog import services
+from txconsul.records.field_declarations import Kind, Shape, fields_of
+
+#: The fields that a file cannot set.
+_WITHOUT_KEY: dict[type[Record], tuple[str, ...]] = {
+    CheckDefinition: ("check_id", "proxy_grpc", "proxy_http"),
+    services.ConnectProxyConfig: ("access_logs", "envoy_extensions", "mutual_tls_mode"),
+    services.ExposePath: ("parsed_from_check",),
+    services.ServiceConnect: ("peer_meta",),
+    services.Upstream: ("centrally_configured", "ingress_hosts"),
+}
+_SCALARS: dict[type, ValueKind] = {bool: BOOL, int: INT, str: STRING}
+#: The blocks that are not just the keys of their record.
+_BLOCKS: dict[type[Record], BlockKind] = {}
 
 
-def _keys(kind: ValueKind, words: str) -> dict[str, ValueKind]:
-    return dict.fromkeys(words.split(), kind)
+def _keys(record: type[Record]) -> dict[str, ValueKind]:
+    return {
+        key_of(record, field.attribute): DURATION if field.duration_input else _kind(field.shape)
+        for field in fields_of(record)
+        if field.attribute not in _WITHOUT_KEY.get(record, ())
+    }
 
 
-LOCALITY = BlockKind(_keys(STRING, "region zone"), whole=True)
+def _kind(shape: Shape) -> ValueKind:
+    if shape.kind is Kind.SCALAR:
+        return _SCALARS[shape.of]
+    if shape.kind is Kind.RECORD:
+        return _BLOCKS.get(shape.of) or BlockKind(_keys(shape.of))
+    if shape.of.kind is Kind.ANY:
+        return OPAQUE
+    item = _kind(shape.of)
+    if isinstance(item, BlockKind):
+        return BlockList(item) if shape.kind is Kind.LIST else BlockMap(item)
+    return {STRING: STRINGS}[item] if shape.kind is Kind.LIST else Map(item)
 
-CHECK = BlockKind(
-    _keys(
-        STRING,
-        "id name notes service_id token status http method body tcp udp docker_container_id shell grpc tls_server_name"
-        " alias_node alias_service h2ping os_service plugin",
-    )
-    | _keys(BOOL, "disable_redirects tcp_use_tls grpc_use_tls tls_skip_verify h2ping_use_tls")
-    | _keys(INT, "output_max_size success_before_passing failures_before_warning failures_before_critical")
-    | _keys(DURATION, "interval timeout ttl deregister_critical_service_after")
-    | {"args": STRINGS, "header": STRING_LISTS, "plugin_options": STRING_MAP},
+
+LOCALITY = _BLOCKS[services.Locality] = BlockKind(_keys(services.Locality), whole=True)
+CHECK = _BLOCKS[services.CheckType] = BlockKind(
+    _keys(CheckDefinition),
     aliases={
         "serviceid": "service_id",
         "scriptargs": "args",
@@ -47,53 +71,8 @@ CHECK = BlockKind(
     },
     whole=True,
 )
-
-_MESH_GATEWAY = BlockKind({"mode": STRING})
-_UPSTREAM = BlockKind(
-    _keys(
-        STRING,
-        "destination_type destination_namespace destination_partition destination_peer destination_name datacenter"
-        " local_bind_address local_bind_socket_path local_bind_socket_mode",
-    )
-    | {"local_bind_port": INT, "config": OPAQUE, "mesh_gateway": _MESH_GATEWAY}
-)
-_PROXY = BlockKind(
-    _keys(
-        STRING, "destination_service_name destination_service_id local_service_address local_service_socket_path mode"
-    )
-    | {
-        "local_service_port": INT,
-        "transparent_proxy": BlockKind({"outbound_listener_port": INT, "dialed_directly": BOOL}),
-        "config": OPAQUE,
-        "upstreams": BlockList(_UPSTREAM),
-        "mesh_gateway": _MESH_GATEWAY,
-        "expose": BlockKind(
-            {
-                "checks": BOOL,
-                "port": INT,
-                "paths": BlockList(
-                    BlockKind(_keys(INT, "listener_port local_path_port") | _keys(STRING, "path protocol"))
-                ),
-            }
-        ),
-    }
-)
-_SERVICE_FIELDS: dict[str, ValueKind] = (
-    _keys(STRING, "kind id name address socket_path token")
-    | _keys(STRINGS, "tags")
-    | {
-        "tagged_addresses": BlockMap(BlockKind({"address": STRING, "port": INT})),
-        "meta": STRING_MAP,
-        "port": INT,
-        "ports": BlockList(BlockKind({"name": STRING, "port": INT, "default": BOOL})),
-        "check": CHECK,
-        "checks": BlockList(CHECK),
-        "weights": BlockKind(_keys(INT, "passing warning")),
-        "enable_tag_override": BOOL,
-        "proxy": _PROXY,
-        "locality": LOCALITY,
-    }
-)
-SERVICE = BlockKind(_SERVICE_FIELDS, whole=True)
+_BLOCKS[services.ExposeConfig] = BlockKind(_keys(services.ExposeConfig) | {"port": INT})
 # A sidecar is a service within a service, to any depth: the description must contain itself.
-_SERVICE_FIELDS["connect"] = BlockKind({"native": BOOL, "sidecar_service": SERVICE})
+_SERVICE_KEYS: dict[str, ValueKind] = {}
+SERVICE = _BLOCKS[services.ServiceDefinition] = BlockKind(_SERVICE_KEYS, whole=True)
+_SERVICE_KEYS |= _keys(services.ServiceDefinition)

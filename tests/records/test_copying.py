@@ -1,0 +1,44 @@
+"""Copies between records."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.records.base import Record
+from txconsul.records.copying import FieldsOf, copier
+
+
+class Host(Record, frozen=True):
+    name: str = ""
+    zone: str = ""
+
+
+class Program(Record, frozen=True):
+    name: str = ""
+    port: int = 0
+
+
+class Process(Record, frozen=True):
+    host_name: str = ""
+    name: str = ""
+    port: int = 0
+    zone: str = ""
+
+
+class CopierTests(SynchronousTestCase):
+    def test_places(self):
+        """A field goes to the one with its name, with or without the prefix, unless that one is given."""
+        join = copier(Process, FieldsOf(Host, "host_"), FieldsOf(Program), given="port")
+        process = join(Host("a", "east"), Program("web", 80), port=443)
+        self.assertEqual(process, Process("a", "web", 443, "east"))
+        self.assertEqual(copier(Host, FieldsOf(Process, "host_", without="name port"))(process), Host("a", "east"))
+        self.assertEqual(copier(Process, FieldsOf(Program))(Program("web", 80)), Process(name="web", port=80))
+
+    def test_refused(self):
+        """A field without a place of its own is refused when the function is made, and so is an unknown field."""
+        for target, sources, message in [
+            (Program, [FieldsOf(Host)], "Host.zone has no place in Program"),
+            (Process, [FieldsOf(Host), FieldsOf(Program)], "Program.name has no place in Process"),
+            (Process, [FieldsOf(Host, without="port")], "Host.port has no place in Process"),
+        ]:
+            self.assertEqual(str(self.assertRaises(TypeError, copier, target, *sources)), message)
