@@ -170,7 +170,7 @@ class Agent(ReportingMultiService):
         parts = [
             # This comes first, since a definition may still be refused when it is applied.
             reloading.at_once(
-                lambda configuration: self._local_parts.registrations.reload_in_steps(
+                lambda configuration: self._local_parts.registrations.loader.reload_in_steps(
                     configuration.services, configuration.checks
                 )
             ),
@@ -249,7 +249,7 @@ class Agent(ReportingMultiService):
         if self._is_stopping:
             return
         configuration = self.reloading.current
-        self._local_parts.registrations.load(configuration.services, configuration.checks)
+        self._local_parts.registrations.loader.load(configuration.services, configuration.checks)
         self._loaded.callback(None)
         await self.listeners.open()
         self._basic.cache_budget.measure()

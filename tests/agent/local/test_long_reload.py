@@ -11,13 +11,13 @@ from txconsul.records.catalog.services import CheckType, ServiceDefinition
 
 
 class LongReloadTests(SynchronousTestCase):
-    """L{Registrations.reload_in_steps}."""
+    """L{DefinitionLoader.reload_in_steps}."""
 
     def load(self) -> None:
         """Start an agent with the service C{old} from a file, and C{api} from a request."""
         self.agent = LocalAgent()
         self.registrations = self.agent.registrations
-        self.registrations.load([{"name": "old", "checks": [{"ttl": "1m"}]}], [])
+        self.registrations.loader.load([{"name": "old", "checks": [{"ttl": "1m"}]}], [])
         self.registrations.register_service(ServiceDefinition(name="api"), "", False)
 
     def test_steps(self) -> None:
@@ -25,7 +25,7 @@ class LongReloadTests(SynchronousTestCase):
         self.load()
         woken: list[int] = []
         self.agent.local.watch(EVERYTHING, lambda: woken.append(len(self.registrations.services())))
-        steps = self.registrations.reload_in_steps([{"name": f"s{number}"} for number in range(9)], [])
+        steps = self.registrations.loader.reload_in_steps([{"name": f"s{number}"} for number in range(9)], [])
         self.assertEqual({len(self.registrations.services()) for _ in steps}, set(range(1, 11)))
         self.assertEqual(set(woken), {10})
 
@@ -35,7 +35,7 @@ class LongReloadTests(SynchronousTestCase):
         old = ServiceDefinition(name="old", check=CheckType(ttl=60 * 10**9))
         for count in range(1, 10):
             self.load()
-            steps = self.registrations.reload_in_steps(*files)
+            steps = self.registrations.loader.reload_in_steps(*files)
             for _ in range(count):
                 next(steps, None)
             self.registrations.register_service(old, "", False)

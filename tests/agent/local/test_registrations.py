@@ -46,7 +46,7 @@ class RegistrationTestCase(SynchronousTestCase):
     def started(self, services: Any = (), checks: Any = (), **more: Any) -> LocalAgent:
         """Return another agent with the same data directory."""
         agent = LocalAgent(self.directory, **more)
-        agent.registrations.load(services, checks)
+        agent.registrations.loader.load(services, checks)
         agent.registrations.startService()
         self.addCleanup(agent.registrations.stopService)
         return agent
@@ -348,7 +348,7 @@ class PersistenceTests(RegistrationTestCase):
         for seconds, status in ((599, PASSING), (601, CRITICAL)):
             later = LocalAgent(self.directory)
             later.wall += seconds
-            later.registrations.load((), ())
+            later.registrations.loader.load((), ())
             self.assertEqual(later.registrations.checks()["beat"].status, status)
 
     def test_expired(self) -> None:
@@ -357,14 +357,14 @@ class PersistenceTests(RegistrationTestCase):
         self.agent.registrations.update_check("beat", PASSING, "well")
         late = LocalAgent(self.directory)
         late.wall += 599
-        late.registrations.load((), ())
+        late.registrations.loader.load((), ())
         self.agent = late
         self.assertEqual(self.status("beat"), (PASSING, "well"))
         late.clock.advance(1)
         self.assertEqual(self.status("beat"), (CRITICAL, "TTL expired"), "an expired check loses its old output")
         later = LocalAgent(self.directory)
         later.wall += 601
-        later.registrations.load((), ())
+        later.registrations.loader.load((), ())
         self.agent = later
         self.assertEqual(self.status("beat"), (CRITICAL, ""))
 
@@ -458,7 +458,7 @@ class ConfiguredTests(RegistrationTestCase):
             ([{"name": "new", "check": script}], [], 'service "new"'),
             ([{"name": "new", "port": 1, "connect": sidecar}], [], 'service "new"'),
         ):
-            error = self.assertRaises(InvalidRequest, self.agent.registrations.reload, services, checks)
+            error = self.assertRaises(InvalidRequest, self.agent.registrations.loader.reload, services, checks)
             self.assertTrue(str(error).startswith(f"Failed to register {whose}: {off}"), str(error))
             self.assertEqual({*self.agent.registrations.services()}, {"web"})
             self.assertEqual({*self.agent.registrations.checks()}, {"disk"})
@@ -473,12 +473,12 @@ class ConfiguredTests(RegistrationTestCase):
             ([{"name": "new"}, {"port": 1}], [], 'Failed to register service "": Service name missing'),
             ([{"name": "new"}], [{**ttl, "service_id": "web"}], "check 'c': ServiceID \"web\" does not exist"),
         ):
-            error = self.assertRaises(InvalidRequest, self.agent.registrations.reload, services, checks)
+            error = self.assertRaises(InvalidRequest, self.agent.registrations.loader.reload, services, checks)
             self.assertIn(text, str(error))
             self.assertEqual({*self.agent.registrations.services()}, {"web", "web-sidecar-proxy", "by-api"})
         for owner in ("web", "web-sidecar-proxy", "by-api"):
             files = [{"name": "web", "connect": {"sidecar_service": {}}}], [{**ttl, "service_id": owner}]
-            self.agent.registrations.reload(*files)
+            self.agent.registrations.loader.reload(*files)
             self.assertEqual(self.agent.registrations.checks()["c"].service_id, owner)
 
     def test_everyKind(self) -> None:
@@ -514,7 +514,9 @@ class ConfiguredTests(RegistrationTestCase):
         self.agent.registrations.register_check(CheckDefinition(name="of-old", service_id="old", ttl=SECOND), "")
         self.agent.registrations.register_check(CheckDefinition(name="of-web", service_id="web", ttl=SECOND), "")
         self.agent.registrations.update_check("disk", PASSING, "roomy")
-        self.agent.registrations.reload([{"name": "web", "port": 2, "tags": ["blue"]}, {"name": "fresh"}], checks)
+        self.agent.registrations.loader.reload(
+            [{"name": "web", "port": 2, "tags": ["blue"]}, {"name": "fresh"}], checks
+        )
         self.assertEqual({*self.agent.registrations.services()}, {"web", "fresh", "by-api"})
         self.assertEqual(self.agent.registrations.services()["web"].port, 2)
         self.assertEqual({*self.agent.registrations.checks()}, {"disk", "of-web"})

@@ -22,7 +22,7 @@ class RunningState(ABC):
         self.directory = self.mktemp()
         self.agent = LocalAgent(self.directory, limits=CheckLimits(scripts_local=True, scripts_remote=True))
         self.own = self.agent.registrations
-        self.own.load((), ())
+        self.own.loader.load((), ())
         self.own.startService()
         self.addCleanup(self.own.stopService)
 
@@ -52,7 +52,7 @@ class RunningState(ABC):
         for seconds, status in ((599, PASSING), (599, PASSING), (601, CRITICAL)):
             restarted = LocalAgent(self.directory)
             restarted.wall += seconds
-            restarted.registrations.load([service], ())
+            restarted.registrations.loader.load([service], ())
             self.assertEqual(restarted.registrations.checks()["c"].status, status)
 
     def test_failureCount(self: Any) -> None:
@@ -90,7 +90,7 @@ class ReloadTests(RunningState, SynchronousTestCase):
 
     def define(self, service: dict[str, Any]) -> None:
         """Reload."""
-        self.own.reload([service], [])
+        self.own.loader.reload([service], [])
 
 
 class RegistrationTests(RunningState, SynchronousTestCase):
@@ -108,7 +108,7 @@ class RegistrationTests(RunningState, SynchronousTestCase):
         restarted = LocalAgent(self.directory)
         restarted.wall += 9
         self.own = restarted.registrations
-        self.own.load((), ())
+        self.own.loader.load((), ())
         self.define(service)
         restarted.clock.advance(1)
         self.assertEqual(self.own.checks()["c"].status, CRITICAL)

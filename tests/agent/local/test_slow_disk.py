@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.local import registrations
+from txconsul.agent.local import registrations, stored_changes
 from txconsul.errors import Unavailable
 from txconsul.records.agent import LocalRequest, RegisterServiceRequest
 from txconsul.records.catalog.services import CheckType, ServiceConnect, ServiceDefinition
@@ -41,7 +41,7 @@ class SlowDiskTests(SynchronousTestCase):
     def restarted(self) -> registrations.Registrations:
         """Return what another start finds in the data directory."""
         agent = LocalAgent(self.directory)
-        agent.registrations.load((), ())
+        agent.registrations.loader.load((), ())
         return agent.registrations
 
     def break_services(self) -> None:
@@ -77,7 +77,7 @@ class SlowDiskTests(SynchronousTestCase):
 
     def test_tooMany(self) -> None:
         """The registrations that wait are limited, also if their clients are gone."""
-        self.patch(registrations, "UNSTORED_MAX", 2)
+        self.patch(stored_changes, "UNSTORED_MAX", 2)
         for name in ("a", "b"):
             result = self.register(name)
             result.cancel()

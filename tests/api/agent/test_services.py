@@ -259,12 +259,12 @@ class BlockingTests(AgentTestCase):
 
     def test_reloaded(self) -> None:
         """A blocking query sees the result of a reload, and not the moment without the service."""
-        self.agent.registrations.reload([{"name": "conf", "port": 1}], [])
+        self.agent.registrations.loader.reload([{"name": "conf", "port": 1}], [])
         self.hash = self.asking.get("/v1/agent/service/conf")["ContentHash"]
         answer = self.asking.raw("GET", f"/v1/agent/service/conf?hash={self.hash}")
-        self.agent.registrations.reload([{"name": "conf", "port": 1}], [])
+        self.agent.registrations.loader.reload([{"name": "conf", "port": 1}], [])
         self.assertNoResult(answer)
-        self.agent.registrations.reload([{"name": "conf", "port": 2}], [])
+        self.agent.registrations.loader.reload([{"name": "conf", "port": 2}], [])
         found = self.successResultOf(answer)
         self.assertEqual((found.status, json.loads(found.body)["Port"]), (200, 2))
 

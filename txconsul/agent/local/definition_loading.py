@@ -1,0 +1,177 @@
+"""Register the definitions of the configuration files, and at the start also the stored registrations."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Mapping
+
+import msgspec
+from twisted.logger import Logger
+
+from txconsul.agent.checks.check_types import runs_as
+from txconsul.agent.definitions.sidecar import SUFFIX
+from txconsul.agent.local.config_file_definitions import FileDefinitions, convert_in_steps
+from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck, PersistedService
+from txconsul.agent.local.registration_table import RegisteredCheck, RegisteredService, RegistrationTable
+from txconsul.agent.local.running_checks import RunningChecks
+from txconsul.agent.local_state import LocalState
+from txconsul.driver import finish
+from txconsul.errors import TxconsulError
+from txconsul.records.catalog.services import (
+    ConnectProxyConfig,
+    with_default_port,
+)
+from txconsul.records.health import CRITICAL
+
+
+class DefinitionLoader:
+    """Fills the table of registrations at the start, and changes it for a reload."""
+
+    _log = Logger("txconsul.agent")
+
+    def __init__(
+        self, table: RegistrationTable, local: LocalState, running: RunningChecks, files: DefinitionFiles
+    ) -> None:
+        self._table = table
+        self._local = local
+        self._running = running
+        self._files = files
+        self._loaded = False
+
+    def load(self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]) -> None:
+        """
+        Register the definitions of the configuration files, which have passed the parser's checks, and the stored
+        registrations. A file's definition has priority over a stored one with the same id. Checks whose service does
+        not exist are left out.
+
+        @raise TxconsulError: a definition is invalid.
+        """
+        stored = self._files.services()
+        definitions = finish(
+            self._read_files(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
+        )
+        self._table.is_restoring = self._loaded = True
+        try:
+            with self._local.at_once():
+                finish(self._load_services(definitions))
+                for persisted in stored:
+                    self._restore_service(persisted)
+                finish(self._load_checks(definitions))
+                for persisted_check in self._files.checks():
+                    self._restore_check(persisted_check)
+        finally:
+            self._table.is_restoring = False
+            self._files.commit_unobserved()
+
+    def reload(self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]) -> None:
+        """
+        Replace the definitions of the configuration files. Unchanged checks keep running, changed ones keep their
+        status, and registrations from the HTTP API stay.
+
+        @raise TxconsulError: a definition is invalid. Nothing has changed then.
+        """
+        finish(self._reload(services, checks))
+
+    def reload_in_steps(
+        self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]
+    ) -> Generator[None, None, None]:
+        """Like L{reload}, but requests may run between the steps. Watches see one change, at the end."""
+        if self._loaded:
+            yield from self._reload(services, checks)
+        else:  # load() must not run in between
+            self.reload(services, checks)
+
+    def _reload(
+        self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]
+    ) -> Generator[None, None, None]:
+        definitions = yield from self._read_files(services, checks, () if self._loaded else self._files.services())
+        try:
+            with self._local.at_once():
+                yield from self._replace_definitions(definitions)
+        finally:
+            self._files.commit_unobserved()
+
+    def _replace_definitions(self, definitions: FileDefinitions) -> Generator[None, None, None]:
+        old_checks = {id: registered for id, registered in self._table.checks.items() if registered.configured}
+        gone = {
+            id: old for id, old in self._table.services.items() if old.configured and id not in definitions.service_ids
+        }
+        # Their ports are free for new sidecars. Their checks may move to another service.
+        for id, service in gone.items():
+            if self._table.services.get(id) is service:
+                self._table.remove_service_only(id)
+            yield
+        yield from self._load_services(definitions)
+        yield from self._load_checks(definitions)
+        for id, registered in old_checks.items():
+            if self._table.checks.get(id) is registered:
+                self._table.remove_check(id)
+            yield
+        for id in gone:
+            if id not in self._table.services:  # a request may have registered it again
+                self._table.remove_checks_of(id)
+            yield
+        for id in list(self._table.checks):
+            check = self._table.checks.get(id)
+            if check is not None and not check.configured and check.check.service_id in definitions.service_ids:
+                self._table.run_check(check)  # the name or the tags of its service may have changed
+                yield
+
+    def _read_files(
+        self,
+        services: Iterable[Mapping[str, object]],
+        checks: Iterable[Mapping[str, object]],
+        stored: Iterable[PersistedService],
+        warn: Callable[[str], object] | None = None,
+    ) -> Generator[None, None, FileDefinitions]:
+        by_api = {id for id, registered in self._table.services.items() if not registered.configured}
+        by_api.update(persisted.service.id for persisted in stored)
+        return convert_in_steps(
+            services, checks, by_api, lambda check: self._running.validate(check, configured=True), warn
+        )
+
+    def _load_services(self, definitions: FileDefinitions) -> Generator[None, None, None]:
+        for registration in definitions.services:
+            self._table.register(registration, registration.definition.token, replace_checks=False, configured=True)
+            yield
+
+    def _load_checks(self, definitions: FileDefinitions) -> Generator[None, None, None]:
+        for definition in definitions.checks:
+            if definition.service_id and definition.service_id not in self._table.services:
+                continue  # a request has deregistered its service since the validation
+            # As in Consul, separate checks in files have no type. Aliases need theirs to recognize each other.
+            type = "alias" if runs_as(definition) == "alias" else ""
+            self._table.register_check(definition, definition.token, configured=True, type=type)
+            yield
+
+    def _restore_service(self, persisted: PersistedService) -> None:
+        service = persisted.service
+        if not service.id or self._local.service(service.id) is not None:
+            self._files.forget_service(service.id)
+            return
+        service = msgspec.structs.replace(
+            service,
+            locally_registered_as_sidecar=persisted.locally_registered_as_sidecar,
+            create_index=0,
+            modify_index=0,
+        )
+        if not service.kind and service.proxy.destination_service_id == f"{service.id}{SUFFIX}":
+            # Earlier releases stored the sidecar as the destination of its own service.
+            service = msgspec.structs.replace(service, proxy=ConnectProxyConfig())
+        self._table.put_service(RegisteredService(with_default_port(service), persisted.token, configured=False))
+
+    def _restore_check(self, persisted: PersistedCheck) -> None:
+        id, service_id = persisted.check.check_id, persisted.check.service_id
+        if id in self._table.checks:  # a file defines it now
+            self._files.forget_check(id)
+            return
+        if id and (not service_id or service_id in self._table.services):
+            check = msgspec.structs.replace(persisted.check, status=CRITICAL, create_index=0, modify_index=0)
+            try:
+                if persisted.chk_type is not None:
+                    self._running.validate(persisted.chk_type, configured=False)
+                self._table.put_check(RegisteredCheck(check, persisted.chk_type, persisted.token, configured=False))
+                return
+            except TxconsulError as error:
+                self._log.warn("Cannot restore a check check={id}: {error}", id=id, error=error)
+        self._files.forget_check(id)
+        self._files.forget_state(id)

@@ -1,0 +1,332 @@
+"""The registered services and checks of an agent. A change also updates its state, its running checks and its files."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import msgspec
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+
+from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
+from txconsul.agent.checks.check_types import kind_of
+from txconsul.agent.definitions.plan import PlannedRegistration, complete_sidecar
+from txconsul.agent.definitions.sidecar import free_port, ids_of, with_sidecars
+from txconsul.agent.local.config_entry_merging import ServiceEntries
+from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
+from txconsul.agent.local.maintenance import maintenance_id
+from txconsul.agent.local.persistence import CheckState, DefinitionFiles, PersistedCheck, PersistedService
+from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, validate_runnable
+from txconsul.agent.local.running_checks import RunningChecks
+from txconsul.agent.local_state import LocalState
+from txconsul.endpoints.mesh.service_validation import dns_name_warning
+from txconsul.errors import NotFound
+from txconsul.language.duration import SECOND, format_duration
+from txconsul.language.go.quote import quote
+from txconsul.records.agent import CheckDefinition
+from txconsul.records.catalog.services import (
+    CheckType,
+    NodeService,
+    Weights,
+)
+from txconsul.records.health import CRITICAL, HealthCheck
+
+
+class RegisteredService(msgspec.Struct, eq=False):
+    """A service as it was registered, without the values of configuration entries."""
+
+    service: NodeService
+    token: str
+    configured: bool
+
+
+class RegisteredCheck(msgspec.Struct, eq=False):
+    """A check as it was registered. C{definition} is None for maintenance mode."""
+
+    check: HealthCheck
+    definition: CheckType | None
+    token: str
+    configured: bool
+
+
+class Versions(NamedTuple):
+    """Services and checks by their IDs, with None for those that do not exist."""
+
+    services: dict[str, RegisteredService | None]
+    checks: dict[str, RegisteredCheck | None]
+
+
+class RegistrationTable:
+    """
+    Adds and removes services and checks. Its caller validates requests, and commits the files.
+
+    @ivar replaced: if it is set, it collects what changes replace, so that they can be undone.
+    @ivar is_restoring: the agent is starting, so TTL checks get their stored states.
+    @param sidecar_ports: the first and the last port for sidecars without a configured port.
+    @param deregister_sidecars_after: nanoseconds; see L{complete_sidecar}.
+    @param wall: returns the wall clock time in Unix seconds, for stored states.
+    """
+
+    _log = Logger("txconsul.agent")
+
+    def __init__(
+        self,
+        node: str,
+        local: LocalState,
+        running: RunningChecks,
+        entries: ServiceEntries,
+        files: DefinitionFiles,
+        clock: IReactorTime,
+        wall: Callable[[], float],
+        sidecar_ports: tuple[int, int],
+        exposed_checks: ExposedChecks,
+        deregister_sidecars_after: int,
+    ) -> None:
+        self._node = node
+        self._local = local
+        self._running = running
+        self._entries = entries
+        entries.changed = self._apply_merged_service
+        self._files = files
+        self._clock = clock
+        self._wall = wall
+        self._sidecar_ports = sidecar_ports
+        self._exposed_checks = exposed_checks
+        self._deregister_sidecars_after = deregister_sidecars_after
+        self.services: dict[str, RegisteredService] = {}
+        self.checks: dict[str, RegisteredCheck] = {}
+        self.replaced: Versions | None = None
+        self.is_restoring = False
+
+    # ---- services ----
+
+    def register(self, registration: PlannedRegistration, token: str, replace_checks: bool, configured: bool) -> None:
+        """
+        Add a planned service, after its sidecar.
+
+        @raise TxconsulError: this agent cannot run the service or one of its checks.
+        """
+        validate_runnable(registration)
+        for check in registration.checks:
+            self._running.validate(check, configured)
+        if (sidecar := registration.sidecar) is not None:
+            port = sidecar.service.port or self._sidecar_port(sidecar.service.id)
+            sidecar = complete_sidecar(sidecar, port, self._deregister_sidecars_after)
+            for check in sidecar.checks:
+                self._running.validate(check, configured)
+            self._add_service(sidecar, sidecar.definition.token or token, replace_checks, configured)
+        self._add_service(registration, token, replace_checks, configured)
+
+    def _sidecar_port(self, id: str) -> int:
+        low, high = self._sidecar_ports
+        before = self._local.service(id)
+        if before is not None and low <= before.port <= high:
+            return before.port
+        return free_port(low, high, {service.port for service in self._local.current_services().values()})
+
+    def _add_service(
+        self, registration: PlannedRegistration, token: str, replace_checks: bool, configured: bool
+    ) -> None:
+        service, checks = registration.service, registration.checks
+        addresses = tagged_addresses(service)
+        weights = service.weights or Weights(passing=1, warning=1)
+        service = msgspec.structs.replace(service, tagged_addresses=addresses, weights=weights)
+        self.store_service(RegisteredService(service, token, configured))
+        ids = ids_of(service.id, checks)
+        # Of two checks with the same ID, the last one counts.
+        for id, check_type in dict(zip(ids, checks, strict=True)).items():
+            check = HealthCheck(
+                node=self._node,
+                check_id=id,
+                name=check_type.name or f"Service '{service.service}' check",
+                interval=format_duration(check_type.interval) if check_type.interval else "",
+                timeout=format_duration(check_type.timeout) if check_type.timeout else "",
+                status=check_type.status or CRITICAL,
+                notes=check_type.notes,
+                service_id=service.id,
+                type=kind_of(check_type),
+            )
+            self.store_check(RegisteredCheck(check, check_type, token, configured))
+        if replace_checks:
+            wanted_ids = {*ids, maintenance_id(service.id)}
+            for check in list(self._local.checks_of(service.id)):
+                if check.check_id not in wanted_ids:
+                    self.remove_check(check.check_id)
+
+    def store_service(self, registered: RegisteredService) -> None:
+        """Add or replace a service, and store it unless a configuration file defines it."""
+        service = registered.service
+        before = self.services.get(service.id)
+        if not registered.configured:
+            as_sidecar = service.locally_registered_as_sidecar
+            self._files.store_service(
+                PersistedService(token=registered.token, service=service, locally_registered_as_sidecar=as_sidecar)
+            )
+        elif before is not None and not before.configured:
+            self._files.forget_service(service.id)
+        self.put_service(registered)
+
+    def put_service(self, registered: RegisteredService) -> None:
+        """Add or replace a service, without storing it."""
+        id, name = registered.service.id, registered.service.service
+        before = self.services.get(id)
+        if (before is None or before.service.service != name) and (text := dns_name_warning(name)):
+            self._log.warn("{text} service={name}", text=text, name=name)
+        if self.replaced is not None:
+            self.replaced.services.setdefault(id, before)
+        self.services[id] = registered
+        self._apply_merged_service(self._entries.follow(registered.service, registered.token))
+
+    def _apply_merged_service(self, service: NodeService) -> None:
+        """Use a service with the values of its configuration entries, and update the checks that depend on it."""
+        registered = self.services.get(service.id)
+        if registered is None:
+            return
+        before = self._local.service(service.id)
+        self._local.add_service(service, registered.token, registered.configured)
+        if (
+            before is not None
+            and destination_of(before) != destination_of(service)
+            and self._exposed_checks.drop(before)
+        ):
+            self._update_checks_of(before.proxy.destination_service_id)
+        if self._exposed_checks.put(service):
+            self._update_checks_of(service.proxy.destination_service_id)
+
+    def _update_checks_of(self, service_id: str) -> None:
+        """Give a service's checks its current name and tags, and their current route: through its proxy, or direct."""
+        for check in list(self._local.checks_of(service_id)):
+            self.run_check(self.checks[check.check_id])
+
+    def remove_service(self, id: str) -> None:
+        """Remove a service and its sidecars, with their checks."""
+        for service in list(with_sidecars(id, self._local.service)):
+            self.remove_checks_of(service.id)
+            self.remove_service_only(service.id)
+
+    def remove_checks_of(self, service_id: str) -> None:
+        """Remove the checks of a service."""
+        for check in list(self._local.checks_of(service_id)):
+            self.remove_check(check.check_id)
+
+    def remove_service_only(self, id: str) -> None:
+        """Remove a service, but neither its checks nor its sidecar."""
+        registered, service = self.services.pop(id, None), self._local.service(id)
+        if registered is None or service is None:
+            return
+        self._entries.forget(id)
+        self._local.remove_service(id)
+        if not registered.configured:
+            self._files.forget_service(id)
+        if self._exposed_checks.drop(service):
+            self._update_checks_of(service.proxy.destination_service_id)
+
+    # ---- checks ----
+
+    def register_check(self, definition: CheckDefinition, token: str, configured: bool, type: str) -> None:
+        """Add a check that has a definition of its own. @raise TxconsulError: it cannot run, or has no service."""
+        if definition.service_id and self._local.service(definition.service_id) is None:
+            raise NotFound(f"ServiceID {quote(definition.service_id)} does not exist")
+        values = {name: getattr(definition, name) for name in CheckType.__struct_fields__}
+        check_type = CheckType(**values)
+        self._running.validate(check_type, configured)
+        check = HealthCheck(
+            node=self._node,
+            check_id=definition.id or definition.name,
+            name=definition.name,
+            interval=format_duration(definition.interval),
+            timeout=format_duration(definition.timeout),
+            status=definition.status or CRITICAL,
+            notes=definition.notes,
+            service_id=definition.service_id,
+            type=type,
+        )
+        self.store_check(RegisteredCheck(check, check_type, token, configured))
+
+    def store_check(self, registered: RegisteredCheck) -> None:
+        """Add or replace a check, and store it unless a configuration file defines it."""
+        id, definition = registered.check.check_id, registered.definition
+        before = self.checks.get(id)
+        if definition is not None and 0 < definition.interval < INTERVAL_SECONDS_MIN * SECOND:
+            self._log.warn(
+                "The interval of a check is below the minimum, and is raised to 1s: check={id} interval={interval}",
+                id=id,
+                interval=format_duration(definition.interval),
+            )
+        check = self.put_check(registered)
+        if not registered.configured:
+            self._files.store_check(PersistedCheck(check=check, chk_type=definition, token=registered.token))
+        elif before is not None and not before.configured:
+            self._files.forget_check(id)
+
+    def put_check(self, registered: RegisteredCheck) -> HealthCheck:
+        """Add or replace a check, without storing it. Return it as it was added."""
+        id = registered.check.check_id
+        if self.replaced is not None:
+            self.replaced.checks.setdefault(id, self.checks.get(id))
+        check = self.run_check(registered)
+        self.checks[id] = registered
+        return check
+
+    def run_check(self, registered: RegisteredCheck) -> HealthCheck:
+        """
+        Add a check to the local state, with the status of the one that it replaces, and run its definition.
+
+        @return: the check as it was added.
+        """
+        check, definition = registered.check, registered.definition
+        id = check.check_id
+        before, owner = self._local.check(id), self._local.service(check.service_id)
+        if before is not None and definition is not None:
+            check = msgspec.structs.replace(check, status=before.status, output=before.output)
+        if owner is not None:
+            check = msgspec.structs.replace(check, service_name=owner.service, service_tags=owner.tags)
+        if definition is None:
+            self._running.stop(id)
+            self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
+            return check
+        routed, port = self._exposed_checks.route(check, definition)
+        check = msgspec.structs.replace(check, exposed_port=port)
+        ttl, left = definition.ttl / SECOND, None
+        if ttl > 0 and self.is_restoring:
+            check, left = self._previous_status(check, ttl)
+        self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
+        if not self._running.runs(check, routed, registered.token):
+            self._running.start(check, routed, registered.token, left)
+            if ttl > 0 and not self.is_restoring and check.status != CRITICAL:
+                self.store_state(check, ttl)
+        return check
+
+    def _previous_status(self, check: HealthCheck, ttl: float) -> tuple[HealthCheck, float | None]:
+        """
+        Return a TTL check with its state from before the restart, if that is still valid, and the remaining seconds.
+        """
+        state = self._files.state(check.check_id)
+        if state is None or state.check_id != check.check_id:
+            return check, None
+        left = state.expires - self._wall()
+        if left <= 0 or state.status not in STATUSES:
+            return check, None
+        return msgspec.structs.replace(check, status=state.status, output=state.output), min(left, ttl)
+
+    def remove_check(self, id: str) -> None:
+        """Stop and remove a check, if it exists."""
+        registered = self.checks.pop(id, None)
+        if registered is None:
+            return
+        if self.replaced is not None:
+            # It would come back with its present status, not with its first one.
+            self.replaced.checks.setdefault(id, msgspec.structs.replace(registered, check=self._local.checks[id].check))
+        self._exposed_checks.forget(id)
+        self._running.stop(id)
+        self._local.remove_check(id)
+        if not registered.configured:
+            self._files.forget_check(id)
+        self._files.forget_state(id)
+
+    def store_state(self, check: HealthCheck, ttl: float) -> None:
+        """Store the state of a TTL check for a restart."""
+        expires = int(self._wall() + ttl)
+        state = CheckState(check_id=check.check_id, output=check.output, status=check.status, expires=expires)
+        self._files.store_state(state)

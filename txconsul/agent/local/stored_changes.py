@@ -1,0 +1,109 @@
+"""Wait until changes of registrations are in the data directory, and undo those that cannot be stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.agent.local.persistence import DefinitionFiles
+from txconsul.agent.local.registration_table import RegistrationTable, Versions
+from txconsul.agent.local_state import LocalState
+from txconsul.door.agent_context import Stored
+from txconsul.errors import TxconsulError, Unavailable
+from txconsul.storage.file_writer import WriteFailed
+
+#: The maximum number of registrations that wait for the disk. More are refused.
+UNSTORED_MAX = 4096
+
+
+class StoredChanges:
+    """A change takes effect at once. Its result says when it is stored."""
+
+    def __init__(self, table: RegistrationTable, local: LocalState, files: DefinitionFiles) -> None:
+        self._table = table
+        self._local = local
+        self._files = files
+        self._unstored = 0
+
+    def make(self, change: Callable[[], object]) -> Stored:
+        """Make a change that is not undone if it cannot be stored."""
+        with self._local.at_once():
+            change()
+        return self.flush()
+
+    def flush(self) -> Stored:
+        """Write the changed files."""
+        stored = self._files.commit()
+        return None if stored is None else stored.addErrback(_raise_write_failed)
+
+    def make_or_undo(self, change: Callable[[], object]) -> Stored:
+        """
+        Make a registration, and undo it if it fails or cannot be stored.
+
+        @raise Unavailable: too many registrations wait for the disk.
+        """
+        if self._unstored >= UNSTORED_MAX:
+            raise Unavailable(f"{self._unstored} registrations are waiting for the disk of the data directory")
+        self._table.replaced = before = Versions({}, {})
+        with self._local.at_once():
+            try:
+                change()
+            except TxconsulError:
+                self._undo(before, self._registered_now(before))
+                raise
+            finally:
+                self._table.replaced = None
+        stored = self.flush()
+        if stored is None:
+            return None
+        after = self._registered_now(before)
+        # A client that disconnects cancels this Deferred, but not the one that undoes.
+        result: Deferred[None] = Deferred()
+
+        def finished(outcome: Failure | None) -> None:
+            self._unstored -= 1
+            try:
+                if outcome is not None:
+                    self._undo(before, after)
+            finally:
+                result.callback(outcome)
+
+        self._unstored += 1
+        stored.addBoth(finished)
+        return result
+
+    def _registered_now(self, like: Versions) -> Versions:
+        """Return what is registered now under the same IDs."""
+        return Versions(
+            {id: self._table.services.get(id) for id in like.services},
+            {id: self._table.checks.get(id) for id in like.checks},
+        )
+
+    def _undo(self, before: Versions, after: Versions) -> None:
+        """Restore what a registration has replaced, except what was changed again since."""
+        self._table.replaced = None
+        services = {
+            id: old for id, old in before.services.items() if self._table.services.get(id) is after.services[id]
+        }
+        checks = {id: old for id, old in before.checks.items() if self._table.checks.get(id) is after.checks[id]}
+        with self._local.at_once():
+            for service in services.values():
+                if service is not None:
+                    self._table.store_service(service)
+            for id, check in checks.items():
+                if check is None or (check.check.service_id and check.check.service_id not in self._table.services):
+                    self._table.remove_check(id)
+                else:
+                    self._table.store_check(check)
+            for id, service in services.items():
+                if service is None:
+                    self._table.remove_checks_of(id)
+                    self._table.remove_service_only(id)
+        self._files.commit_unobserved()
+
+
+def _raise_write_failed(reason: Failure) -> None:
+    reason.trap(WriteFailed)
+    raise WriteFailed(f"failed persisting the change in the data directory: {reason.value}")
