@@ -10,7 +10,8 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.driver import HOLD, Alarm, Driver, FairQueue, TimeSlicer, finish
+from txconsul.driver import HOLD, Alarm, Driver, FairQueue, TimeSlicer
+from txconsul.steps import SLICE_SECONDS, finish
 
 
 class AlarmTests(SynchronousTestCase):
@@ -321,13 +322,13 @@ class FairQueueTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.clock = Clock()
-        self.queue = FairQueue(self.clock, 3.0)
+        self.queue = FairQueue(self.clock)
         self.done: list[str] = []
 
     def job(self, name: str) -> None:
-        """Take a second."""
+        """Take a little more than a third of a slice."""
         self.done.append(name)
-        self.clock.rightNow += 1.0
+        self.clock.rightNow += SLICE_SECONDS * 0.35
 
     def turn(self) -> list[str]:
         """Run the one delayed call. @return: the jobs that ran."""

@@ -21,7 +21,18 @@ from tests.sources import PACKAGE, modules, package
 
 #: The packages of each layer. A module outside of packages counts as one.
 PACKAGES = {
-    0: ["records", "codec", "language", "interfaces", "metrics", "errors", "deprecation", "sized_cache", "backoff"],
+    0: [
+        "records",
+        "codec",
+        "language",
+        "interfaces",
+        "metrics",
+        "errors",
+        "deprecation",
+        "sized_cache",
+        "backoff",
+        "steps",
+    ],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "children", "storage", "plugins", "system"],
     3: ["process", "driver", "following", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],

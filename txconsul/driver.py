@@ -10,11 +10,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator, Hashable, Iterable, Mapping
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, cast, overload
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
+
+from txconsul.steps import SLICE_SECONDS, Steps
 
 R = TypeVar("R")
 A = TypeVar("A")
@@ -222,15 +224,6 @@ class Driver:
         self._failed(Failure())
 
 
-def finish(steps: Generator[object, None, R]) -> R:
-    """Run steps to their end, and return their result."""
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            return end.value  # type: ignore[no-any-return]
-
-
 class TimeSlicer:
     """
     Runs long work in slices, so that the reactor stays responsive.
@@ -241,7 +234,7 @@ class TimeSlicer:
     clock.
     """
 
-    def __init__(self, clock: IReactorTime, slice_seconds: float = 0.01, gap_seconds: float = 0.0) -> None:
+    def __init__(self, clock: IReactorTime, slice_seconds: float = SLICE_SECONDS, gap_seconds: float = 0.0) -> None:
         """
         @param slice_seconds: a slice ends with the first step after this time; with 0.0, after each step.
         @param gap_seconds: the pause between two slices.
@@ -252,15 +245,18 @@ class TimeSlicer:
         self._waiting: deque[tuple[Generator[object, None, object], Deferred[Any]]] = deque()
         self._call: IDelayedCall | None = None
 
-    def run(self, steps: Iterable[object]) -> Deferred[None]:
+    @overload
+    def run(self, steps: Generator[object, None, R]) -> Deferred[R]: ...
+    @overload
+    def run(self, steps: Iterable[object]) -> Deferred[Any]: ...
+    def run(self, steps: Iterable[object]) -> Deferred[Any]:
         """
         Exhaust C{steps}. The first slice runs immediately.
 
-        @return: a Deferred firing at the end, or failing with the exception of a step. Cancelling it closes C{steps}
+        @return: a Deferred of their result, or failing with the exception of a step. Cancelling it closes C{steps}
             (if it is a generator), and runs no further step.
         """
-        done: Deferred[None] = maybeDeferred(self.result, _as_generator(steps))  # type: ignore[call-overload]
-        return done
+        return maybeDeferred(self.result, _as_generator(steps))
 
     def result(self, steps: Generator[object, None, R]) -> R | Deferred[R]:
         """
@@ -334,10 +330,9 @@ class FairQueue:
     turns then, so that a job does not wait behind thousands of another group.
     """
 
-    def __init__(self, clock: IReactorTime, turn_seconds: float) -> None:
+    def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
         self._seconds = clock.seconds
-        self._turn_seconds = turn_seconds
         #: The time of the jobs that ran at once. It adds up over turns, which costs less than a call after each turn.
         self._spent = 0.0
         self._groups: dict[Hashable, deque[tuple[Callable[[Any], object], object]]] = {}
@@ -356,7 +351,7 @@ class FairQueue:
         started = self._seconds()
         job(argument)
         self._spent += self._seconds() - started
-        if self._spent >= self._turn_seconds and self._call is None:
+        if self._spent >= SLICE_SECONDS and self._call is None:
             self._call = self._clock.callLater(0, self._run_waiting)
 
     def run_later(self, group: Hashable, job: Callable[[A], object], argument: A) -> None:
@@ -367,7 +362,7 @@ class FairQueue:
 
     def _run_waiting(self) -> None:
         groups = self._groups
-        end = self._seconds() + self._turn_seconds
+        end = self._seconds() + SLICE_SECONDS
         try:
             while groups and self._seconds() < end:
                 group = next(iter(groups))
@@ -388,5 +383,5 @@ def _with_final_pause(steps: Generator[object, None, R]) -> Generator[object, No
     return result
 
 
-def _as_generator(steps: Iterable[object]) -> Generator[object, None, None]:
-    yield from steps
+def _as_generator(steps: Iterable[object]) -> Generator[object, None, Any]:
+    return (yield from cast("Steps[object]", steps))

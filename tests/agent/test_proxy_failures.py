@@ -191,7 +191,7 @@ class SliceTests(MeshTestCase):
 
     def test_changesMeanwhile(self) -> None:
         """No change is lost, and the instances of several steps arrive together."""
-        self.patch(update_rate, "TimeSlicer", lambda clock, seconds: TimeSlicer(clock, 0.0, 0.02))
+        self.patch(update_rate, "TimeSlicer", lambda clock: TimeSlicer(clock, 0.0, 0.02))
         self.patch(endpoints, "_INSTANCES_PER_STEP", 2)
         self.start()
         for port in range(1, 6):

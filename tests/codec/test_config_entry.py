@@ -18,13 +18,13 @@ from txconsul.codec import json
 from txconsul.codec.config_entry import entry_from, entry_steps, read_request, request_content
 from txconsul.codec.gohash import STEP_ELEMENTS, go_hash, hash_in_steps
 from txconsul.codec.gomsgpack import unpack
-from txconsul.driver import finish
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.command import Command
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.field_declarations import fields_of
 from txconsul.records.weak_decode import BadValue
+from txconsul.steps import finish
 
 
 class WireTests(SynchronousTestCase):

@@ -10,7 +10,6 @@ from tests.codec.listings import ENTRIES, INSTANCES
 from txconsul.codec import json_pieces, msgpack_pieces
 from txconsul.codec.gomsgpack import BadMessage, decode, encode, pack
 from txconsul.codec.msgpack_pieces import STEP_BYTES, StepReader, encode_record, pieces
-from txconsul.driver import finish
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import NodeServices
 from txconsul.records.catalog.services import NodeService
@@ -18,6 +17,7 @@ from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.txn import TxnError, TxnReadResponse, TxnResult
 from txconsul.records.ui import InstanceDump
+from txconsul.steps import finish
 
 RECORDS = (
     st.builds(TxnReadResponse, results=st.none() | st.lists(st.builds(TxnResult, kv=ENTRIES)).map(tuple))

@@ -62,4 +62,4 @@ class BudgetTests(SynchronousTestCase):
 
     def test_slowWaking(self) -> None:
         """The work at the end of a batch counts, as soon as it is known."""
-        self.assertEqual(self.batches(0.00055, 0.00055), [10, *[5] * 6])
+        self.assertEqual(self.batches(0.00055, 0.00055), [8, *[4] * 8])

@@ -16,7 +16,6 @@ from tests.endpoints.serving import Served, evaluated
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
-from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError
 from txconsul.records.query import DEFAULT, QuerySource
@@ -24,6 +23,7 @@ from txconsul.state.catalog.list_rows import LazyRow
 from txconsul.state.commands import encode_command
 from txconsul.state.machine import StateMachine
 from txconsul.state.store import Store
+from txconsul.steps import finish
 
 
 def _token(rules: str) -> Authorizer:

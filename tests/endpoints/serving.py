@@ -16,7 +16,7 @@ from txconsul.door.door_context import AgentStatus
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import Read
 from txconsul.door.server_context import ServerContext
-from txconsul.driver import Waiter, finish
+from txconsul.driver import Waiter
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import RequestRefused
 from txconsul.records.kv.sessions import Session
@@ -27,6 +27,7 @@ from txconsul.state.kv_events.history import EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
 from txconsul.state.store import Store
+from txconsul.steps import finish
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 
 SECOND = 1_000_000_000

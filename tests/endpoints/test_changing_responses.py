@@ -21,7 +21,6 @@ from tests.endpoints.following import TOKENS, Client, Server
 from tests.endpoints.read_samples import FIELDS, requests
 from txconsul.door import long_reads
 from txconsul.door.method_registry import Read
-from txconsul.driver import finish
 from txconsul.endpoints.mesh import implicit_upstreams
 from txconsul.endpoints.methods import METHODS
 from txconsul.records.acl import objects as acl
@@ -37,6 +36,7 @@ from txconsul.state.catalog import reads as catalog_reads
 from txconsul.state.commands import COMMANDS
 from txconsul.state.mesh import topology
 from txconsul.state.schema import service_tags
+from txconsul.steps import finish
 from txconsul.testing.read_check import WITHOUT_INDEX
 
 #: The sizes of steps, and the sizes below which a read has no steps.

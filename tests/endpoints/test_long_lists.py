@@ -7,7 +7,7 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.door.long_reads import gather, sort_rows
-from txconsul.driver import finish
+from txconsul.steps import finish
 
 
 class StepTests(SynchronousTestCase):

@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.driver import TimeSlicer
 from txconsul.gossip import GossipPool, protocol
 from txconsul.net.memory import Wire
 from txconsul.serf.outputs import UserEventReceived
@@ -27,7 +28,7 @@ class LargePoolTests(SynchronousTestCase):
     """Each step is a slice of its own. Only push/pull spreads the members."""
 
     def setUp(self) -> None:
-        self.patch(protocol, "SLICE_SECONDS", 0.0)
+        self.patch(protocol, "TimeSlicer", lambda clock: TimeSlicer(clock, 0.0))
         self.clock = Clock()
         self.wire = Wire(self.clock, Random(1))
         self.count = 0

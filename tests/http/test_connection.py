@@ -9,10 +9,10 @@ from twisted.internet.defer import Deferred, succeed
 from tests.http.connected import DATE, Case, bodies, get, put
 from txconsul.errors import DiskFull
 from txconsul.http import connection as limits
-from txconsul.http import server
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import BODY_BYTES_MAX_DEFAULT, HTTPFactory
+from txconsul.steps import SLICE_SECONDS
 
 
 class AnswerTests(Case):
@@ -253,7 +253,7 @@ class TurnTests(Case):
         clock = self.clock
 
         def slow(request: Request) -> HTTPResponse:
-            clock.rightNow += server.TURN_SECONDS_MAX / 50
+            clock.rightNow += SLICE_SECONDS / 50
             return HTTPResponse(200)
 
         factory = HTTPFactory(slow, clock)
@@ -265,7 +265,7 @@ class TurnTests(Case):
         self.assertEqual(len([call for call in calls if call.getTime() <= began]), 1)
         factory._turn.cancel()
         factory._next_turns()
-        self.assertLess(clock.seconds() - began, server.TURN_SECONDS_MAX * 2)
+        self.assertLess(clock.seconds() - began, SLICE_SECONDS * 2)
         done = [transport.value().count(b"HTTP/1.1") for _, transport in many]
         self.assertEqual(sorted(set(done)), [limits.TURN_REQUESTS_MAX, limits.TURN_REQUESTS_MAX * 2])
         clock.pump([0] * 20)

@@ -14,7 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
 from tests.net.fake_pollers import Reactor
-from txconsul.net.poller import TURN_EVENTS_MAX, TURN_SECONDS_MAX, EpollPoller, ReactorPoller, poller_for
+from txconsul.net.poller import TURN_EVENTS_MAX, EpollPoller, ReactorPoller, poller_for
+from txconsul.steps import SLICE_SECONDS
 
 
 class Descriptor:
@@ -141,7 +142,7 @@ class EpollPollerTests(SynchronousTestCase):
         """A turn has a time limit. The next turn starts with the connections that were not served."""
         descriptors = self.add(9)
         for one in descriptors:
-            one.on_read = lambda: self.reactor.advance(TURN_SECONDS_MAX / 2.5)
+            one.on_read = lambda: self.reactor.advance(SLICE_SECONDS / 2.5)
         for turn in (1, 2, 3):
             self.poller.doRead()
             self.assertEqual(sum(len(one.calls) for one in descriptors), turn * 3)

@@ -10,11 +10,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.request_sizes.measuring import ROOT, RPC, Agents, Case
 from txconsul.codec.gomsgpack import BadMessage, pack
-from txconsul.driver import finish
 from txconsul.rpc.call import request
 from txconsul.rpc_api.config_entry_bodies import CHANGE
 from txconsul.rpc_api.large_requests import ITEMS_MAX, LARGE, check_large, find_token, is_small, needs_administration
 from txconsul.rpc_api.methods import SERVED
+from txconsul.steps import finish
 
 TOO_LARGE_FOR_TOKEN = "A request of this size needs a permission to write."
 

@@ -11,13 +11,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.rpc_api.long_values import CROWDED, ENTRIES, INSTANCES, SERVICES, VALUES
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import finish
 from txconsul.endpoints.ui import node_rows
 from txconsul.records.ui import InstanceDump, NodeInfo
 from txconsul.rpc_api import config_entry_bodies, replies
 from txconsul.rpc_api.bodies import EmptyReply, LongReplyForm, RawReply, ValueReply
 from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.rpc_api.methods import CALLED, SERVED
+from txconsul.steps import finish
 
 
 class LongReplyTests(SynchronousTestCase):

@@ -11,7 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse, View
-from txconsul.driver import finish
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService
@@ -21,6 +20,7 @@ from txconsul.rpc_api.methods import CALLED
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache
 from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, encode_changes
 from txconsul.sized_cache import Budget
+from txconsul.steps import finish
 from txconsul.testing import MemoryCluster
 
 HEALTH = "Health.ServiceNodes"

@@ -19,7 +19,6 @@ from tests.rpc_api.long_values import VALUES
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.field_declarations import Kind, Shape
@@ -27,6 +26,7 @@ from txconsul.records.kv.keys import KeyRequest
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply
 from txconsul.rpc_api.methods import CALLED, SERVED
+from txconsul.steps import finish
 
 NOT_UTF8 = b"caf\xe9".decode("utf-8", "surrogateescape")
 

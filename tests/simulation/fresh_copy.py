@@ -25,7 +25,6 @@ from txconsul.dns.server import DNSServer
 from txconsul.door.dispatcher import Door
 from txconsul.door.instance_selection import Selections
 from txconsul.door.token_resolver import StateTokenResolver
-from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import NoPathToDatacenter
 from txconsul.http.request import Request
@@ -33,6 +32,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.sized_cache import Budget
 from txconsul.state.snapshot_restore import load
 from txconsul.state.store import Store
+from txconsul.steps import finish
 
 FILTERED = "x-consul-results-filtered-by-acls"
 #: Fields with the time, the mode, or what only one server knows.

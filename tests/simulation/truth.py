@@ -31,12 +31,12 @@ from tests.simulation.fresh_copy import FILTERED, FreshCopy, dns_answer, http_an
 from tests.simulation.random_writes import QUERIES, RULE_SETS, TOKENS
 from txconsul.codec.json import decode as decode_json
 from txconsul.dns import message
-from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.driver import TimeSlicer
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.command import Command
 from txconsul.simulation.failure_report import logged_failures
 from txconsul.simulation.seeds import discard_log
+from txconsul.steps import SLICE_SECONDS
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
@@ -525,7 +525,7 @@ def _use_tiny_slices(stack, rows):
             stack.enter_context(patch.object(module, "STEP_ROWS", rows))
     initialize = TimeSlicer.__init__
 
-    def tiny(self, clock, slice_seconds=0.01, gap_seconds=0.0):
+    def tiny(self, clock, slice_seconds=SLICE_SECONDS, gap_seconds=0.0):
         initialize(self, clock, *((0.0, 0.0001) if slice_seconds == SLICE_SECONDS else (slice_seconds, gap_seconds)))
 
     stack.enter_context(patch.object(TimeSlicer, "__init__", tiny))

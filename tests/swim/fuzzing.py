@@ -30,12 +30,12 @@ from twisted.internet.testing import StringTransport
 from twisted.logger import LogLevel, globalLogPublisher
 
 from tests.swim.hostile import PEERS, TARGET, VSN, Attacker
-from txconsul.driver import finish
 from txconsul.gossip.pool import GossipPool
 from txconsul.serf import keyring_queries, queries, query
 from txconsul.serf import node as serf_node
 from txconsul.serf.messages import BadSerfMessage, Query, read_any
 from txconsul.serf.settings import MessageTooLarge, Settings
+from txconsul.steps import finish
 from txconsul.swim import packet, stream
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import Ack, BadGossip, MemberState, NodeState, Ping, User, write_message

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Generic, TypeVar
 
-from txconsul.driver import finish
+from txconsul.steps import finish
 from txconsul.swim.delegate import SwimCallbacks
 from txconsul.swim.members import Address
 from txconsul.swim.messages import MemberState

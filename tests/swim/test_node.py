@@ -9,6 +9,7 @@ from typing import TypeVar
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.swim.pool import VSN
+from txconsul.steps import Steps
 from txconsul.swim import probing
 from txconsul.swim.delegate import SwimCallbacks
 from txconsul.swim.members import Address, SwimMember
@@ -43,7 +44,7 @@ from txconsul.swim.outputs import (
     UserState,
 )
 from txconsul.swim.packet import Wrapping
-from txconsul.swim.stream import STEP_NODES, PushPull, Steps
+from txconsul.swim.stream import STEP_NODES, PushPull
 from txconsul.swim.timing import LAN, GossipTiming
 
 HOME: Address = (b"\x0a\0\0\1", 8301)

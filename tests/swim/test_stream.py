@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import vectors
 from tests.swim.recorded import fields, node_fields, plain
 from txconsul.codec import gomsgpack
-from txconsul.driver import finish
+from txconsul.steps import finish
 from txconsul.swim import stream as streams
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import Ack, BadGossip, ErrorMessage, NodeState, Ping, User

@@ -7,7 +7,6 @@ from weakref import WeakValueDictionary
 
 from tests.xds.reading import content, envoy_reads
 from tests.xds.rules import broken_rules
-from txconsul.driver import finish
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,
@@ -23,6 +22,7 @@ from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCer
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
+from txconsul.steps import finish
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.upstreams import (
     ResolvedUpstream,

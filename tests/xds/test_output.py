@@ -11,12 +11,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.chains import HTTP, compiled
 from tests.xds.snapshots import DB, LEAF, ROOTS, instance, known, reach
-from txconsul.driver import finish
 from txconsul.records.mesh.intentions import Intention
+from txconsul.steps import Steps, finish
 from txconsul.xds import output
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, SECRET
-from txconsul.xds.output import Output, SharedParts, Steps
+from txconsul.xds.output import Output, SharedParts
 from txconsul.xds.resource import Resource, encode_resource
 
 

@@ -13,7 +13,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries
 from tests.connect.chains import compiled
 from tests.xds.snapshots import DB, LEAF, configuration, found, generated, instance, known, proxy_of, reach
-from txconsul.driver import finish
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceAddress, TransparentProxyConfig
 from txconsul.records.config_entry.mesh import MeshConfigEntry, TransparentProxyMeshConfig
@@ -21,6 +20,7 @@ from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import DestinationConfig
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.virtual_ip import ServiceName
+from txconsul.steps import finish
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.kinds import transparent_proxy

@@ -21,9 +21,9 @@ from twisted.python.failure import Failure
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.transports import LINKS
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
-from txconsul.driver import finish
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.metrics.jobs import Job
+from txconsul.steps import Steps, finish
 from txconsul.storage.disk_thread import Inline, Worker
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class Reloading:
         reread: Callable[[], AgentConfiguration] | None,
         parts: Callable[[], Iterable[Part]],
         worker: Worker | None = None,
-        run_steps: Callable[[Generator[None, None, None]], Deferred[None]] = lambda steps: maybeDeferred(finish, steps),
+        run_steps: Callable[[Steps[None]], Deferred[None]] = lambda steps: maybeDeferred(finish, steps),
         job: Job | None = None,
     ) -> None:
         """
@@ -129,7 +129,7 @@ class Reloading:
         changes = [] if self._stopped else await self._worker.run(prepare_all, configuration, list(parts()))
         await self._run_steps(self._make_changes(changes))
 
-    def _make_changes(self, changes: Iterable[Change]) -> Generator[None, None, None]:
+    def _make_changes(self, changes: Iterable[Change]) -> Steps[None]:
         self._require_running()
         for change in changes:
             steps = change()

@@ -13,7 +13,6 @@ from txconsul.api.request_target import RequestTarget
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
-from txconsul.door.long_reads import Steps
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -23,6 +22,7 @@ from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
 from txconsul.sized_cache import Budget, SizedCache
+from txconsul.steps import Steps
 
 V = TypeVar("V")
 

@@ -25,8 +25,6 @@ from txconsul.api.route_definition import Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
-from txconsul.door.long_reads import Steps
-from txconsul.driver import finish
 from txconsul.errors import Forbidden, TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -36,6 +34,7 @@ from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
 from txconsul.sized_cache import Budget
+from txconsul.steps import Steps, finish
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 #: An error may quote a long part of its request.

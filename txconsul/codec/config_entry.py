@@ -8,7 +8,7 @@ Source: docs/internals/wire/rpc.md, section 3; docs/internals/wire/raft.md, sect
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 
 from txconsul.codec.gomsgpack import BadMessage, Name, from_wire, pack, pack_single, to_wire, unpack, unpack_first
 from txconsul.errors import InvalidRequest, several
@@ -16,6 +16,7 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import record_of
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.weak_decode import BadValue, from_mapping, go_kind, mapping_steps
+from txconsul.steps import Steps
 
 #: Entries of this kind are a byte string that contains the encoded map.
 _PACKED_TWICE = "proxy-defaults"
@@ -111,7 +112,7 @@ def entry_from(raw: object) -> ConfigEntry:
     return _reject_unknown(*from_mapping(*_kind_and_fields(raw)))
 
 
-def entry_steps(raw: object) -> Generator[None, None, ConfigEntry]:
+def entry_steps(raw: object) -> Steps[ConfigEntry]:
     """Convert an entry like L{entry_from}, but in small steps, for entries that may be large."""
     return _reject_unknown(*(yield from mapping_steps(*_kind_and_fields(raw))))
 

@@ -11,7 +11,7 @@ Source: the documentation of the Go package hashstructure, version 1, and its ha
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterable
+from collections.abc import Iterable
 from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from txconsul.records.base import Record
 from txconsul.records.config_entry.intentions import SourceIntention
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
+from txconsul.steps import Steps
 
 _BASIS, _PRIME, _MASK = 0xCBF29CE484222325, 0x100000001B3, (1 << 64) - 1
 _PAIR = struct.Struct("<QQ")
@@ -80,7 +81,7 @@ def go_hash(entry: Record) -> int:
     return _hash_record(entry, entry=True)
 
 
-def hash_in_steps(entry: Record) -> Generator[None, None, int]:
+def hash_in_steps(entry: Record) -> Steps[int]:
     """Compute Consul's hash of an entry in steps. Fields contribute independently; long lists are hashed in parts."""
     _, parts = _layout(type(entry), True)
     long = [part for part in parts if _is_long(part.field, getattr(entry, part.field.attribute))]

@@ -7,7 +7,7 @@ L{txconsul.codec.gomsgpack} or L{txconsul.codec.typed_msgpack}, which handles ea
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 import msgpack
@@ -17,6 +17,7 @@ from txconsul.codec.gomsgpack import BadMessage, decoder, encode, encoder, from_
 from txconsul.codec.json_pieces import PIECE_BYTES, Members, groups, weigh
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind, Shape, fields_of
+from txconsul.steps import Steps
 
 #: Bytes that are encoded or decoded in one step: about half a millisecond of work.
 STEP_BYTES = 1 << 14
@@ -32,7 +33,6 @@ map_header: Callable[[int], bytes] = _packer.pack_map_header
 
 #: Converts some items of a list to a list, or some of a map to a map.
 Convert = Callable[[Any], object]
-Steps = Generator[None, None, Any]
 #: Encodes a short value of a declared type.
 Encode = Callable[[Shape, object], bytes]
 #: Returns the function that decodes short values of a declared type.
@@ -139,7 +139,7 @@ class StepReader:
                 raise BadMessage("malformed msgpack: incomplete input")
             size *= 4
 
-    def value(self, shape: Shape) -> Steps:
+    def value(self, shape: Shape) -> Steps[Any]:
         """Decode the next value to its declared type, in steps."""
         if shape.kind not in _CONTAINERS or self._is_short():
             return decoder(shape)(self.plain())
@@ -153,7 +153,7 @@ class StepReader:
         )
         return replace(from_wire(shape.of)(plain), **{declared[name].attribute: item for name, item in decoded.items()})
 
-    def items(self, shape: Shape, convert: Convert) -> Steps:
+    def items(self, shape: Shape, convert: Convert) -> Steps[Any]:
         """The next list or map, whose items are converted as they are decoded."""
         is_map = shape.kind is Kind.MAP
         result: Any = {} if is_map else []
@@ -173,7 +173,7 @@ class StepReader:
             yield
         return result
 
-    def fields(self, readers: Mapping[bytes, Callable[[StepReader], Steps]]) -> Steps:
+    def fields(self, readers: Mapping[bytes, Callable[[StepReader], Steps[Any]]]) -> Steps[Any]:
         """
         The next map, whose keys are the names of fields.
 
@@ -246,5 +246,5 @@ class StepReader:
         return unpacker
 
 
-def _reader_for(shape: Shape) -> Callable[[StepReader], Steps]:
+def _reader_for(shape: Shape) -> Callable[[StepReader], Steps[Any]]:
     return lambda reader: reader.value(shape)

@@ -47,6 +47,7 @@ from txconsul.records.config_entry.router import (
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitterConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
+from txconsul.steps import Steps
 
 UINT32_MAX = 2**32 - 1
 _HEADER_BYTES_MAX = 16_384
@@ -71,7 +72,7 @@ _LOG_FORMAT_BYTES_MAX = 16_384
 _LOG_FORMAT_DEPTH_MAX = 16
 
 
-def validate_entry(entry: ConfigEntry) -> Iterator[None]:
+def validate_entry(entry: ConfigEntry) -> Steps[None]:
     """
     Validate, in steps, that Envoy would accept the values of a config entry.
 
@@ -80,12 +81,12 @@ def validate_entry(entry: ConfigEntry) -> Iterator[None]:
     return _raise_first_in_steps(_entry_problems(entry))
 
 
-def validate_permissions(permissions: Iterable[IntentionPermission | None] | None) -> Iterator[None]:
+def validate_permissions(permissions: Iterable[IntentionPermission | None] | None) -> Steps[None]:
     """Validate, in steps, that Envoy would accept the L7 permissions of one intention."""
     return _raise_first_in_steps(_permission_problems(permissions or ()))
 
 
-def _raise_first_in_steps(problems: Iterable[str]) -> Iterator[None]:
+def _raise_first_in_steps(problems: Iterable[str]) -> Steps[None]:
     for problem in problems:
         if problem:
             raise InvalidRequest(problem)

@@ -22,9 +22,8 @@ from txconsul.driver import Waiter
 from txconsul.errors import LeadershipLost, UnknownCommand
 from txconsul.interfaces import ILogStore, IStateMachine
 from txconsul.records.raft.log import EntryType
+from txconsul.steps import SLICE_SECONDS
 
-#: A slice ends after this many seconds, so that heartbeats are not delayed.
-_SLICE_SECONDS = 0.005
 #: That includes waking watches and passing on the results. Entries get at least this share of the time.
 _APPLY_SHARE_MIN = 0.25
 #: Entries and bytes to read from the log at once.
@@ -245,7 +244,7 @@ class Applier:
         if self._committed_at is not None:
             self._waited(now - self._committed_at)
             self._committed_at = None
-        end = now + _SLICE_SECONDS * self._apply_share
+        end = now + SLICE_SECONDS * self._apply_share
         index = self.applied + 1
         committed = self._last_applicable_index()
         while index <= committed:

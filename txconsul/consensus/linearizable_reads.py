@@ -10,16 +10,13 @@ from txconsul.driver import FairQueue
 from txconsul.errors import NoLeader
 from txconsul.raft.messages import ReadFailed, ReadReady
 
-#: Seconds of one turn for reads that may be served. One round of heartbeats confirms thousands.
-_TURN_SECONDS = 0.004
-
 
 class ReadBarriers:
     """Reads wait until leadership is confirmed, then until the committed entries are applied."""
 
     def __init__(self, applier: Applier, clock: IReactorTime) -> None:
         self._applier = applier
-        self._queue = FairQueue(clock, _TURN_SECONDS)
+        self._queue = FairQueue(clock)
         self._unconfirmed: dict[int, Deferred[None]] = {}
         self._confirmed: list[tuple[int, Deferred[None]]] = []
 

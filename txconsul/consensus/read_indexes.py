@@ -37,8 +37,6 @@ WATCH_BEHIND_SECONDS = 3.0
 GATHER_READS_MIN = 8
 GATHER_SECONDS_PER_READ = 0.0001
 GATHER_SECONDS_MAX = 0.005
-#: Seconds of one turn for the reads that may be served.
-_TURN_SECONDS = 0.004
 
 
 class Leaders(Protocol):
@@ -64,7 +62,7 @@ class ReadIndexes(Service, Observer):
         self._leaders = leaders
         self._clock = clock
         self._timeout = timeout
-        self._slices = TimeSlicer(clock, _TURN_SECONDS)
+        self._slices = TimeSlicer(clock)
         self._served = metrics.counter("rpc.follower_read.served")
         self._forwarded = metrics.counter("rpc.follower_read.forwarded")
         self._request_time = metrics.sample("rpc.follower_read.index")

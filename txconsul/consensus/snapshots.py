@@ -23,6 +23,7 @@ from txconsul.interfaces import ISnapshotReceiver, ISnapshotSink, ISnapshotStore
 from txconsul.raft.messages import InstallSnapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration
+from txconsul.steps import Steps
 
 #: Replaces the present state with one that is ready.
 Swap = Callable[[], object]
@@ -170,7 +171,7 @@ class Snapshots:
         self.log.info("restoring {what} bytes={size}", what=what, size=size)
         restoring = self._machine.restore(stream)
 
-        def steps() -> Iterator[None]:
+        def steps() -> Steps[None]:
             nonlocal logged_at
             for share in restoring:
                 if share >= 1.0:

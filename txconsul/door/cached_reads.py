@@ -9,7 +9,7 @@ returns a value that an uncached read would not return.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Sized
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sized
 from functools import partial
 from itertools import islice
 from os.path import commonprefix
@@ -30,6 +30,7 @@ from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
 from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.watches import Key, Watches
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.acl.authorizer import PolicyAuthorizer
@@ -109,7 +110,7 @@ def _grants(decision: PolicyAuthorizer, needs: Needs) -> bool:
     return True
 
 
-_RunSteps = Callable[[Generator[None, None, object]], object]
+_RunSteps = Callable[[Steps[object]], object]
 
 
 class Views:
@@ -306,7 +307,7 @@ class Views:
         return [freeing]
 
 
-def _free_in_steps(views: Iterable[View], watches: Watches) -> Iterator[None]:
+def _free_in_steps(views: Iterable[View], watches: Watches) -> Steps[None]:
     for number, view in enumerate(views, 1):
         if view.wait is not None:
             watches.cancel(view.wait)

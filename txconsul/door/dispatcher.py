@@ -20,7 +20,7 @@ from zope.interface import implementer
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import Views
-from txconsul.door.door_context import SLICE_SECONDS, DoorContext, NextHop
+from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.forwarding import Forwarding
 from txconsul.door.method_registry import Endpoint, Read, RoutingRule, ServerMethod, Write, as_server
 from txconsul.door.read_responses import ReadResponse, ReadResult, T
@@ -75,7 +75,7 @@ class Door:
         self._timers = self.counts.timers
         self._seconds = context.clock.seconds
         #: The long work of forwarded calls does not wait behind that of this agent's own clients.
-        self._forwarded_slices = TimeSlicer(context.clock, SLICE_SECONDS)
+        self._forwarded_slices = TimeSlicer(context.clock)
         self._forwarding = Forwarding(context, self._hold)
         self._follower_reads: FollowerReads | None = None
         self._watches = Watches()

@@ -27,9 +27,6 @@ from txconsul.records.query import ITSELF, Context
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.sized_cache import Budget
 
-#: Seconds for all long reads together, in one turn of the reactor.
-SLICE_SECONDS = 0.004
-
 #: Calls a method of the door: C{(method, request, context)}; see L{ICaller.call<txconsul.interfaces.ICaller.call>}.
 Ask = Callable[[str, object, Context], Any]
 
@@ -131,7 +128,7 @@ class DoorContext:
     agent: AgentContext = field(default_factory=AgentContext)
 
     def __post_init__(self) -> None:
-        self.slices = TimeSlicer(self.clock, SLICE_SECONDS)
+        self.slices = TimeSlicer(self.clock)
         self.log = ThrottledLog(self.clock, "txconsul.endpoints")
         self.closing = False
         self.searching_until = 0.0

@@ -8,7 +8,7 @@ on them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice
 from operator import itemgetter
@@ -23,6 +23,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import Filter, filter_for
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.sorted_rows import Range
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from _typeshed import SupportsRichComparison
@@ -37,8 +38,6 @@ STEP_ROWS = 100
 #: Rows that are sorted or shuffled in one step.
 _SORTED_ROWS = 1000
 
-#: Long work, with the type of its result.
-Steps = Generator[None, None, R]
 #: A long read, with the type of its value. It returns C{(index, value)}.
 Rows = Steps[tuple[int, R]]
 _Stored = list[R] | Range[R]

@@ -9,7 +9,7 @@ Each returns a L{Method}, for L{call_method}.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Enum
 from inspect import iscoroutinefunction
@@ -37,6 +37,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.watches import peer_key
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -273,7 +274,7 @@ class Read(Declaration[Query]):
 
     def __call__(
         self,
-        function: Callable[[Store, Query, Authorizer], tuple[int, Value] | Generator[None, None, tuple[int, Value]]],
+        function: Callable[[Store, Query, Authorizer], tuple[int, Value] | Steps[tuple[int, Value]]],
     ) -> Method[Query, ReadResponse[Value]]:
         """Declare the method."""
         return self._declare(function)
@@ -315,7 +316,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     after: Callable[[Any, Any, LeaderContext], Outcome] | None = None
     refusal: str = ""
     rule: RoutingRule = RoutingRule.WRITE
-    visible: Callable[[Outcome, Authorizer], Generator[None, None, Outcome]] | None = None
+    visible: Callable[[Outcome, Authorizer], Steps[Outcome]] | None = None
 
     def __call__(
         self, function: Callable[[Store, Declared, Authorizer, LeaderContext], Prepared]

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from twisted.python.failure import Failure
 
@@ -17,9 +16,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.driver import Alarm
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.state.db.watches import Wait, Watches, table
-
-if TYPE_CHECKING:
-    from txconsul.door.long_reads import Steps
+from txconsul.steps import Steps
 
 #: Permissions depend on these, and so do responses.
 ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))

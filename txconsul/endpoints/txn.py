@@ -34,6 +34,7 @@ from txconsul.records.txn import (
     TxnResult,
     TxnServiceOp,
 )
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -191,7 +192,7 @@ class _ReadableResults:
         return (result for result in self._results if acl_filters.result(self._authorizer, result))
 
 
-def _readable_response(response: TxnResponse, authorizer: Authorizer) -> long_reads.Steps[TxnResponse]:
+def _readable_response(response: TxnResponse, authorizer: Authorizer) -> Steps[TxnResponse]:
     """The part of the reply that the token may read. Long results are read twice instead of being copied."""
     results = response.results
     if results is None or authorizer.reads_all:

@@ -43,6 +43,7 @@ from txconsul.state.db.watches import Key, table
 from txconsul.state.db.watches import node as node_key
 from txconsul.state.mesh.exported_services import EXPORTED, services_of_peer
 from txconsul.state.mesh.topology import service_neighbours, service_topology
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -89,7 +90,7 @@ def node_rows(nodes: Iterable[NodeInfo]) -> list[LazyRow]:
 class ServiceRows(Summaries):
     """Adds up instances to the rows of their services."""
 
-    def rows(self, behind: Sequence[GatewayService]) -> long_reads.Steps[list[LazyRow]]:
+    def rows(self, behind: Sequence[GatewayService]) -> Steps[list[LazyRow]]:
         """
         One row for each service.
 
@@ -113,7 +114,7 @@ class ServiceRows(Summaries):
         return rows
 
 
-def _visible_part(authorizer: Authorizer, info: NodeInfo) -> long_reads.Steps[NodeInfo]:
+def _visible_part(authorizer: Authorizer, info: NodeInfo) -> Steps[NodeInfo]:
     """A node with those of its services and checks that the token may read."""
     services = yield from long_reads.filter_readable(
         authorizer, info.services or (), lambda authorizer, row: acl_filters.service_name(authorizer, row.service)
@@ -189,7 +190,7 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
 
 def _readable_neighbours(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
-) -> long_reads.Steps[ServiceNeighbours]:
+) -> Steps[ServiceNeighbours]:
     authorizer.require("read", "service", request.service_name)
     neighbours = yield from service_neighbours(store, request.service_name, request.service_kind, authorizer.default)
     if authorizer.reads_all:
@@ -201,7 +202,7 @@ def _readable_neighbours(
     return replace(neighbours, upstreams=tuple(upstreams), downstreams=tuple(downstreams))
 
 
-def topologies(neighbours: ServiceNeighbours) -> long_reads.Steps[list[ServiceTopology]]:
+def topologies(neighbours: ServiceNeighbours) -> Steps[list[ServiceTopology]]:
     """Summarize a service's upstreams and downstreams in the form of L{topology}."""
     return [(yield from service_topology(neighbours))]
 

@@ -26,10 +26,11 @@ from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.steps import Steps
 from txconsul.swim import outputs as swim
 from txconsul.swim.messages import Alive, BadGossip, ErrorMessage
 from txconsul.swim.packet import Wrapping
-from txconsul.swim.stream import PushPull, Steps, StreamMessage, StreamReader, write_stream
+from txconsul.swim.stream import PushPull, StreamMessage, StreamReader, write_stream
 
 if TYPE_CHECKING:
     from txconsul.gossip.pool import GossipPool
@@ -38,8 +39,6 @@ if TYPE_CHECKING:
 _PORT_TRIES = 10
 #: Incoming streams that may be open at a time: memberlist's limit of push/pull exchanges.
 STREAMS_MAX = 128
-#: Seconds of one turn for writing and reading long messages.
-SLICE_SECONDS = 0.004
 
 _log = Logger()
 
@@ -105,7 +104,7 @@ class GossipProtocol(DatagramProtocol):
         self._compress = compress
         self._allowed = [ip_network(network) for network in allowed]
         self._listening: list[IListeningPort] = []
-        self._slices = TimeSlicer(self.clock, SLICE_SECONDS)
+        self._slices = TimeSlicer(self.clock)
         self._running: set[Deferred[None]] = set()
         self._push_pulls: dict[int, float] = {}
         self._sending_since: float | None = None

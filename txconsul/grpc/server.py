@@ -40,6 +40,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.steps import SLICE_SECONDS
 
 #: Maximum size of a request. Those of a subscription have some hundred bytes.
 REQUEST_BYTES_MAX = 64 << 10
@@ -53,8 +54,6 @@ SILENCE_SECONDS = 40.0
 
 #: Seconds after which a connection is closed if no data could be sent.
 WRITE_TIMEOUT = 10.0
-#: Seconds for starting calls and continuing long responses, in one turn of the reactor.
-TURN_SECONDS = 0.004
 #: A stream sends this many frames at once. Then other work has its turn.
 FRAMES_AT_ONCE = 16
 
@@ -169,7 +168,7 @@ class GRPCServer:
         self.keepalive = keepalive
         self.held = FairQuota(HELD_BYTES_MAX)
         self.connections: dict[_Connection, None] = {}
-        self.jobs = FairQueue(clock, TURN_SECONDS)
+        self.jobs = FairQueue(clock)
 
     def protocol(self, address: IAddress) -> BaseProtocol:
         """
@@ -300,7 +299,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
 
     def postpones_frames(self) -> bool:
         """One read may bring thousands of frames. After the time of a turn, reading is paused until they are done."""
-        if self._server.clock.seconds() - self._received_at <= TURN_SECONDS:
+        if self._server.clock.seconds() - self._received_at <= SLICE_SECONDS:
             return False
         if not self._is_postponed:
             self._is_postponed = True

@@ -25,6 +25,7 @@ from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.sized_cache import Budget
+from txconsul.steps import SLICE_SECONDS
 
 #: Handles a request, and returns a response or a Deferred. It should not raise an error; if it does, the status is 500.
 Application = Callable[[Request], "HTTPResponse | Deferred[HTTPResponse]"]
@@ -43,8 +44,6 @@ UNREAD_SECONDS_MAX = 120.0
 HALF_CLOSED_SECONDS_MAX = 5.0
 #: Seconds for which input is read and dropped after the last response.
 LINGER_SECONDS = 2.0
-#: Seconds of one turn for connections that have already used their share. This is far below Raft's heartbeat interval.
-TURN_SECONDS_MAX = 0.005
 #: Seconds between checks of the timeouts, and between updates of the date.
 TICK_SECONDS = 1.0
 
@@ -225,7 +224,7 @@ class HTTPFactory:
     def _next_turns(self) -> None:
         self._turn = None
         seconds = self.clock.seconds
-        until = seconds() + TURN_SECONDS_MAX
+        until = seconds() + SLICE_SECONDS
         for _ in range(len(self._waiting_turn)):  # those that yield again go to the end of the queue
             connection = self._waiting_turn.popleft()
             try:

@@ -11,6 +11,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import CallLost, TakesTooLong
 from txconsul.http.response import HTTPResponse
+from txconsul.steps import RESPONSE_SLICE_SECONDS
 
 if TYPE_CHECKING:
     from txconsul.http.connection import HTTPConnection
@@ -20,8 +21,6 @@ if TYPE_CHECKING:
 WHOLE_BODY_BYTES_MAX = 1 << 18
 #: Bytes of a stream that are written in one turn.
 TURN_STREAM_BYTES_MAX = 1 << 19
-#: Seconds of one turn for making the parts of a stream.
-TURN_STREAM_SECONDS_MAX = 0.002
 #: The least that a part counts: with compression, a short part may have taken much work.
 PIECE_BYTES_MIN = 1 << 15
 #: The size of the slices of a long body.
@@ -70,7 +69,7 @@ class Streaming:
         connection = self._connection
         bytes_written = 0
         seconds = connection.factory.clock.seconds
-        until = seconds() + TURN_STREAM_SECONDS_MAX
+        until = seconds() + RESPONSE_SLICE_SECONDS
         while not connection.paused:
             if bytes_written > TURN_STREAM_BYTES_MAX or seconds() > until:
                 connection.wait_for_turn()

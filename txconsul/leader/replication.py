@@ -23,7 +23,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
-from txconsul.door.long_reads import Steps, in_steps
+from txconsul.door.long_reads import in_steps
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
@@ -36,6 +36,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.commands import encode_command
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -86,12 +87,6 @@ async def may_read(
         if isinstance(result, Failure) and not result.check(PermissionDenied):
             result.raiseException()
     return [succeeded for succeeded, _ in results]
-
-
-async def run_steps(server: ServerContext, steps: Steps[T]) -> T:
-    """Run long work in time slices."""
-    result = server.slices.result(steps)
-    return await result if isinstance(result, Deferred) else result
 
 
 class ReplicatedType(Protocol[Item]):
@@ -253,7 +248,7 @@ class Replicator(Replication, Generic[Item]):
             response = await replicated_type.list_remote(options)
         except TxconsulError as error:
             raise TxconsulError(f"failed to retrieve remote {replicated_type.name}: {error}") from None
-        gone, changed = await run_steps(server, self._differences(response.value))
+        gone, changed = await server.slices.run(self._differences(response.value))
         self.omission = ""
         if response.hidden or is_anonymous(server):
             gone = await self._without_unreadable(gone)

@@ -26,13 +26,12 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.interfaces import IReactor
+from txconsul.steps import SLICE_SECONDS
 from txconsul.system import IS_LINUX
 from txconsul.system.reactors import open_epoll
 
 #: Ready descriptors that are served in one turn of the reactor.
 TURN_EVENTS_MAX = 128
-#: Seconds spent on them in one turn: far below a Raft heartbeat (100 ms and more), far above the cost of a turn.
-TURN_SECONDS_MAX = 0.005
 
 _IN, _OUT, _GONE = 0x001, 0x004, 0x008 | 0x010  # EPOLLIN, EPOLLOUT, EPOLLERR | EPOLLHUP
 
@@ -139,7 +138,7 @@ class EpollPoller(_WriteQueue):
         self._left = ()
         descriptors = self._descriptors
         seconds = self._reactor.seconds
-        until = seconds() + TURN_SECONDS_MAX
+        until = seconds() + SLICE_SECONDS
         done = 0
         self._serving = True
         for number, event in events:

@@ -12,7 +12,7 @@ Source: the documentation of mapstructure's weak decoding; Consul's of configura
 from __future__ import annotations
 
 import math
-from collections.abc import Generator, Mapping
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from typing import Any, TypeVar
@@ -25,10 +25,9 @@ from txconsul.language.go.strconv import NumError, parse_bool, parse_float, pars
 from txconsul.language.go.time import pack_time
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
+from txconsul.steps import Steps, finish
 
 R = TypeVar("R", bound=Record)
-T = TypeVar("T")
-_Steps = Generator[None, None, T]
 
 #: Elements of lists and maps that are converted in one step.
 STEP_ELEMENTS = 100
@@ -48,15 +47,10 @@ def from_mapping(record: type[R], raw: Mapping[str, object], weak: bool = True) 
     @return: the record, and the dotted names of unknown fields.
     @raise BadValue: values have the wrong type; the message has all of them.
     """
-    steps = mapping_steps(record, raw, weak)
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            return end.value  # type: ignore[no-any-return]
+    return finish(mapping_steps(record, raw, weak))
 
 
-def mapping_steps(record: type[R], raw: Mapping[str, object], weak: bool = True) -> _Steps[tuple[R, list[str]]]:
+def mapping_steps(record: type[R], raw: Mapping[str, object], weak: bool = True) -> Steps[tuple[R, list[str]]]:
     """L{from_mapping} in small steps: long lists and maps are converted in parts, at any depth."""
     reader = _Reader(weak)
     decoded = yield from reader.record(record, raw, "")
@@ -79,7 +73,7 @@ class _Reader:
         self.unknown: list[str] = []
         self._elements = 0
 
-    def record(self, record: type[R], raw: object, where: str) -> _Steps[R]:
+    def record(self, record: type[R], raw: object, where: str) -> Steps[R]:
         raw = _unwrap_block(raw)
         if raw is None:
             return record()
@@ -126,7 +120,7 @@ class _Reader:
                 present[field.attribute] = (field, raw[name])
         return list(present.values())
 
-    def value(self, field: Field, shape: Shape, raw: object, where: str) -> _Steps[object]:
+    def value(self, field: Field, shape: Shape, raw: object, where: str) -> Steps[object]:
         """Convert a value that is not nil, for a field or an element of its lists and maps."""
         if shape.kind is Kind.ANY:
             return opaque(raw)
@@ -142,7 +136,7 @@ class _Reader:
         expected = bytes if shape.kind is Kind.BYTES else shape.of
         return self.scalar(field, expected, _unwrap_block(raw) if self._weak else raw, where)
 
-    def count(self) -> _Steps[None]:
+    def count(self) -> Steps[None]:
         """Count an element, and end the step after enough of them."""
         self._elements += 1
         if not self._elements % STEP_ELEMENTS:
@@ -150,7 +144,7 @@ class _Reader:
                 self.refuse()
             yield
 
-    def element(self, field: Field, shape: Shape, raw: object, where: str) -> _Steps[object]:
+    def element(self, field: Field, shape: Shape, raw: object, where: str) -> Steps[object]:
         yield from self.count()
         if raw is not None:
             return (yield from self.value(field, shape, raw, where))
@@ -158,7 +152,7 @@ class _Reader:
             return None
         return shape.of()
 
-    def map(self, field: Field, shape: Shape, raw: object, where: str) -> _Steps[object]:
+    def map(self, field: Field, shape: Shape, raw: object, where: str) -> Steps[object]:
         parts = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
         decoded = {}
         for part in parts:

@@ -32,6 +32,7 @@ from txconsul.net.throttled_log import ThrottledLog
 from txconsul.rpc import call
 from txconsul.rpc.call import Body
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
+from txconsul.steps import RESPONSE_SLICE_SECONDS
 from txconsul.yamux.connection import Multiplex
 from txconsul.yamux.stream import INITIAL_WINDOW, YamuxStream
 
@@ -41,10 +42,6 @@ UNREAD_BYTES_MAX = 512 << 20
 #: Maximum number of streams of all connections. An idle one needs some 600 bytes. Ten thousand client agents keep 32
 #: each.
 STREAMS_MAX = 1 << 19
-#: Seconds of one turn for the calls of all streams. One connection may bring hundreds of calls at once.
-TURN_SECONDS_MAX = 0.004
-#: Maximum time in seconds for making the pieces of a response, before other streams have their turn.
-PIECES_SECONDS_MAX = 0.002
 #: Seconds for which a stopping server refuses calls before it closes its connections. A client whose call is lost with
 #: its connection cannot know whether it was carried out, and so does not repeat a write.
 REFUSING_SECONDS = 0.1
@@ -100,7 +97,7 @@ class CallServer:
         self.held = FairQuota(2 * max(request_bytes_max, call.REQUEST_BYTES_MAX))
         self.unread = FairQuota(UNREAD_BYTES_MAX)
         self.streams = FairQuota(STREAMS_MAX)
-        self.queue = FairQueue(clock, TURN_SECONDS_MAX)
+        self.queue = FairQueue(clock)
         self.requests = metrics.counter("rpc.request")
         self.errors = metrics.counter("rpc.request_error")
         self.active: set[object] = set()
@@ -388,7 +385,7 @@ class _StreamHandler:
     def _pump(self) -> None:
         """Send more of a long response, as far as flow control and the time limit of a turn allow."""
         pieces, clock = self._pieces, self._server.clock
-        until = clock.seconds() + PIECES_SECONDS_MAX
+        until = clock.seconds() + RESPONSE_SLICE_SECONDS
         while pieces is not None and not self._over and not self._channel.is_congested:
             if clock.seconds() > until:
                 self._queue_pump(later=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 
 from twisted.internet.interfaces import IReactorTime
 
@@ -12,6 +12,7 @@ from txconsul.rpc import frames
 from txconsul.rpc.frames import CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
 from txconsul.rpc.link import Link, LinkKey, LinkPool, PendingCall, lost_error
 from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.steps import Steps
 from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT
 
 #: A longer reply is returned as a C{memoryview}. A copy of this size takes up to two milliseconds.
@@ -103,7 +104,7 @@ def _complete_body(body: bytearray, last_piece: bytes) -> bytes:
     return bytes(body) if len(body) <= _COPIED_BYTES_MAX else memoryview(body)  # type: ignore[return-value]
 
 
-def _fail_in_steps(calls: Iterable[PendingCall], why: str) -> Iterator[None]:
+def _fail_in_steps(calls: Iterable[PendingCall], why: str) -> Steps[None]:
     """A follower has the blocking queries of thousands of agents on one connection."""
     for pending_call in calls:
         pending_call.fail(lost_error(why))

@@ -19,9 +19,10 @@ from txconsul.errors import TakesTooLong
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.rpc import frames
 from txconsul.rpc.call import METHOD_BYTES_MAX, Body
-from txconsul.rpc.call_server import PIECES_SECONDS_MAX, CallServer
+from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.frames import BODY_BYTES_MAX, CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
+from txconsul.steps import RESPONSE_SLICE_SECONDS
 from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, SESSION_STREAMS_MAX
 
 #: Seconds without any data after which a connection is closed: the client has missed two pings.
@@ -243,7 +244,7 @@ class _ServerConnection(FrameConnection):
         """Send more of a reply, as far as flow control and the time limit of a turn allow."""
         reply.is_queued = False
         number = reply.number
-        until = self._seconds() + PIECES_SECONDS_MAX
+        until = self._seconds() + RESPONSE_SLICE_SECONDS
         while self._calls.get(number) is reply and reply.window > 0:
             if self.is_congested:
                 self._stalled[number] = reply

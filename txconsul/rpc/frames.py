@@ -19,6 +19,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.steps import SLICE_SECONDS
 from txconsul.yamux.connection import WRITE_TIMEOUT
 
 #: Servers that accept frames and typed bodies announce this feature in gossip.
@@ -55,8 +56,6 @@ PAYLOAD_BYTES_MAX = BODY_BYTES_MAX + 1024
 #: A server makes no more pieces of a reply while two of these steps are not confirmed by L{MORE}. So short replies do
 #: not wait long behind it.
 WINDOW_STEP = 1 << 17
-#: Seconds of one turn for the frames of one connection. One read may bring thousands.
-TURN_SECONDS_MAX = 0.004
 #: Frames between two looks at the clock.
 _FRAMES_UNTIMED = 8
 
@@ -168,7 +167,7 @@ class FrameConnection(TimeoutMixin, Protocol):
                 if start + length > size:
                     break
                 count += 1
-                if not count % _FRAMES_UNTIMED and self._seconds() - started > TURN_SECONDS_MAX:
+                if not count % _FRAMES_UNTIMED and self._seconds() - started > SLICE_SECONDS:
                     self._next_turn = self._clock.callLater(0, self._continue)
                     self.update_reading()
                     break

@@ -17,11 +17,10 @@ from zope.interface import implementer
 from txconsul.driver import Alarm
 from txconsul.errors import PeerMisbehaved
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.steps import RESPONSE_SLICE_SECONDS
 
 #: Maximum size of the data that is written in one turn of the reactor.
 TURN_BYTES_MAX = 1 << 19
-#: Seconds of one turn for making pieces, which may be compressed.
-TURN_SECONDS_MAX = 0.002
 #: The size that a piece counts at least. With compression, a small piece can need much work.
 PIECE_BYTES_MIN = 1 << 15
 
@@ -102,7 +101,7 @@ class PieceWriter:
             return
         self._pumping = True
         bytes_written = 0
-        until = self._clock.seconds() + TURN_SECONDS_MAX
+        until = self._clock.seconds() + RESPONSE_SLICE_SECONDS
         try:
             while not (self._paused or self._over or self._awaited is not None):
                 if bytes_written >= TURN_BYTES_MAX or (bytes_written and self._clock.seconds() > until):

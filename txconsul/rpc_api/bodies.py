@@ -29,13 +29,14 @@ import msgspec
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, compile_map_encoder, decoder, encoder, from_wire, pack, unpack
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
-from txconsul.codec.msgpack_pieces import StepReader, Steps, encode_record, pieces
+from txconsul.codec.msgpack_pieces import StepReader, encode_record, pieces
 from txconsul.door.read_responses import ReadResponse
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind, Shape, fields_of
 from txconsul.records.query import DEFAULT, QueryOptions
 from txconsul.rpc.call import Body
+from txconsul.steps import Steps
 
 Request = TypeVar("Request", bound=Record)
 Wire = TypeVar("Wire", bound=Record)
@@ -197,7 +198,7 @@ class ReplyForm(Protocol):
 class LongReplyForm(ReplyForm, Protocol):
     """The encoding of replies that may be long."""
 
-    def decode_in_steps(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps[Any]:
         """As L{ReplyForm.decode}, in steps."""
 
 
@@ -288,7 +289,7 @@ class RecordReply:
         """Decode the record, as a L{ReadResponse} if it has metadata."""
         return self._with_metadata(self._decoder(unpack(body)))
 
-    def decode_in_steps(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps[Any]:
         reader = StepReader(body)
         value = yield from reader.value(Shape(Kind.RECORD, self._record, False))
         reader.end()
@@ -425,7 +426,7 @@ class IndexedReply:
         fields = _require_map(unpack(body))
         return self._read_response(self.from_wire(self._decoder(fields.get(self._field))), fields)
 
-    def decode_in_steps(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps[Any]:
         if body[:1] == TYPED_MARK:
             reader = StepReader(memoryview(body)[_TYPED_HEADER.size :], typed_msgpack.decoder)
             value = yield from self._decode_value(reader)
@@ -436,7 +437,7 @@ class IndexedReply:
         reader.end()
         return self._read_response(decoded[self._field] if decoded else self.from_wire(self._decoder(None)), fields)
 
-    def _decode_value(self, reader: StepReader) -> Steps:
+    def _decode_value(self, reader: StepReader) -> Steps[Any]:
         if self._by_items:
             return (yield from reader.items(self.shape, self.from_wire))
         return self.from_wire((yield from reader.value(self.shape)))

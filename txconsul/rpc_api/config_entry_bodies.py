@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
+from typing import Any
 
 from msgspec.structs import replace
 
 from txconsul.codec.config_entry import packer_for, read_entry, read_request, request_content, write_entry
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
-from txconsul.codec.msgpack_pieces import StepReader, Steps, list_header, map_header
+from txconsul.codec.msgpack_pieces import StepReader, list_header, map_header
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import finish
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.config_entry.base import ConfigEntry
@@ -25,6 +25,7 @@ from txconsul.records.field_declarations import Kind
 from txconsul.records.mesh.service_config import ServiceConfigResponse
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import RecordReply, RequestForm
+from txconsul.steps import Steps, finish
 
 #: Entries that are encoded in one step.
 _STEP_ENTRIES = 20
@@ -146,11 +147,11 @@ class _Entries:
         response: ReadResponse = finish(self.decode_in_steps(body))
         return response
 
-    def decode_in_steps(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps[Any]:
         reader = _reader(body)
         _, kind = reader.plain(), reader.plain()
 
-        def read_entries(reader: StepReader) -> Steps:
+        def read_entries(reader: StepReader) -> Steps[Any]:
             entries = []
             for _ in range(reader.length(Kind.LIST)):
                 entries.append(read_entry(kind, reader.plain()))
@@ -173,7 +174,7 @@ class _AllEntries:
         response: ReadResponse = finish(self.decode_in_steps(body))
         return response
 
-    def decode_in_steps(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps[Any]:
         reader = _reader(body)
         count = reader.plain()
         if type(count) is not int:

@@ -8,8 +8,6 @@ from typing import Any
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.long_reads import Steps
-from txconsul.driver import finish
 from txconsul.endpoints.acl.large_requests import authorize_large
 from txconsul.errors import BadRequest, UnknownMethod, UnknownService
 from txconsul.interfaces import ICaller
@@ -30,6 +28,7 @@ from txconsul.rpc_api.large_requests import (
 from txconsul.rpc_api.methods import SERVED, RPCMethod
 from txconsul.rpc_api.result_chunks import encode_changes
 from txconsul.sized_cache import Budget
+from txconsul.steps import Steps, finish
 
 #: A longer reply of another server is passed on in pieces of this size.
 _RELAYED_BYTES = 1 << 16

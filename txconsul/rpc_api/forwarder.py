@@ -6,7 +6,7 @@ Source: docs/internals/wire/rpc.md, section 4.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from ipaddress import ip_address
 from typing import Any, Protocol
 
@@ -19,7 +19,6 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.door_context import NextHop
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import blocking_seconds
-from txconsul.driver import finish
 from txconsul.endpoints import peering
 from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.methods import METHODS
@@ -42,6 +41,7 @@ from txconsul.rpc_api.result_cache import PendingRead, ResultCache
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
 from txconsul.serf.server_members import SIZED_SNAPSHOTS
 from txconsul.sized_cache import Budget
+from txconsul.steps import Steps, finish
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
 CALL_TIMEOUT = 60.0
@@ -100,7 +100,7 @@ class Forwarder:
         default_query_time: float = 300.0,
         max_query_time: float = 600.0,
         call_timeout: float = CALL_TIMEOUT,
-        do_long: Callable[[Generator[None, None, object]], object] = finish,
+        do_long: Callable[[Steps[object]], object] = finish,
         metrics: Metrics | None = None,
         budget: Budget | None = None,
     ) -> None:
@@ -274,7 +274,7 @@ def _unreadable_reply(row: RPCMethod, error: Exception) -> errors.PeerMisbehaved
     return errors.PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
 
 
-def _checked(decoding: Generator[None, None, object], row: RPCMethod) -> Generator[None, None, object]:
+def _checked(decoding: Steps[object], row: RPCMethod) -> Steps[object]:
     """The steps that decode a reply, with the error for a malformed one."""
     try:
         return (yield from decoding)

@@ -21,8 +21,8 @@ from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
-from txconsul.door.door_context import SLICE_SECONDS, DoorContext
-from txconsul.door.long_reads import Steps, in_steps
+from txconsul.door.door_context import DoorContext
+from txconsul.door.long_reads import in_steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import Alarm, FairQueue
 from txconsul.endpoints.catalog import reads as catalog
@@ -33,6 +33,7 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import ITSELF, Context, QueryOptions
 from txconsul.rpc_api import subscribe_events as events
 from txconsul.rpc_api.service_versions import Version
+from txconsul.steps import Steps
 
 #: Seconds between two checks of all tokens, which may expire, and of the leader.
 CHECK_SECONDS = 2.0
@@ -86,7 +87,7 @@ class HealthSubscriptions:
         self.server = server
         self.services: dict[_ServiceKey, _Service] = {}
         self._tokens: dict[str, _Token] = {}
-        self._jobs = FairQueue(server.clock, SLICE_SECONDS)
+        self._jobs = FairQueue(server.clock)
         self._alarm = Alarm(server.clock, lambda: self.run_steps(self._check()))
         self._stop_watching_acls: Callable[[], None] | None = None
         self._pause_until = 0.0
@@ -150,7 +151,7 @@ class HealthSubscriptions:
             self._leaderless_since = None
 
     def run_steps(self, steps: Steps[None]) -> None:
-        """Run steps in later turns, alternately with those of other services."""
+        """Run steps in later turns. Unlike a C{TimeSlicer}, it lets other services go on after each step."""
         self._jobs.run_later(None, self._run_step, steps)
 
     def _run_step(self, steps: Steps[None]) -> None:
@@ -306,7 +307,7 @@ class _Service:
             waiting.cancel()
 
     def _watch(self, started: float | None = None) -> None:
-        """Query the service, and repeat this for each change."""
+        """Query the service, and repeat this for each change. Unlike C{follow}, an error ends it: subscribers retry."""
         (request, token), clock = self._key, self._server.clock
         self._waiting = None
         if self.is_local and not self._server.status.caught_up:  # the query would be forwarded, without a token

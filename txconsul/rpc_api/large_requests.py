@@ -12,9 +12,9 @@ from typing import NamedTuple
 import msgpack
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, unpack, unpack_first
-from txconsul.door.long_reads import Steps
 from txconsul.rpc_api.bodies import TYPED_MARK, RequestForm
 from txconsul.rpc_api.config_entry_bodies import CHANGE
+from txconsul.steps import Steps
 
 
 class BodySize(NamedTuple):

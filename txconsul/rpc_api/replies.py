@@ -7,14 +7,13 @@ Source: docs/internals/wire/rpc.md, section 6.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
 from txconsul.codec.gomsgpack import BadMessage, LazyConverter, decoder, encoder, from_wire
-from txconsul.codec.msgpack_pieces import StepReader, Steps
+from txconsul.codec.msgpack_pieces import StepReader
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import finish
 from txconsul.endpoints.ui import ServiceRows, node_rows, topologies
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, NodeServices
@@ -33,6 +32,7 @@ from txconsul.records.txn import TxnReadResponse, TxnResponse
 from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import EmptyReply, IndexedReply, RecordReply, ValueReply
+from txconsul.steps import Steps, finish
 
 V = TypeVar("V")
 
@@ -213,7 +213,7 @@ class _UIServices(RecordReply):
         response: ReadResponse = finish(self.decode_in_steps(body))
         return response
 
-    def decode_in_steps(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps[Any]:
         """The instances are added up as they are decoded, so that they are never all in memory."""
         summaries = ServiceRows()
 
@@ -340,7 +340,7 @@ class TxnRead:
     def decode(self, body: bytes, request: Record) -> object:
         return self._result(self._whole.decode(body, request))
 
-    def decode_in_steps(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps[Any]:
         return self._result((yield from self._whole.decode_in_steps(body)))
 
     def _result(self, result: ReadResponse) -> ReadResponse:

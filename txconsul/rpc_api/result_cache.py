@@ -17,10 +17,8 @@ from msgspec.structs import replace
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.cached_reads import VIEW_BYTES, request_bytes, without_options
-from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse, View
-from txconsul.driver import finish
 from txconsul.endpoints.methods import METHODS
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.field_declarations import Kind
@@ -30,6 +28,7 @@ from txconsul.rpc_api.bodies import IndexedReply
 from txconsul.rpc_api.methods import CALLED
 from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, entries, is_manifest, is_short, parts_of
 from txconsul.sized_cache import Budget, SizedCache
+from txconsul.steps import Steps, finish
 
 #: The longest manifest that is sent with a request.
 MANIFEST_BYTES_MAX = 1 << 16

@@ -13,10 +13,11 @@ from itertools import chain, count
 from msgspec import Struct
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.long_reads import STEP_ROWS, Steps, in_steps
+from txconsul.door.long_reads import STEP_ROWS, in_steps
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.rpc_api import subscribe_events as events
+from txconsul.steps import Steps
 
 #: The size of batches for txconsul's agents, which know from the summary when a change is complete.
 BATCH_BYTES = 16 << 10

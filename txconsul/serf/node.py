@@ -45,13 +45,14 @@ from txconsul.serf.swim_delegate import USER_BYTE, SwimDelegate
 from txconsul.serf.tags import read_tags, write_tags
 from txconsul.serf.user_events import UserEventQueue
 from txconsul.serf.vivaldi import BadMeasurement, Vivaldi
+from txconsul.steps import Steps
 from txconsul.swim import outputs as swim
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.members import Address, Base, SwimMember
 from txconsul.swim.messages import Message
 from txconsul.swim.node import SwimNode
-from txconsul.swim.stream import STEP_NODES, Steps, StreamMessage
+from txconsul.swim.stream import STEP_NODES, StreamMessage
 from txconsul.swim.timers import Alarms
 from txconsul.swim.timing import transmit_limit
 

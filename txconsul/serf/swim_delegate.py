@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from txconsul.serf.messages import write, write_coordinate
+from txconsul.steps import Steps
 from txconsul.swim.delegate import SwimCallbacks
 from txconsul.swim.members import SwimMember
 from txconsul.swim.messages import MemberState, NodeState, SwimMessageKind
-from txconsul.swim.stream import Steps
 
 if TYPE_CHECKING:
     from txconsul.serf.node import SerfNode

@@ -25,6 +25,7 @@ from txconsul.state.schema.gateways import TERMINATING, Gateways
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.tables import Pair, Tables
 from txconsul.state.store import Store
+from txconsul.steps import Steps
 
 #: Watch keys, any of which covers a part of the state. The keys in a set cover it only together.
 _Keys = Iterable[Key | frozenset[Key]]
@@ -274,8 +275,8 @@ class _KeyTable:
     def count(self, spans: Iterable[tuple[bytes, bytes | None]]) -> int:
         return sum([len(self.between(*span)) for span in spans])
 
-    def settle_in_steps(self) -> Iterator[None]:
-        return iter(())
+    def settle_in_steps(self) -> Steps[None]:
+        yield from ()
 
 
 class _Index:

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from txconsul.steps import Steps
 from txconsul.swim.members import SwimMember
 from txconsul.swim.messages import NodeState
-from txconsul.swim.stream import Steps
 
 
 class SwimCallbacks:

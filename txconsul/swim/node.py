@@ -14,6 +14,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from txconsul.steps import Steps, finish
 from txconsul.swim.delegate import SwimCallbacks
 from txconsul.swim.members import Address, Base, MemberTable, SwimMember
 from txconsul.swim.membership_state import MembershipState
@@ -45,7 +46,7 @@ from txconsul.swim.outputs import (
 )
 from txconsul.swim.packet import COMPOUND_OVERHEAD_BYTES, PARTS_MAX, compound
 from txconsul.swim.probing import Prober, tick_after
-from txconsul.swim.stream import STEP_NODES, PushPull, Steps, StreamMessage
+from txconsul.swim.stream import STEP_NODES, PushPull, StreamMessage
 from txconsul.swim.timers import Alarms
 from txconsul.swim.timing import GossipTiming, push_pull_interval, transmit_limit
 
@@ -329,7 +330,7 @@ class SwimNode:
         self._merge_time = now
         steps = self._merge(remote, exchange)
         if len(remote.nodes) <= STEP_NODES:
-            deque(steps, maxlen=0)
+            finish(steps)
             return
         self._merges.append(steps)
         if len(self._merges) == 1:

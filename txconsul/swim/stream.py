@@ -10,12 +10,13 @@ Source: docs/internals/wire/gossip.md, section 2.3.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 import msgpack
 
 from txconsul.codec import gomsgpack
+from txconsul.steps import Steps
 from txconsul.swim import lzw
 from txconsul.swim.keyring import NotDecrypted
 from txconsul.swim.messages import (
@@ -54,10 +55,6 @@ _TLS_RECORDS = (21, 22)
 _SMALL = (SwimMessageKind.PING, SwimMessageKind.ACK, SwimMessageKind.ERROR)
 #: Members that are written, read or merged in one step.
 STEP_NODES = 50
-
-R = TypeVar("R")
-#: Long work, with the type of its result.
-Steps = Generator[None, None, R]
 
 
 class PushPull(NamedTuple):

@@ -9,11 +9,12 @@ from txconsul.records.catalog.services import ExposePath, NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.rate_limits import InstanceLevelRateLimits
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
+from txconsul.steps import Steps
 from txconsul.xds.access_logs import usable_access_logs
 from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_json import NOT_INSTALLED, EnvoyAPI
 from txconsul.xds.extensions.preparing import customized_options
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import ProxySettings, proxy_settings
 from txconsul.xds.proxy_options import ProxyOptions
 

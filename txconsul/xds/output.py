@@ -9,10 +9,11 @@ them. An exception costs only its part.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 from weakref import WeakValueDictionary
 
+from txconsul.steps import Steps
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, NAMES, ROUTE, SECRET, Message
 from txconsul.xds.proxy_options import ProxyOptions
 from txconsul.xds.resource import Resource, Resources, encode_resource
@@ -20,8 +21,6 @@ from txconsul.xds.resource import Resource, Resources, encode_resource
 P = ParamSpec("P")
 T = TypeVar("T")
 
-#: Work that yields between its steps, each of which is short.
-Steps = Generator[None, None, T]
 #: The function and the name of a part.
 _Key = tuple[Callable[..., object], str]
 #: The parts that any proxy of the agent uses, by key and number of the variant.

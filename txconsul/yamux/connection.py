@@ -20,6 +20,7 @@ from zope.interface import implementer
 
 from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.steps import SLICE_SECONDS
 from txconsul.yamux.session import (
     Broken,
     Ended,
@@ -41,8 +42,6 @@ _PIECE_BYTES = 1 << 18
 #: Maximum size of unsent frames. Above it, reading is paused, so that responses to the other side do not accumulate.
 #: Data that waits for a stream's window does not count.
 UNSENT_BYTES_MAX = 16 << 20
-#: Seconds of one turn for the received frames of a server's connection. One read may bring thousands.
-TURN_SECONDS_MAX = 0.004
 #: Received bytes that are handled between two looks at the clock.
 _STEP_BYTES = 1 << 14
 
@@ -166,7 +165,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
             self.session.receive(data[:_STEP_BYTES], started)
             self._drain()
             data = data[_STEP_BYTES:]
-            if self._clock.seconds() - started > TURN_SECONDS_MAX and not self._closing:
+            if self._clock.seconds() - started > SLICE_SECONDS and not self._closing:
                 self._postponed = data
                 self._update_reading()
                 self._clock.callLater(0, self._receive_postponed)

@@ -9,8 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.requests import long_replies
 from txconsul.agent.requests.long_replies import LONG_ROWS, LOOK_SECONDS, LongReplies
-from txconsul.door.long_reads import Steps
 from txconsul.door.read_responses import ReadResponse
+from txconsul.driver import TimeSlicer
+from txconsul.steps import Steps
 from txconsul.testing import MemoryCluster
 
 
@@ -18,7 +19,7 @@ class FreeingTests(SynchronousTestCase):
     """L{LongReplies}."""
 
     def setUp(self) -> None:
-        self.patch(long_replies, "SLICE_SECONDS", 0.0)
+        self.patch(long_replies, "TimeSlicer", lambda clock: TimeSlicer(clock, 0.0))
         self.clock = Clock()
         self.replies = LongReplies(self.clock)
         self.freed = 0

@@ -16,7 +16,6 @@ from txconsul.door import rtt_sort
 from txconsul.door.agent_context import AgentContext
 from txconsul.door.long_reads import by_distance
 from txconsul.door.rtt_sort import SOURCES_MAX, distance_of
-from txconsul.driver import finish
 from txconsul.errors import NoPathToDatacenter, TxconsulError
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS, CoordinateUpdates
 from txconsul.records.catalog.coordinates import (
@@ -37,6 +36,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions, QuerySource
 from txconsul.state.commands import encode_command
+from txconsul.steps import finish
 
 COORDINATES = 6
 

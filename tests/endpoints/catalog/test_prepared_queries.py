@@ -14,7 +14,7 @@ from tests import tries
 from tests.endpoints.serving import Served
 from txconsul.door.instance_selection import Selections, select
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import TimeSlicer, finish
+from txconsul.driver import TimeSlicer
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.catalog.query_execution import failover_targets
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
@@ -38,6 +38,7 @@ from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions, QuerySource
 from txconsul.sized_cache import Budget
+from txconsul.steps import finish
 
 WEB = ServiceQuery(service="web")
 

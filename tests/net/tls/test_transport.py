@@ -18,9 +18,10 @@ from tests.net.tls.chains import SERVER, identity
 from txconsul.net.stream import Stream
 from txconsul.net.tls import transport
 from txconsul.net.tls.contexts import server_options
-from txconsul.net.tls.handshakes import TURN_SECONDS, HandshakeQueue
+from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.records import PublicRecords
 from txconsul.net.tls.transport import TLSTransport
+from txconsul.steps import SLICE_SECONDS
 
 
 class Client:
@@ -168,7 +169,7 @@ class TransportTests(SynchronousTestCase):
 
     def use_up_turn(self) -> None:
         def step() -> None:
-            self.clock.rightNow += 2 * TURN_SECONDS
+            self.clock.rightNow += 2 * SLICE_SECONDS
 
         self.handshakes.run(step)
 

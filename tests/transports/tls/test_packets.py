@@ -12,6 +12,7 @@ from tests.transports.tls.hosts import PORT, Host, HostsTestCase
 from txconsul.interfaces import ISecureNetwork
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls import handshakes
+from txconsul.steps import SLICE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Echo
 from txconsul.transports.tls import outgoing, wire
 
@@ -214,7 +215,7 @@ class HandshakeQueueTests(HostsTestCase):
         queue = handshakes.HandshakeQueue(clock)
 
         def step(number: int) -> None:
-            clock.rightNow += handshakes.TURN_SECONDS * 0.6
+            clock.rightNow += SLICE_SECONDS * 0.6
             done.append(number)
 
         for number in range(5):

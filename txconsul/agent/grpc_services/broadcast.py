@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import Generic, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -15,6 +15,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.grpc.server import ResponseSource, ServerCall
+from txconsul.steps import Steps
 
 #: Seconds between two checks of each stream's token. It is also checked before each message.
 AUTHORIZE_SECONDS = 5.0
@@ -78,7 +79,7 @@ class Broadcast(ABC, Generic[T]):
     def fail(self, error: TxconsulError) -> None:
         """End all streams, since there is no value."""
 
-        def steps(subscribers: list[_Subscriber[T]]) -> Generator[None, None, None]:
+        def steps(subscribers: list[_Subscriber[T]]) -> Steps[None]:
             for subscriber in subscribers:
                 subscriber.fail(error)
                 yield
@@ -91,7 +92,7 @@ class Broadcast(ABC, Generic[T]):
         if self._updating is None:
             self._updating = self.agent.slices.queue(self._update_in_steps())
 
-    def _update_in_steps(self) -> Generator[None, None, None]:
+    def _update_in_steps(self) -> Steps[None]:
         while self._is_outdated:
             self._is_outdated = False
             for subscriber in [*self._streams]:

@@ -37,7 +37,6 @@ from txconsul.agent.local_state import EVERYTHING, LocalService, LocalState
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
 from txconsul.backoff import Backoff
-from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.rate_limits import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
@@ -112,7 +111,7 @@ class AntiEntropy(Service):
         self._rng = rng
         self._nodes = nodes
         self._tokens = tokens
-        self._slices = TimeSlicer(clock, SLICE_SECONDS)
+        self._slices = TimeSlicer(clock)
         self._round: Deferred[None] | None = None
         #: Deferreds that wait for the current round, and for the next one.
         self._waiters: list[Deferred[None]] = []

@@ -26,6 +26,7 @@ from txconsul.door.long_reads import in_steps
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.services import NodeService, with_default_port
 from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
+from txconsul.steps import Steps
 
 E = TypeVar("E", LocalService, LocalCheck)
 
@@ -82,7 +83,7 @@ def _normalize_check(check: HealthCheck, with_output: bool) -> HealthCheck:
     )
 
 
-def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iterable[HealthCheck]) -> Iterator[None]:
+def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iterable[HealthCheck]) -> Steps[None]:
     """
     Mark in C{local} what is missing or different in the catalog, and what only the catalog has.
 

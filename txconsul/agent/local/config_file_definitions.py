@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Generator, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple, TypeVar
 
 from txconsul.agent.definitions.conversion import from_configuration
 from txconsul.agent.definitions.plan import PlannedRegistration, plan_registration
 from txconsul.agent.local.registration_rules import validate_runnable
-from txconsul.driver import finish
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.quote import quote
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import CheckType, ServiceDefinition
+from txconsul.steps import Steps, finish
 
 T = TypeVar("T")
 
@@ -46,7 +46,7 @@ def convert_in_steps(
     other_service_ids: Collection[str],
     validate_check: Callable[[CheckType], object],
     warn: Callable[[str], object] | None = None,
-) -> Generator[None, None, FileDefinitions]:
+) -> Steps[FileDefinitions]:
     """
     Convert definitions that the configuration parser has accepted to records, one in each step.
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 from twisted.logger import Logger
@@ -21,6 +21,7 @@ from txconsul.records.catalog.services import (
     with_default_port,
 )
 from txconsul.records.health import CRITICAL
+from txconsul.steps import Steps
 
 
 class DefinitionLoader:
@@ -73,16 +74,14 @@ class DefinitionLoader:
 
     def reload_in_steps(
         self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]
-    ) -> Generator[None, None, None]:
+    ) -> Steps[None]:
         """Like L{reload}, but requests may run between the steps. Watches see one change, at the end."""
         if self._loaded:
             yield from self._reload(services, checks)
         else:  # load() must not run in between
             self.reload(services, checks)
 
-    def _reload(
-        self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]
-    ) -> Generator[None, None, None]:
+    def _reload(self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]) -> Steps[None]:
         definitions = yield from self._read_files(services, checks, () if self._loaded else self._files.services())
         try:
             with self._local.at_once():
@@ -90,7 +89,7 @@ class DefinitionLoader:
         finally:
             self._files.commit_unobserved()
 
-    def _replace_definitions(self, definitions: FileDefinitions) -> Generator[None, None, None]:
+    def _replace_definitions(self, definitions: FileDefinitions) -> Steps[None]:
         old_checks = {id: registered for id, registered in self._table.checks.items() if registered.configured}
         gone = {
             id: old for id, old in self._table.services.items() if old.configured and id not in definitions.service_ids
@@ -122,19 +121,19 @@ class DefinitionLoader:
         checks: Iterable[Mapping[str, object]],
         stored: Iterable[PersistedService],
         warn: Callable[[str], object] | None = None,
-    ) -> Generator[None, None, FileDefinitions]:
+    ) -> Steps[FileDefinitions]:
         by_api = {id for id, registered in self._table.services.items() if not registered.configured}
         by_api.update(persisted.service.id for persisted in stored)
         return convert_in_steps(
             services, checks, by_api, lambda check: self._running.validate(check, configured=True), warn
         )
 
-    def _load_services(self, definitions: FileDefinitions) -> Generator[None, None, None]:
+    def _load_services(self, definitions: FileDefinitions) -> Steps[None]:
         for registration in definitions.services:
             self._table.register(registration, registration.definition.token, replace_checks=False, configured=True)
             yield
 
-    def _load_checks(self, definitions: FileDefinitions) -> Generator[None, None, None]:
+    def _load_checks(self, definitions: FileDefinitions) -> Steps[None]:
         for definition in definitions.checks:
             if definition.service_id and definition.service_id not in self._table.services:
                 continue  # a request has deregistered its service since the validation

@@ -16,7 +16,6 @@ from txconsul.agent.mesh.kinds import api_gateway, ingress_gateway, mesh_gateway
 from txconsul.agent.mesh.proxy_registration import RegisteredProxy
 from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.agent.mesh.service_queries import config_entry
-from txconsul.door.long_reads import Steps
 from txconsul.endpoints.mesh import ca
 from txconsul.endpoints.mesh.central_config import merge_proxy, resolve_service_config, service_config_request
 from txconsul.errors import InvalidRequest
@@ -24,6 +23,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.mesh.service_config import ServiceConfigResponse
+from txconsul.steps import Steps
 from txconsul.xds.builders.locality import first_locality
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy, make_proxy
 

@@ -17,13 +17,13 @@ from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import PermissionDenied
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.services import Locality
 from txconsul.records.query import Context, QueryOptions, ReadRequest
+from txconsul.steps import Steps
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -10,7 +10,6 @@ from txconsul.agent.mesh.peer_queries import imported_instances
 from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.agent.mesh.service_queries import config_entry, service_instances
 from txconsul.agent.mesh.upstreams import resolve_upstream
-from txconsul.door.long_reads import Steps
 from txconsul.endpoints.mesh import gateways, implicit_upstreams
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import MeshGatewayConfig, Upstream
@@ -18,6 +17,7 @@ from txconsul.records.config_entry.resolver import ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.mesh.intentions import ANY
+from txconsul.steps import Steps
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.destinations import ExternalDestination

@@ -9,7 +9,6 @@ from math import inf
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from txconsul.agent.timers import cancel
-from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.driver import TimeSlicer
 
 #: Seconds in which changes are collected before they are sent, since several often come together.
@@ -31,7 +30,7 @@ class UpdateRate:
 
     def __init__(self, per_second: float, clock: IReactorTime) -> None:
         self.per_second = per_second
-        self.slices = TimeSlicer(clock, SLICE_SECONDS)
+        self.slices = TimeSlicer(clock)
         self._clock = clock
         #: The requested updates, with their earliest times.
         self._waiting: OrderedDict[Callable[[], object], float] = OrderedDict()

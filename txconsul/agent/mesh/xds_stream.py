@@ -19,10 +19,11 @@ from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
+from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.delta import envoy_version
 from txconsul.xds.envoy_json import LOADING
-from txconsul.xds.output import Output, ProxyResources, SharedParts, Steps
+from txconsul.xds.output import Output, ProxyResources, SharedParts
 
 #: The longest time in seconds that an update waits for the first results of queries that are not required. Without
 #: this, Envoy would lose an upstream for a moment whenever its queries are new, as after a restart of the agent.

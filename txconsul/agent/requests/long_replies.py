@@ -7,16 +7,14 @@ each long list is kept here, and the list is emptied step by step when that is t
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from sys import getrefcount
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.door.door_context import SLICE_SECONDS
-from txconsul.door.long_reads import Steps
 from txconsul.door.read_responses import T
 from txconsul.driver import Alarm, TimeSlicer
+from txconsul.steps import Steps
 
 #: A shorter list is freed at once.
 LONG_ROWS = 1000
@@ -38,9 +36,9 @@ class LongReplies:
     """Decodes the long RPC replies of one agent, and frees their rows, in time slices."""
 
     def __init__(self, clock: IReactorTime) -> None:
-        self._slices = TimeSlicer(clock, SLICE_SECONDS)
+        self._slices = TimeSlicer(clock)
         #: Freeing does not wait behind decoding, or memory would grow under load.
-        self._freeing = TimeSlicer(clock, SLICE_SECONDS)
+        self._freeing = TimeSlicer(clock)
         self._alarm = Alarm(clock, self._free_unused_lists)
         self._lists: list[list[object]] = []
         self._is_stopped = False
@@ -78,7 +76,7 @@ class LongReplies:
         self._freeing.run(_clear_in_steps([rows for rows, count in counted if count == _UNUSED]))
 
 
-def _clear_in_steps(lists: list[list[object]]) -> Iterator[None]:
+def _clear_in_steps(lists: list[list[object]]) -> Steps[None]:
     for rows in lists:
         while rows:
             del rows[-_STEP_ROWS:]

@@ -26,8 +26,7 @@ from txconsul.caching.single_flight import (
 )
 from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
-from txconsul.door.door_context import SLICE_SECONDS, NextHop, RequestForwarder
-from txconsul.door.long_reads import Steps
+from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.door.retries import blocking_seconds
@@ -38,6 +37,7 @@ from txconsul.language.duration import SECOND
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.deadlines import CallDeadlines
 from txconsul.sized_cache import Budget
+from txconsul.steps import Steps
 
 #: The shortest wait time in a request; zero would mean the default.
 _SECONDS_MIN = 0.001
@@ -71,7 +71,7 @@ class QueryCoalescer:
         self._core = SingleFlight()
         self._deadlines = CallDeadlines(clock)
         self._calls: dict[SendQuery, Deferred[ReadResponse[object]]] = {}
-        self._slices = TimeSlicer(clock, SLICE_SECONDS)
+        self._slices = TimeSlicer(clock)
         self._driver = Driver(
             self._core,
             clock,

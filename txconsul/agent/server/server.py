@@ -62,8 +62,6 @@ from txconsul.state.store import Store
 _NANOSECONDS = 1_000_000_000
 #: Seconds before a new leader tries again to establish its leadership.
 ESTABLISH_RETRY_SECONDS = 1.0
-#: Seconds for snapshots, restores and deferred work of the state together, in one turn of the reactor.
-BACKGROUND_SECONDS = 0.005
 
 
 class _Machine(MeasuredMachine):
@@ -146,7 +144,7 @@ class ServerService(ReportingMultiService, Observer):
         lock_delays = LockDelays()
         self.machine = _Machine(metrics, clock.seconds, lock_delays, EntryTimes(stores.log, environment.wall_ns))
         self.machine.wrote = environment.wrote
-        self._slices = slices = TimeSlicer(clock, BACKGROUND_SECONDS)
+        self._slices = slices = TimeSlicer(clock)
         self._postponed: list[IDelayedCall] = []
         self.machine.later = self._postpone
         self._barriers = metrics.sample("leader.barrier")

@@ -18,6 +18,7 @@ from txconsul.door.server_context import SnapshotDownload
 from txconsul.driver import TimeSlicer
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.steps import Steps
 from txconsul.storage.snapshot_archive import ArchiveReader, write_archive
 
 #: Bytes of a temporary file that are truncated in one turn of the reactor.
@@ -70,13 +71,13 @@ class SnapshotArchives:
             raise InvalidRequest(str(error)) from None
 
 
-def _feed_in_steps(reader: ArchiveReader, archive: BinaryIO) -> Iterator[None]:
+def _feed_in_steps(reader: ArchiveReader, archive: BinaryIO) -> Steps[None]:
     while piece := archive.read(_PIECE_BYTES):
         reader.feed(piece)
         yield
 
 
-def _truncate_in_steps(file: BinaryIO) -> Iterator[None]:
+def _truncate_in_steps(file: BinaryIO) -> Steps[None]:
     """Truncate a temporary file piece by piece: closing a file of 100 MB at once takes 0.1 s."""
     size = file.seek(0, io.SEEK_END)
     while size:

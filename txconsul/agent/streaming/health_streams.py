@@ -6,7 +6,6 @@ This is between the door and the forwarder, so that the door's rate limits and r
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 from importlib import import_module
 from operator import attrgetter
@@ -22,7 +21,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.streaming.subscription import Shared, Subscription
 from txconsul.door.blocking_query import wait_seconds
-from txconsul.door.door_context import SLICE_SECONDS, NextHop, RequestForwarder
+from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.endpoints.catalog.reads import health_service_nodes
@@ -36,6 +35,7 @@ from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.router import Router
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.sized_cache import Budget, SizedCache
+from txconsul.steps import Steps
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ class HealthStreams(Service):
         self._shared = Shared(
             clock=clock,
             rng=rng,
-            slices=TimeSlicer(clock, SLICE_SECONDS),
+            slices=TimeSlicer(clock),
             query=partial(forwarder.send, NextHop.SERVER, _HEALTH),
             budget=budget,
             on_growth=lambda subscription, size: self._subscriptions.grow(subscription.key, size),
@@ -220,7 +220,7 @@ class HealthStreams(Service):
     def _release(self) -> None:
         released, self._released = self._released, {}
 
-        def steps() -> Iterator[None]:
+        def steps() -> Steps[None]:
             for subscription in released:
                 self._subscriptions.release(subscription.key)
                 yield
@@ -237,7 +237,7 @@ class HealthStreams(Service):
         self._searched_at = now = self._clock.seconds()
         idle = [subscription for subscription in self._subscriptions.values() if not subscription.waiting]
 
-        def steps() -> Iterator[None]:
+        def steps() -> Steps[None]:
             for subscription in sorted(idle, key=attrgetter("used_at")):
                 if not subscription.waiting and (self._is_full or subscription.used_at + IDLE_SECONDS <= now):
                     subscription.close()

@@ -9,8 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from txconsul.agent.streaming.selection import Key, SizedInstance
-from txconsul.door.long_reads import Steps, in_steps
+from txconsul.door.long_reads import in_steps
 from txconsul.records.memory_size import instance_bytes
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.rpc_api.subscribe_events import InstancesSummary, SubscribeEvent

@@ -18,6 +18,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.health import CRITICAL, PASSING
 from txconsul.sized_cache import Budget
+from txconsul.steps import Steps
 
 #: The name of an instance's node and the ID of its service, in lower case. Instances are sorted by it.
 Key = tuple[str, str]
@@ -77,7 +78,7 @@ class Selection:
         else:
             self._changed = None
 
-    def apply_changes(self, rows: Mapping[Key, SizedInstance]) -> long_reads.Steps[None]:
+    def apply_changes(self, rows: Mapping[Key, SizedInstance]) -> Steps[None]:
         """
         Set L{view}.
 

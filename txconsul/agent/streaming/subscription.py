@@ -25,7 +25,7 @@ from txconsul.agent.streaming.instances import StreamedInstances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
 from txconsul.door.forwarding import CACHE_SOURCE
-from txconsul.door.long_reads import STEP_ROWS, Steps
+from txconsul.door.long_reads import STEP_ROWS
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
@@ -36,6 +36,7 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context
 from txconsul.serf.server_members import ServerParts
 from txconsul.sized_cache import Budget
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.agent.streaming.connections import Connections

@@ -27,7 +27,6 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
-from txconsul.door.long_reads import Steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
@@ -43,6 +42,7 @@ from txconsul.records.config_entry.requests import (
     ConfigEntryQuery,
     ConfigEntryRequest,
 )
+from txconsul.steps import Steps
 
 #: JSON values that are visited in one step.
 _STEP_VALUES = 2000

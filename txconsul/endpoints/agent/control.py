@@ -23,6 +23,7 @@ from txconsul.metrics.metrics import Exposed
 from txconsul.records.agent import TokenRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
 from txconsul.records.member import AgentMember, ForceLeaveRequest, JoinRequest
+from txconsul.steps import Steps
 
 Members = AgentResponse[list[dict[str, Any]] | None]
 
@@ -95,7 +96,7 @@ def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer
 
 def _filter_members(
     all_members: Iterable[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
-) -> long_reads.Steps[Members]:
+) -> Steps[Members]:
     members = yield from long_reads.gather(all_members)
     members = yield from long_reads.filter_readable(
         authorizer, members, lambda authorizer, member: authorizer.may("read", "node", member["Name"])

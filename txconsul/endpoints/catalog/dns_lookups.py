@@ -16,6 +16,7 @@ from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.state.db.watches import table
 from txconsul.state.schema.names import PEER
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -26,7 +27,7 @@ R = TypeVar("R")
 _REPLY = RowReply("Name", CatalogName)
 
 
-def _first_row(keys: list[K], rows: dict[K, R], accept: Callable[[K, R], bool]) -> long_reads.Steps[R | None]:
+def _first_row(keys: list[K], rows: dict[K, R], accept: Callable[[K, R], bool]) -> Steps[R | None]:
     """
     The row with the lowest key that is accepted, so that all servers choose the same. Rows that are deleted between two
     steps are skipped.

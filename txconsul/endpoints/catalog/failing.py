@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.long_reads import STEP_ROWS, Steps, in_steps
+from txconsul.door.long_reads import STEP_ROWS, in_steps
 from txconsul.door.method_registry import RowReply, read
 from txconsul.endpoints.acl import filters
 from txconsul.errors import InvalidRequest
@@ -33,6 +33,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, MAINTENANCE, MAINTENANCE_IDS, SERF_HEALTH, WARNING, HealthCheck
 from txconsul.state.db.watches import table
 from txconsul.state.schema.names import mesh_name
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Pair

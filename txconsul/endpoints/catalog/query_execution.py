@@ -20,7 +20,6 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Instances
-from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import METHODS, Read, RoutingRule, as_server, call_method, server
 from txconsul.door.read_responses import ReadResponse, ReadResult
 from txconsul.door.rtt_sort import distance_of, instance_node
@@ -40,6 +39,7 @@ from txconsul.records.catalog.prepared_queries import (
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import NOWHERE, Context, QuerySource
 from txconsul.state.db.watches import Key, table
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

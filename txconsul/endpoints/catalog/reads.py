@@ -34,6 +34,7 @@ from txconsul.state.db import watches
 from txconsul.state.db.uuid_keys import digits_of_id
 from txconsul.state.db.watches import Key, table
 from txconsul.state.schema.gateways import INGRESS
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -196,7 +197,7 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
 
 def _filter_services(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer, row_filter: Filter | None
-) -> long_reads.Steps[dict[str, list[str]]]:
+) -> Steps[dict[str, list[str]]]:
     """The services with instances that the token may read and the request selects, with the tags of those."""
     instances = yield from long_reads.map_rows(with_node, store.catalog.all_service_rows())
     node_meta = request.node_meta_filters
@@ -280,7 +281,7 @@ def node_service_list(
 
 def _readable_node(
     node_and_services: tuple[Node, dict[str, NodeService]], authorizer: Authorizer
-) -> long_reads.Steps[tuple[Node, dict[str, NodeService]] | None]:
+) -> Steps[tuple[Node, dict[str, NodeService]] | None]:
     """A node with the services that the token may read; None if it may not read the node."""
     node, services = node_and_services
     if not authorizer.filter_readable([node], acl_filters.node):

@@ -20,6 +20,7 @@ from txconsul.records.kv.browsing import KeyFolderRequest, KeyListing, KeySearch
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.sorted_rows import after
 from txconsul.state.db.watches import kv_prefix
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -38,9 +39,7 @@ _STEP_BYTES = 1 << 16
 _Spans = list[tuple[bytes, bytes | None]]
 
 
-def _readable_spans(
-    store: Store, authorizer: Authorizer, prefix: bytes, start: bytes
-) -> long_reads.Steps[tuple[int, _Spans]]:
+def _readable_spans(store: Store, authorizer: Authorizer, prefix: bytes, start: bytes) -> Steps[tuple[int, _Spans]]:
     """The index of a prefix, and the ranges of its keys from C{start} on that the token may read."""
     authorizer.require_key_list(prefix)
     if not store.kv.is_settled:

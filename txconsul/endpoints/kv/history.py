@@ -19,6 +19,7 @@ from txconsul.records.kv.browsing import KeyChange, KeyHistory, KeyHistoryReques
 from txconsul.records.kv.events import KVEvent
 from txconsul.records.raft.log import Entry
 from txconsul.state.kv_events.history import decode_events
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -84,7 +85,7 @@ class _Reader:
             or self._searched_bytes >= SEARCHED_BYTES_MAX
         )
 
-    def _look_at(self, entries: list[Entry]) -> long_reads.Steps[bool]:
+    def _look_at(self, entries: list[Entry]) -> Steps[bool]:
         """Take the changes of some entries, the last one first. Returns whether a limit has ended that early."""
         for entry in reversed(entries):
             if self._is_full():
@@ -95,7 +96,7 @@ class _Reader:
                 yield from self._take_changes(entry, decode_events(entry.data))
         return False
 
-    def _take_changes(self, entry: Entry, events: list[tuple[bytes, bytes]]) -> long_reads.Steps[None]:
+    def _take_changes(self, entry: Entry, events: list[tuple[bytes, bytes]]) -> Steps[None]:
         wanted = []
         for some in long_reads.in_steps(reversed(events)):
             wanted += [(key, data) for key, data in some if self._is_wanted(key, data)]

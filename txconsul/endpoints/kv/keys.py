@@ -30,6 +30,7 @@ from txconsul.records.kv.keys import (
 from txconsul.state.db.watches import Key, kv_key, kv_prefix
 from txconsul.state.kv.empty_prefix_watches import extra_watch_keys
 from txconsul.state.kv.keys import Entries, KeyNames, cut
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -103,7 +104,7 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
     ) if request.seperator else names
 
 
-def _cut_at_separator(names: list[bytes], length: int, separator: bytes) -> long_reads.Steps[list[bytes]]:
+def _cut_at_separator(names: list[bytes], length: int, separator: bytes) -> Steps[list[bytes]]:
     """Names cut after the first C{separator} behind their first C{length} bytes, each once."""
     unique: dict[bytes, None] = {}
     for batch in long_reads.in_steps(names):

@@ -17,7 +17,6 @@ from txconsul.codec.gohash import hash_in_steps
 from txconsul.connect.certificate_parsing import BadCertificate
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import NoCommit, RoutingRule, read, server, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
@@ -43,6 +42,7 @@ from txconsul.records.config_entry.requests import (
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.state.db.watches import config_entries, config_entry, table
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext

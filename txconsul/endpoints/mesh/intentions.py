@@ -19,7 +19,6 @@ from txconsul.connect.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiff
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import NoCommit, RoutingRule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl.write_permissions import WritePermissions
@@ -47,6 +46,7 @@ from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.db.watches import Key, config_entries, config_entry
 from txconsul.state.mesh.intentions import KIND, precedence_order
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext

@@ -12,6 +12,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import server
 from txconsul.records.catalog.requests import MembersRequest
 from txconsul.records.member import PoolMember, PoolMembers
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -25,7 +26,7 @@ def pool_members(
     return server.slices.result(_readable(server.introspection.members(request.wan) or (), authorizer.for_response()))
 
 
-def _readable(members: Iterable[dict[str, Any]], authorizer: Authorizer) -> long_reads.Steps[PoolMembers]:
+def _readable(members: Iterable[dict[str, Any]], authorizer: Authorizer) -> Steps[PoolMembers]:
     gathered = yield from long_reads.gather(members)
     readable = yield from long_reads.filter_readable(
         authorizer, gathered, lambda authorizer, member: authorizer.may("read", "node", member["Name"])

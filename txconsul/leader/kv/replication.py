@@ -30,7 +30,6 @@ from txconsul.leader.replication import (
     call_datacenter,
     is_anonymous,
     may_read,
-    run_steps,
 )
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
@@ -42,6 +41,7 @@ from txconsul.records.query import QueryOptions
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
 from txconsul.state.commands import encode_command
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -151,7 +151,7 @@ class KeyReplicator(Replication):
         if index != min_index:
             self._mark_behind()
         self._keys = len(rows)
-        gone, changed = await run_steps(server, differences(server.store, settings, rows))
+        gone, changed = await server.slices.run(differences(server.store, settings, rows))
         if is_anonymous(server, settings.token):
             hidden = hidden or not await self._may_read_all(gone)
         self.omission = ""
@@ -236,9 +236,7 @@ class KeyReplicator(Replication):
         return response.replications
 
 
-def differences(
-    store: Store, settings: KeyCopy, rows: list[DirEntry]
-) -> long_reads.Steps[tuple[list[bytes], list[DirEntry]]]:
+def differences(store: Store, settings: KeyCopy, rows: list[DirEntry]) -> Steps[tuple[list[bytes], list[DirEntry]]]:
     """
     Compare the keys of the source with those here.
 

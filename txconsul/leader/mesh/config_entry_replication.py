@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS
-from txconsul.door.long_reads import Steps, in_steps
+from txconsul.door.long_reads import in_steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import InvalidRequest
-from txconsul.leader.replication import Change, call_datacenter, may_read, run_steps
+from txconsul.leader.replication import Change, call_datacenter, may_read
 from txconsul.records.command import Command
 from txconsul.records.config_entry.api_gateway import BoundAPIGatewayConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
@@ -33,6 +33,7 @@ from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, Co
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.query import QueryOptions
 from txconsul.state.machine import StateMachine
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -95,7 +96,7 @@ class ReplicatedConfigEntries:
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
         stored = [*self._server.store.tables.config_entries.rows.values()]
         requests = [request for _, request in refused if isinstance(request, ConfigEntryRequest)]
-        plan = await run_steps(self._server, rebuild_plan(stored, requests))
+        plan = await self._server.slices.run(rebuild_plan(stored, requests))
         return self._commands(plan)
 
     def _commands(self, requests: Iterable[ConfigEntryRequest]) -> list[Change]:

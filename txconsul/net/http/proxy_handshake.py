@@ -118,7 +118,7 @@ class ProxyHandshake:
 
 _Host = IPv4Address | IPv6Address | str
 #: Talks to a proxy. It yields the number of bytes that it needs next, or L{_LINE}, and is sent those bytes.
-_Steps = Generator[int | None, bytes, None]
+_Handshake = Generator[int | None, bytes, None]
 _LINE = None
 
 
@@ -139,7 +139,7 @@ def _join(host: _Host, port: int) -> str:
     return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"
 
 
-def _http_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], object]) -> _Steps:
+def _http_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], object]) -> _Handshake:
     authority = _join(host, port)
     lines = [f"CONNECT {authority} HTTP/1.1", f"Host: {authority}"]
     if proxy.user is not None:
@@ -162,7 +162,7 @@ def _http_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[
             pass
 
 
-def _socks_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], object]) -> _Steps:
+def _socks_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], object]) -> _Handshake:
     methods = bytes([_SOCKS_ANONYMOUS] if proxy.user is None else [_SOCKS_ANONYMOUS, _SOCKS_PASSWORD])
     send(bytes([_SOCKS_VERSION]) + _with_length(methods))
     version, method = yield 2

@@ -7,8 +7,7 @@ from collections.abc import Callable
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-#: Seconds of one turn after which further handshakes wait.
-TURN_SECONDS = 0.003
+from txconsul.steps import SLICE_SECONDS
 
 
 class HandshakeQueue:
@@ -28,7 +27,7 @@ class HandshakeQueue:
     @property
     def is_busy(self) -> bool:
         """Whether a new step would have to wait."""
-        return self._spent >= TURN_SECONDS or bool(self._first_steps or self._later_steps)
+        return self._spent >= SLICE_SECONDS or bool(self._first_steps or self._later_steps)
 
     def run(self, step: Callable[[], object], *, is_first: bool = True) -> None:
         """Run a step now, or in a later turn. @param is_first: whether it begins a handshake."""
@@ -48,5 +47,5 @@ class HandshakeQueue:
 
     def _start_turn(self) -> None:
         self._next_turn, self._spent = None, 0.0
-        while (steps := self._later_steps or self._first_steps) and self._spent < TURN_SECONDS:
+        while (steps := self._later_steps or self._first_steps) and self._spent < SLICE_SECONDS:
             self._measure(steps.popleft())

@@ -6,7 +6,7 @@ Source: Consul's documentation of configuration entries; Consul's types C{*Confi
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Annotated, ClassVar, TypeVar
 
 from msgspec.structs import replace
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, UINT, Record, Uint
+from txconsul.steps import Steps
 
 _META_PAIRS_MAX = 64
 _META_KEY_BYTES_MAX = 128
@@ -73,7 +74,7 @@ class ConfigEntry(Record, frozen=True):
         """
         refuse(check_meta(self.meta))
 
-    def validate_in_steps(self) -> Iterator[None]:
+    def validate_in_steps(self) -> Steps[None]:
         """Validate the entry in steps, for kinds whose entries may be large."""
         self.validate()
         yield

@@ -6,7 +6,6 @@ Source: Consul's documentation of service intentions; Consul's type ServiceInten
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Annotated, ClassVar
 
 from msgspec.structs import replace
@@ -16,6 +15,7 @@ from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, TIME, Record
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
 from txconsul.records.config_entry.headers import check_methods, check_paths
+from txconsul.steps import Steps, finish
 
 _DESCRIPTION_BYTES_MAX = 512
 #: Sources validated in one step.
@@ -167,10 +167,9 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
         @param legacy: whether the entry is written with the legacy API.
         @raise InvalidRequest: the entry is invalid; only the first problem is reported.
         """
-        for _ in self.validate_in_steps(legacy):
-            pass
+        finish(self.validate_in_steps(legacy))
 
-    def validate_in_steps(self, legacy: bool = False) -> Iterator[None]:
+    def validate_in_steps(self, legacy: bool = False) -> Steps[None]:
         """Validate the entry in steps, because it may have many sources."""
         if not self.name:
             raise InvalidRequest("Name is required")

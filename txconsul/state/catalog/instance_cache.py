@@ -7,7 +7,7 @@ again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import Generic
 
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
@@ -15,6 +15,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.state.db.table import K, R
 from txconsul.state.schema.tables import Pair, Tables
+from txconsul.steps import Steps
 
 #: Instances built in one step: a few hundred microseconds of work.
 STEP_ROWS = 100
@@ -65,7 +66,7 @@ class InstanceCache:
         by_node = self._by_node
         return [by_node.get(key[0], _NOTHING).get(key) or self[key] for key in keys]
 
-    def prepare_in_steps(self, keys: Iterable[Pair]) -> Iterator[None]:
+    def prepare_in_steps(self, keys: Iterable[Pair]) -> Steps[None]:
         """Build missing instances, in steps."""
         services, by_node = self._tables.services.rows, self._by_node
         work = 0

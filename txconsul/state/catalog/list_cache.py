@@ -11,7 +11,7 @@ Nothing is cached until a list is requested, and an unused list is dropped.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Generator, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -24,6 +24,7 @@ from txconsul.state.catalog.service_summaries import Summaries, listing_summary
 from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.watches import Key
 from txconsul.state.schema.names import mesh_name
+from txconsul.steps import Steps, finish
 
 if TYPE_CHECKING:
     from txconsul.state.catalog.reads import Catalog
@@ -61,7 +62,7 @@ class Listing:
         self._rows: list[LazyRow] | None = None
         self._places: list[str] = []
         #: The steps of the first build, shared by all requests that wait for it.
-        self._start_steps: Iterator[None] | None = None
+        self._start_steps: Steps[None] | None = None
 
     @property
     def is_cached(self) -> bool:
@@ -85,7 +86,7 @@ class Listing:
         self._start_steps = None
         return [freeing]
 
-    def build_in_steps(self) -> Iterator[None]:
+    def build_in_steps(self) -> Steps[None]:
         """Build L{rows} and all records in small steps. Later changes may not be included."""
         if self._rows is None and self._start_steps is None:
             self._start_steps = self._start()
@@ -97,7 +98,7 @@ class Listing:
             yield from row.build_in_steps()
             yield
 
-    def _start(self) -> Iterator[None]:
+    def _start(self) -> Steps[None]:
         by_name: dict[str, list[LazyRow]] = {}
         own_steps = self._start_steps
         for name in [*self._names()]:
@@ -113,8 +114,7 @@ class Listing:
         while self._rows is None:
             if self._start_steps is None:
                 self._start_steps = self._start()
-            for _ in self._start_steps:
-                pass
+            finish(self._start_steps)
         if self._stale:
             self._rows = self._replace_outdated(self._rows.copy())
         return self._rows
@@ -164,13 +164,13 @@ class Listings:
         """
         return self.services.invalidate(keys) + self.nodes.invalidate(keys)
 
-    def instances(self) -> Generator[None, None, list[CheckServiceNode]]:
+    def instances(self) -> Steps[list[CheckServiceNode]]:
         """All instances of all services, sorted by node and id."""
         tables, catalog = self._tables, self._catalog
         yield from catalog.prepare_in_steps([*tables.services.rows])
         return catalog.instances(tables.services_in_order.keys())
 
-    def node(self, name: str) -> Generator[None, None, NodeInfo | None]:
+    def node(self, name: str) -> Steps[NodeInfo | None]:
         """A node with its services and checks, built in steps."""
         tables = self._tables
         key = name.lower()
@@ -209,7 +209,7 @@ class Listings:
             names.update([mesh_name(rows[key]) or "" for key in tables.services_by_mesh_name.keys(name)])
         return [LazyRow(spelling, self._service) for spelling in sorted(names)]
 
-    def _service(self, name: str) -> Generator[None, None, ServiceSummary | None]:
+    def _service(self, name: str) -> Steps[ServiceSummary | None]:
         """The summary of a service, from its instances, its proxies and its gateways."""
         tables = self._tables
         key = name.lower()

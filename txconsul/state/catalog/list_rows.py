@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from types import GeneratorType
 from typing import Any
 
@@ -10,6 +10,7 @@ from msgspec import Raw
 
 from txconsul.codec import json
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
+from txconsul.steps import Steps, finish
 
 
 class LazyRow:
@@ -34,7 +35,7 @@ class LazyRow:
         """Whether the record is built."""
         return self._make is None
 
-    def build_in_steps(self) -> Iterator[None]:
+    def build_in_steps(self) -> Steps[None]:
         """Build the record in small steps."""
         if self._make is not None:
             record = self._make(self.name)
@@ -46,8 +47,7 @@ class LazyRow:
     def record(self) -> Any:
         """The record; None if the object no longer exists."""
         if self._make is not None:
-            for _ in self.build_in_steps():
-                pass
+            finish(self.build_in_steps())
         return self._record
 
     def json_value(self) -> object:

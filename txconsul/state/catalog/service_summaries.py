@@ -9,12 +9,13 @@ Source: Consul's internal UI endpoints.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
+from collections.abc import Iterable
 
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 from txconsul.records.ui import GatewayConfig, ServiceListing, ServiceSummary
+from txconsul.steps import Steps
 
 #: The key in an instance's metadata for the program that registered it.
 _EXTERNAL_SOURCE = "external-source"
@@ -128,7 +129,7 @@ class Summaries:
             if service.kind == "connect-proxy":
                 self._totals_of(service.proxy.destination_service_name).add_proxy(instance, service)
 
-    def add_in_steps(self, instances: Iterable[CheckServiceNode]) -> Generator[None, None, None]:
+    def add_in_steps(self, instances: Iterable[CheckServiceNode]) -> Steps[None]:
         """Add instances in steps. Each instance has all checks of its node, which may be thousands."""
         count = 0
         for instance in instances:

@@ -7,18 +7,17 @@ garbage collector finds them.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from txconsul.state.db.ordered_table import PartedDict
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.watches import Watches
+from txconsul.steps import Steps
 
 #: Rows freed in one step.
 STEP_ROWS = 200
 _PACKAGE = "txconsul.state."
 
 
-def clear_in_steps(parts: list[object]) -> Iterator[None]:
+def clear_in_steps(parts: list[object]) -> Steps[None]:
     """
     Clear the parts of a store recursively: their dicts, and the blocks of their ordered rows. Rows, ranges and lists
     that are still in use are not changed.

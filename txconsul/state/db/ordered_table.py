@@ -15,6 +15,7 @@ from typing import Generic, TypeVar
 from txconsul.state.db.sorted_rows import OrderedRows, Range
 from txconsul.state.db.table import Index, Journal, Table
 from txconsul.state.db.watches import Key
+from txconsul.steps import Steps, finish
 
 R = TypeVar("R")
 
@@ -211,10 +212,9 @@ class OrderedTable(Table[bytes, R]):
         if len(moved) > ROWS_AT_ONCE:
             self.leftovers.append(chain(self._settle_steps(moved), moved.clear_in_steps()))
         else:
-            for _ in self._settle_steps(moved):
-                pass
+            finish(self._settle_steps(moved))
 
-    def _settle_steps(self, moved: Range[R]) -> Iterator[None]:
+    def _settle_steps(self, moved: Range[R]) -> Steps[None]:
         rows, ordered = self.rows, self.ordered
         followers = [follower for follower in self._indexes if isinstance(follower, TreeFollower)]
         for keys, changed in moved.parts():

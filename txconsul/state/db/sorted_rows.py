@@ -16,6 +16,7 @@ from itertools import accumulate
 from typing import Any, Generic, TypeVar
 
 from txconsul.errors import TakesTooLong
+from txconsul.steps import Steps
 
 R = TypeVar("R")
 
@@ -92,7 +93,7 @@ class Range(Generic[R]):
             else:
                 yield block.keys[start:end], block.rows[start:end]
 
-    def clear_in_steps(self) -> Iterator[None]:
+    def clear_in_steps(self) -> Steps[None]:
         """Drop one block after the other. The range cannot be used afterwards."""
         while self.blocks:
             self.blocks.pop()
@@ -251,7 +252,7 @@ class OrderedRows(Generic[R]):
         block = self._blocks[at] = _Block(shared.keys[:], shared.rows[:], shared.newest)
         return block
 
-    def settle_in_steps(self) -> Iterator[None]:
+    def settle_in_steps(self) -> Steps[None]:
         """Find the newest row of each block that lost it, in small steps, so that L{Range.newest} returns at once."""
         if not self.is_settled:
             self.is_settled = True
@@ -439,7 +440,7 @@ class OrderedRows(Generic[R]):
             return self._blocks[at].keys[place - 1]
         return self._highest[at - 1] if at else None
 
-    def clear_in_steps(self) -> Iterator[None]:
+    def clear_in_steps(self) -> Steps[None]:
         """Drop one block after the other. The rows cannot be used afterwards."""
         while self._blocks:
             self._blocks.pop()

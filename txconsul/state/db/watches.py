@@ -15,6 +15,8 @@ from itertools import islice
 from operator import itemgetter
 from typing import Protocol
 
+from txconsul.steps import Steps
+
 Key = tuple[str, Hashable]
 
 _IMPORTED = "imported"
@@ -200,7 +202,7 @@ class Watches:
         """Call all watches of these keys (prefixes follow from the keys)."""
         self._finish(self._due_watches(touched))
 
-    def wake_in_steps(self, touched: set[Key]) -> Iterator[None] | None:
+    def wake_in_steps(self, touched: set[Key]) -> Steps[None] | None:
         """
         Call the watches of these keys like L{wake}, but if there are many, call only the first ones.
 
@@ -243,11 +245,11 @@ class Watches:
         """Call all watches, because the whole state was replaced."""
         self._finish(self._all_watches())
 
-    def wake_all_in_steps(self) -> Iterator[None]:
+    def wake_all_in_steps(self) -> Steps[None]:
         """Call all watches in small steps, except those that are added or called otherwise in the meantime."""
         return self._finish_in_steps(iter(self._all_watches()))
 
-    def _finish_in_steps(self, due: Iterator[Wait]) -> Iterator[None]:
+    def _finish_in_steps(self, due: Iterator[Wait]) -> Steps[None]:
         while some := [*islice(due, WOKEN_AT_ONCE)]:
             self._finish([wait for wait in some if wait.keys])
             yield

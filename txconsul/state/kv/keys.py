@@ -27,6 +27,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.sorted_rows import Range, after
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
@@ -58,7 +59,7 @@ class KeyNames:
         self._separator = separator
         self._count = -1 if separator else len(entries)
 
-    def count_in_steps(self) -> Iterator[None]:
+    def count_in_steps(self) -> Steps[None]:
         """Count the names in small steps."""
         count = 0
         if self._count < 0:
@@ -117,7 +118,7 @@ class KVStore:
         """Whether the index of any prefix can be read at once."""
         return self._tables.kv.ordered.is_settled and self._tables.tombstones.ordered.is_settled
 
-    def settle_in_steps(self) -> Iterator[None]:
+    def settle_in_steps(self) -> Steps[None]:
         """Bring the prefix indexes up to date, in small steps."""
         yield from self._tables.kv.ordered.settle_in_steps()
         yield from self._tables.tombstones.ordered.settle_in_steps()
@@ -329,7 +330,7 @@ class KVStore:
             tables.reaped = up_to
             tables.tombstones.leftovers.append(self._remove_tombstones_in_steps(up_to))
 
-    def _remove_tombstones_in_steps(self, up_to: int) -> Iterator[None]:
+    def _remove_tombstones_in_steps(self, up_to: int) -> Steps[None]:
         stones = self._tables.tombstones
         for keys, indexes in stones.ordered.range().parts():
             for key in [key for key, index in zip(keys, indexes, strict=True) if index <= up_to]:

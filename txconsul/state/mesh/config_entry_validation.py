@@ -35,6 +35,7 @@ from txconsul.state.schema.chain_summaries import (
     has_permissions,
     summary_of,
 )
+from txconsul.steps import finish
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
@@ -167,8 +168,7 @@ def _check_provider_unused(change: EntriesAfterChange, provider: str) -> None:
 def _check_chains(change: EntriesAfterChange) -> None:
     """Check the discovery chains that Consul checks, except those that are valid and that the change does not touch."""
     summaries = change.summaries
-    for _ in summaries.update_in_steps():
-        pass
+    finish(summaries.update_in_steps())
     if change.kind == "exported-services":
         if change.after is not None:
             _check_exports(change)

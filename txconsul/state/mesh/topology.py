@@ -12,7 +12,7 @@ Source: Consul's internal UI endpoints and its documentation of transparent prox
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
 from txconsul.connect.discovery_chain import HTTP_LIKE
@@ -25,6 +25,7 @@ from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEn
 from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceSummary, ServiceTopology, TopologySummary
 from txconsul.state.catalog.service_summaries import Summaries
 from txconsul.state.schema.names import mesh_name, upstream_names
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.state.catalog.reads import Catalog
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 R = TypeVar("R")
-_Steps = Generator[None, None, R]
 
 #: The services that are looked at in one step.
 _STEP_SERVICES = 50
@@ -45,7 +45,7 @@ _TOPOLOGY_KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
 _SERVERS = "consul"
 
 
-def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) -> _Steps[ServiceNeighbours]:
+def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) -> Steps[ServiceNeighbours]:
     """
     The upstreams and downstreams of a service, with their instances. There may be thousands, so they are collected in
     steps. The result may have some of the changes that happen meanwhile; the caller takes its index first.
@@ -86,7 +86,7 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
     )
 
 
-def _for_each(names: Iterable[str], compute: Callable[[str], R]) -> _Steps[dict[str, R]]:
+def _for_each(names: Iterable[str], compute: Callable[[str], R]) -> Steps[dict[str, R]]:
     """The result of a function for each of the names that there are now."""
     results = {}
     for count, name in enumerate([*names], 1):
@@ -130,7 +130,7 @@ def _gateways_of(tables: Tables, name: str) -> Iterator[str]:
             yield key[1]
 
 
-def service_topology(neighbours: ServiceNeighbours) -> _Steps[ServiceTopology]:
+def service_topology(neighbours: ServiceNeighbours) -> Steps[ServiceTopology]:
     """The topology as a summary."""
     return ServiceTopology(
         protocol=neighbours.metrics_protocol,
@@ -176,7 +176,7 @@ def _possible_upstreams(tables: Tables) -> Iterator[str]:
             yield name
 
 
-def _possible_downstreams(tables: Tables) -> _Steps[list[str]]:
+def _possible_downstreams(tables: Tables) -> Steps[list[str]]:
     """Names, in lower case, of the services that can connect to any other."""
     names = map(str, tables.services_by_mesh_name.names())
     reaches_all = yield from _for_each(names, lambda name: any(map(_reaches_all, _mesh_services(tables, name))))
@@ -185,7 +185,7 @@ def _possible_downstreams(tables: Tables) -> _Steps[list[str]]:
 
 def _add_allowed(
     neighbours: dict[str, str], names: Iterable[str], own: str, decide: Callable[[str], IntentionDecision]
-) -> _Steps[None]:
+) -> Steps[None]:
     """Add the services that intentions allow, even if only for some requests."""
     others = (name for name in names if name not in neighbours and name not in (own.lower(), _SERVERS))
     for name, decision in (yield from _for_each(others, decide)).items():
@@ -194,7 +194,7 @@ def _add_allowed(
             neighbours[name] = _BY_DEFAULT if decision.default_allow and not decision.has_exact else exact
 
 
-def _instances(catalog: Catalog, names: Iterable[str]) -> _Steps[tuple[CheckServiceNode, ...]]:
+def _instances(catalog: Catalog, names: Iterable[str]) -> Steps[tuple[CheckServiceNode, ...]]:
     """The instances of services and of their proxies."""
     instances: dict[tuple[str, str], CheckServiceNode] = {}
 
@@ -214,7 +214,7 @@ def _summaries(
     instances: Iterable[CheckServiceNode] | None,
     sources: Mapping[str, str] | None,
     decisions: Mapping[str, IntentionDecision] | None,
-) -> _Steps[tuple[TopologySummary, ...]]:
+) -> Steps[tuple[TopologySummary, ...]]:
     """Summaries of services by name, each with the source of the relation. Names are case-insensitive."""
     source_of = {name.lower(): source for name, source in (sources or {}).items()}
     by_name = {name.lower(): decision for name, decision in (decisions or {}).items()}

@@ -9,7 +9,7 @@ knows these. It is derived from the entries alone, so it does not matter when a 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, DEFAULTS, PROXY_DEFAULTS, Entries, Read
@@ -22,6 +22,7 @@ from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.state.db.table import Index
+from txconsul.steps import Steps
 
 INTENTIONS = ServiceIntentionsConfigEntry.KIND
 _EXPORTS = ("exported-services", "default")
@@ -80,7 +81,7 @@ class ChainSummaries:
         elif affects_chains(key[0], before, after):
             self._changed.add(key)
 
-    def update_in_steps(self) -> Iterator[None]:
+    def update_in_steps(self) -> Steps[None]:
         """Catch up with the changes of the table, in steps. The table must not change between them."""
         stale = self.affected_services([name for kind, name in self._changed if kind != PROXY_DEFAULTS[0]])
         if PROXY_DEFAULTS in self._changed:

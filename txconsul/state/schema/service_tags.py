@@ -8,10 +8,10 @@ each name are cached until one of its instances changes.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterator
 
 from txconsul.records.catalog.services import NodeService
 from txconsul.state.schema.catalog_order import ServicesFollower
+from txconsul.steps import Steps, finish
 
 Pair = tuple[str, str]
 
@@ -42,7 +42,7 @@ class ServiceTags:
             if service is not None:
                 self._changed[service.service.lower()] = object()
 
-    def build_in_steps(self) -> Iterator[None]:
+    def build_in_steps(self) -> Steps[None]:
         """Prepare L{all} in small steps, so that it returns at once unless the services change again."""
         for name in [*self._changed]:
             yield from self._renew_in_steps(name)
@@ -55,10 +55,9 @@ class ServiceTags:
         return dict(zip(self._names, map(self._tags_by_name.__getitem__, self._names), strict=True))
 
     def _renew(self, name: str) -> None:
-        for _ in self._renew_in_steps(name):
-            pass
+        finish(self._renew_in_steps(name))
 
-    def _renew_in_steps(self, name: str) -> Iterator[None]:
+    def _renew_in_steps(self, name: str) -> Steps[None]:
         """
         Compute the tags of a name again if it has changed, in steps. It stays marked as changed until the last step,
         since others may read between two steps. The result is dropped if the name changes or is renewed meanwhile.

@@ -10,10 +10,11 @@ from txconsul.connect.envoy_validation import UINT32_MAX
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.config_entry.balancing import LoadBalancer
+from txconsul.steps import Steps
 from txconsul.xds.builders.endpoints import Instances, add_endpoints
 from txconsul.xds.builders.secrets import UpstreamTLS, upstream_tls
 from txconsul.xds.envoy_protobuf import CLUSTER, Message, duration, typed
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import UpstreamSettings
 
 _CONNECT_SECONDS = 5

@@ -18,11 +18,12 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import Locality
 from txconsul.records.health import CRITICAL, PASSING, WARNING
+from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address, is_ip
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.builders.locality import DISTANCES, NO_LOCALITY, distance, priority_fields
 from txconsul.xds.envoy_protobuf import ENDPOINT, Message, duration, prebuilt
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 
 #: How often a host name is resolved.
 _LOOKUP_SECONDS = 10

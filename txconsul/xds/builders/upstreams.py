@@ -23,6 +23,7 @@ from txconsul.records.mesh.discovery_chain import (
     DiscoveryTarget,
 )
 from txconsul.records.peering import PeerTrust
+from txconsul.steps import Steps
 from txconsul.xds.builders.clusters import (
     Cluster,
     add_cluster,
@@ -37,7 +38,7 @@ from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import UpstreamRouting, add_route_configuration, any_host, routes_to
 from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
 from txconsul.xds.envoy_protobuf import Message
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings, upstream_settings
 
 #: The C{DestinationType} of an upstream that is no service.

@@ -24,6 +24,7 @@ from txconsul.connect.api_gateway_rules import (
 )
 from txconsul.connect.envoy_validation import header_filters_problem, header_problem, http_rule_problem
 from txconsul.records.config_entry.api_gateway_routes import HTTPMatch, HTTPRouteConfigEntry, HTTPRouteRule, HTTPService
+from txconsul.steps import Steps
 from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import (
     UpstreamRouting,
@@ -35,7 +36,7 @@ from txconsul.xds.builders.routes import (
 )
 from txconsul.xds.envoy_protobuf import Message, declare, prebuilt
 from txconsul.xds.kinds.api_gateway_paths import NotCombinable, PathRule, combine_paths
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 
 declare("""
 enum Denominator: HUNDRED TEN_THOUSAND MILLION

@@ -17,6 +17,7 @@ from txconsul.connect.spiffe import ServiceID
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.config_entry.service_defaults import DestinationConfig
+from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster, add_cluster_with_instances, outlier_detection
 from txconsul.xds.builders.endpoints import Instances, fixed_endpoint
@@ -26,7 +27,7 @@ from txconsul.xds.builders.routes import ANY_PATH, add_route_configuration, any_
 from txconsul.xds.builders.secrets import UpstreamTLS
 from txconsul.xds.envoy_protobuf import Message, declare, duration, prebuilt
 from txconsul.xds.kinds.original_destination import canonical_ip, prefix_ranges
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings
 
 declare("""

@@ -12,11 +12,12 @@ from msgspec.structs import replace
 
 from txconsul.records.base import Record
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.steps import Steps
 from txconsul.xds.builders.clusters import Cluster, add_cluster_with_instances
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.filters import tcp_proxy
 from txconsul.xds.envoy_protobuf import Message
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import GatewaySettings
 
 

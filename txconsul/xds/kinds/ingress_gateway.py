@@ -12,6 +12,7 @@ from txconsul.connect.envoy_validation import header_problem, modifiers_problem
 from txconsul.records.base import Record
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressListener, IngressService
 from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.filters import gateway_connection_manager
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
@@ -22,7 +23,7 @@ from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clust
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, prebuilt
 from txconsul.xds.kinds.ingress_tls import INGRESS_LEAF, server_names, service_sds, transport_socket
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.unsupported_listeners import OUTBOUND
 
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from txconsul.connect.sni import internal_server_name
 from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.clusters import Cluster
 from txconsul.xds.builders.endpoints import Instances
@@ -21,7 +22,7 @@ from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster, sni_chain
 from txconsul.xds.kinds.mesh_gateway_peering import GatewayPeering, add_peering, own_servers_chain
 from txconsul.xds.kinds.wan_federation import ExposedServers, ServerRoute, add_server_clusters
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import GatewaySettings, HostPort
 
 

@@ -14,6 +14,7 @@ from txconsul.connect.sni import exported_name
 from txconsul.records.base import Record
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.peering import PeerTrust
+from txconsul.steps import Steps
 from txconsul.xds.builders.clusters import Cluster
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.listeners import usable_server_names
@@ -22,7 +23,7 @@ from txconsul.xds.builders.secrets import LEAF, add_caller_roots, add_leaf, add_
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.envoy_protobuf import Message, prebuilt
 from txconsul.xds.kinds.gateway_clusters import add_gateway_cluster, sni_chain
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import HTTP_LIKE, GatewaySettings
 
 

@@ -12,6 +12,7 @@ from txconsul.records.catalog.services import Upstream
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
+from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address, default_host, upstream_address
 from txconsul.xds.builders.custom_resources import LOCAL, PUBLIC_LISTENER, add_custom_listener
 from txconsul.xds.builders.filters import envoy_filter
@@ -32,7 +33,7 @@ from txconsul.xds.envoy_protobuf import duration
 from txconsul.xds.kinds.local_service import add_exposed_paths, add_local_cluster
 from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, permissive_chains
 from txconsul.xds.kinds.transparent_proxy import Outbound, add_outbound
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import Invalid
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND
 

@@ -19,6 +19,7 @@ from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCer
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
+from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address, gateway_addresses
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.filters import tcp_proxy
@@ -37,7 +38,7 @@ from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, duration, prebuilt, typed
 from txconsul.xds.kinds.destinations import external_clusters
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import HTTP_LIKE, GatewaySettings, HostPort
 from txconsul.xds.unsupported_listeners import INBOUND
 

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from txconsul.connect.sni import internal_server_name
 from txconsul.connect.spiffe import ServiceID
 from txconsul.records.base import Record
+from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import THIS_HOST, address
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.filters import tcp_proxy
@@ -31,7 +32,7 @@ from txconsul.xds.kinds.destinations import (
 )
 from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, TO_ORIGINAL_DESTINATION, prefix_ranges
 from txconsul.xds.kinds.upstream_addresses import Claim, ImplicitUpstream, assign_addresses, claims_of
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.unsupported_listeners import OUTBOUND
 
 #: The prefix of the listener's name, and its default port.

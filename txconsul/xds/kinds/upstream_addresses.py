@@ -16,10 +16,11 @@ from typing import NamedTuple
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
+from txconsul.steps import Steps
 from txconsul.xds.builders.endpoints import host_and_port
 from txconsul.xds.builders.upstreams import ResolvedUpstream
 from txconsul.xds.kinds.original_destination import canonical_ip
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 
 #: The tagged address that the servers add. A terminating gateway has one for each service, with a colon and its name.
 _SERVERS_TAG = "consul-virtual"

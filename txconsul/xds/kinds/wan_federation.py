@@ -13,11 +13,12 @@ from msgspec.structs import replace
 
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
+from txconsul.steps import Steps
 from txconsul.xds.builders.clusters import Cluster
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.listeners import usable_server_names
 from txconsul.xds.kinds.gateway_clusters import add_gateway_cluster
-from txconsul.xds.output import Output, Steps
+from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import GatewaySettings
 
 

@@ -12,7 +12,6 @@ from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.agent.mesh.service_queries import config_entry, leaf_certificate
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.connect.api_gateways import Route, listeners_by_port, route_services
-from txconsul.door.long_reads import Steps
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.api_gateway import (
     APIGatewayConfigEntry,
@@ -22,6 +21,7 @@ from txconsul.records.config_entry.api_gateway import (
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, TCPRouteConfigEntry
 from txconsul.records.config_entry.certificates import FileSystemCertificateConfigEntry, InlineCertificateConfigEntry
 from txconsul.records.config_entry.gateway_status import ResourceReference
+from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.api_gateway import APIGateway, Certificate, GatewayPort
 

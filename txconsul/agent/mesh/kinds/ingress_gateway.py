@@ -7,7 +7,6 @@ from msgspec.structs import asdict, replace
 from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.agent.mesh.service_queries import config_entry, gateway_services, leaf_certificate
 from txconsul.agent.mesh.upstreams import resolve_upstream
-from txconsul.door.long_reads import Steps
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.ingress_gateway import (
     ANY_SERVICE,
@@ -16,6 +15,7 @@ from txconsul.records.config_entry.ingress_gateway import (
     IngressService,
     IngressServiceConfig,
 )
+from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
 from txconsul.xds.kinds.ingress_tls import leaf_names, listener_tls

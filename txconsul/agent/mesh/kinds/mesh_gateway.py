@@ -12,13 +12,13 @@ from txconsul.agent.mesh.service_queries import (
     service_instances,
     service_subsets,
 )
-from txconsul.door.long_reads import Steps
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.config_entry.requests import ConfigEntryQuery
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 from txconsul.xds.kinds.mesh_gateway import MeshGateway

@@ -12,7 +12,6 @@ from txconsul.agent.mesh.queries import WAIT_SECONDS, ProxyQueries
 from txconsul.agent.mesh.service_queries import service_instances
 from txconsul.agent.mesh.upstreams import compiled_chain
 from txconsul.connect.peering_token import server_name
-from txconsul.door.long_reads import Steps
 from txconsul.endpoints.mesh.implicit_upstreams import peered_upstreams
 from txconsul.endpoints.peering import exported_chains
 from txconsul.language.host_port import split_address
@@ -23,6 +22,7 @@ from txconsul.records.config_entry.resolver import ServiceResolverSubset
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.implicit_upstreams import PartitionSpecificRequest
 from txconsul.records.peering import PeerTrust
+from txconsul.steps import Steps
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.inbound import trusted_peers
 from txconsul.xds.builders.upstreams import exported_upstream, peer_metadata

@@ -7,7 +7,7 @@ from txconsul.agent.mesh.queries import ProxyQueries
 from txconsul.agent.mesh.service_queries import intentions_for, jwt_providers, leaf_certificate
 from txconsul.agent.mesh.transparent_proxy import collect_outbound
 from txconsul.agent.mesh.upstreams import resolve_upstream
-from txconsul.door.long_reads import Steps
+from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.sidecar import Sidecar
 

@@ -13,11 +13,11 @@ from txconsul.agent.mesh.service_queries import (
     service_subsets,
 )
 from txconsul.agent.mesh.upstreams import compiled_chain
-from txconsul.door.long_reads import Steps
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.terminating_gateway import RepresentedService, TerminatingGateway
 

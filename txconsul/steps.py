@@ -1,0 +1,31 @@
+"""
+Long work in short steps, and the share of a reactor's turn that it gets.
+
+Such work is a generator that yields between its steps. L{txconsul.driver.TimeSlicer} runs it in slices, and L{finish}
+all at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import TypeVar
+
+R = TypeVar("R")
+
+#: Long work, with the type of its result.
+Steps = Generator[None, None, R]
+
+#: Seconds of one turn for each kind of work, such as long reads, or the requests of one port. It is far above the cost
+#: of a turn. Several slices together are still far below the interval of Raft's heartbeats.
+SLICE_SECONDS = 0.004
+#: Seconds for the pieces of one long response, before other responses continue.
+RESPONSE_SLICE_SECONDS = SLICE_SECONDS / 2
+
+
+def finish(steps: Generator[object, None, R]) -> R:
+    """Run steps to their end, and return their result."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            return end.value  # type: ignore[no-any-return]
