@@ -229,6 +229,11 @@ class LayerTests(SynchronousTestCase):
         for mark, home in ("HttpResponseParser", "response_reader"), ('"CONNECT ', "proxy_handshake"):
             self.assertEqual([name for name, text in texts.items() if mark in text], [f"txconsul.net.http.{home}"])
 
+    def test_oneRenewalOfSessions(self) -> None:
+        """The commands have no locks of their own: only the Python client renews sessions."""
+        renewing = {package(module) for module, path in modules().items() if '"/v1/session/renew"' in path.read_text()}
+        self.assertEqual(renewing & {"cli", "client"}, {"client"})
+
     def test_noShapelessNames(self) -> None:
         """No module has a name that fits everything."""
         shapeless = ("util", "common", "misc", "helper", "manager", "handler")

@@ -90,7 +90,7 @@ class LockTests(ProcessTestCase):
 
     def test_hangingAgent(self) -> None:
         """Without a response to its renewals, the command ends the program, and then itself."""
-        program = "from txconsul.cli import lock_session as s, main; s.TTL_SECONDS = 5; raise SystemExit(main.run())"
+        program = "from txconsul.cli import sessions as s, main; s.TTL_SECONDS = 5; raise SystemExit(main.run())"
         environment = {"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}", "SHELL": "/bin/sh"}
         child = f"trap 'echo TOLD; exit' TERM; echo BEGIN; {FOR_EVER}"
         processes = [

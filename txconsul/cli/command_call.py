@@ -33,17 +33,16 @@ class Failed(TxconsulError):
 
 
 @contextmanager
-def failing(error_prefix: str, *errors: type[Exception], error_class: type[Failed] = Failed) -> Iterator[None]:
+def failing(error_prefix: str, *errors: type[Exception]) -> Iterator[None]:
     """
     Turn these errors into L{Failed}, which ends the command, if the block raises one.
 
     @param error_prefix: how the message starts; the error follows.
-    @param error_class: a subclass to raise.
     """
     try:
         yield
     except errors as error:
-        raise error_class(f"{error_prefix}: {error}") from None
+        raise Failed(f"{error_prefix}: {error}") from None
 
 
 class Call:

@@ -46,16 +46,6 @@ def list_entries(client: Client, prefix: str, stale: bool) -> Iterator[Entry]:
     return _decode_entries(_read(client, prefix, {"recurse": ""}, stale))
 
 
-def poll(client: Client, key: str, params: Mapping[str, str]) -> tuple[list[Entry], int]:
-    """
-    Read with parameters such as C{index} and C{wait}.
-
-    @return: the keys, and the index of the response.
-    """
-    response = client.call("GET", key_path(key), params, allowed=(200, 404))
-    return list(_decode_entries(response)), response.index
-
-
 def keys(client: Client, prefix: str, separator: str, stale: bool) -> Iterator[str]:
     """The names of keys with a prefix, cut after the first separator behind the prefix, as they arrive."""
     params = {"keys": "", **({"separator": separator} if separator else {})}

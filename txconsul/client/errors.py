@@ -125,6 +125,18 @@ class NotAcquired(ClientError):
     """The lock was not acquired in time."""
 
 
+class LockConflict(ClientError):
+    """
+    A key is not a lock or a semaphore of the expected kind.
+
+    @ivar consuls_text: the message of C{consul lock}.
+    """
+
+    def __init__(self, text: str, consuls_text: str) -> None:
+        super().__init__(text)
+        self.consuls_text = consuls_text
+
+
 class LockLost(ClientError):
     """
     The lock is not held any more; the message has the cause.

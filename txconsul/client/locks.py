@@ -17,20 +17,20 @@ from contextlib import suppress
 
 from txconsul.client.blocks import Block
 from txconsul.client.connection import Connection, index_of
-from txconsul.client.errors import ClientError, LockLost, NotAcquired, Refused
+from txconsul.client.errors import ClientError, LockConflict, LockLost, NotAcquired, Refused
 from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import Entry, entries_of
 from txconsul.client.operations import Mode, operation
 from txconsul.client.runtime.tasks import Future, Task
-from txconsul.client.sessions import RELEASE, RenewedSession
+from txconsul.client.sessions import FORBIDDEN, RELEASE, RenewedSession, session_fields
 from txconsul.codec.apipath import key_path
-from txconsul.codec.lock_flags import MUTEX_FLAGS
 
 #: Seconds until the next try during a lock delay, and after a failed request.
 RETRY_SECONDS = 1.0
 #: The longest lock delay that Consul accepts, in seconds.
 LOCK_DELAY_MAX = 60.0
-FORBIDDEN = 403
+#: The C{Flags} that mark a key as a lock.
+MUTEX_FLAGS = 0x2DDCCBC058A50C18
 
 _log = logging.getLogger(__name__)
 
@@ -68,6 +68,7 @@ class Lock(Block[Mode]):
         self.key = key.removeprefix("/")
         self.fencing_token = 0
         super().__init__(connection, f"lock {self.key!r}")
+        self._session_name = f"lock {self.key}"
         self._first_value = self._value = value
         self._ttl = ttl
         self._lock_delay = min(ttl, LOCK_DELAY_MAX) if lock_delay is None else lock_delay
@@ -167,11 +168,7 @@ class Lock(Block[Mode]):
                 session = await self._compete()
         except TimeoutError:
             raise self._timeout_error() from None
-
-        async def watch() -> None:
-            session.lose(await self._watch(session))
-
-        self._ended, self._watching = Future(runtime), runtime.spawn(watch())
+        self._ended, self._watching = Future(runtime), runtime.spawn(self._watch(session))
 
     def _timeout_error(self) -> NotAcquired:
         return NotAcquired(f"lock {self.key!r} was not acquired within {self._wait:g} s: {self._obstacle}")
@@ -188,16 +185,12 @@ class Lock(Block[Mode]):
 
     async def _compete(self) -> RenewedSession:
         """Acquire the lock. Losing the session before that only means to start again."""
-        is_first = True
+        is_first, with_node = True, self._ends_with_node and not self._connection.has_failover
+        fields = session_fields(self._session_name, self._ttl, self._lock_delay, self._behavior, with_node=with_node)
         while True:
             self._session = session = RenewedSession(self._connection, self._ttl, self._on_loss)
             try:
-                await session.open(
-                    lock_delay=self._lock_delay,
-                    name=f"lock {self.key}",
-                    ends_with_node=self._ends_with_node,
-                    behavior=self._behavior,
-                )
+                await session.open(fields)
             except ClientError as error:
                 if (is_first and not self._wait) or not error.is_temporary:
                     raise
@@ -219,37 +212,41 @@ class Lock(Block[Mode]):
         index = 0
         while session.seconds_left:
             try:
-                entry, index = await self._read(index)
-                if entry is not None and entry.flags != MUTEX_FLAGS:
-                    raise ClientError(f"key {self.key!r} exists and is not a lock: it has other flags")
-                if entry is not None and entry.session not in ("", session.id):
-                    self._record_obstacle(f"session {entry.session} holds it")
-                    continue
-                index = 0
-                token = await self._try_acquire(session)
+                token, index = await self._acquire_if_free(session, index)
             except ClientError as error:
                 if not error.is_temporary:
                     raise
-                index = 0
+                token = index = 0
                 await self._pause(error)
-                continue
             if token:
                 return token
         return 0
 
-    async def _try_acquire(self, session: RenewedSession) -> int:
-        """Try once to acquire the lock. Return the fencing token; 0 if the lock is not free."""
+    async def _acquire_if_free(self, session: RenewedSession, index: int) -> tuple[int, int]:
+        """
+        Wait for a change after an index, and try once to acquire the lock.
+
+        @return: the fencing token, or 0 if the lock is not free; and the index for the next call.
+        """
+        entry, index = await self._read(index)
+        self._require_lock(entry)
+        if entry is not None and entry.session not in ("", session.id):
+            self._record_obstacle(f"session {entry.session} holds it")
+            return 0, index
         token, reason = await session.write(self._transact(self._lock_operation(session.id, self._value)))
-        if token:
-            return token
         if "invalid session" in reason:
             session.lose(reason)
         elif "lock delay" in reason:
             self._record_obstacle("its last holder was lost, and the lock delay is not over")
             await self._connection.sleep(RETRY_SECONDS)
-        elif "already held" not in reason:
+        elif not token and "already held" not in reason:
             raise Refused(transactions.CONFLICT, f"lock {self.key!r}: {reason}")
-        return 0
+        return token, 0
+
+    def _require_lock(self, entry: Entry | None) -> None:
+        if entry is not None and entry.flags != MUTEX_FLAGS:
+            text = f"key {self.key!r} exists and is not a lock: it has other flags"
+            raise LockConflict(text, "Existing key does not match lock use")
 
     def _lock_operation(self, session: str, value: bytes) -> dict[str, object]:
         data = b64encode(value).decode()
@@ -276,26 +273,35 @@ class Lock(Block[Mode]):
 
     # ---- while it is held ----
 
-    async def _watch(self, session: RenewedSession) -> str:
-        """
-        Wait until the lock is lost, although the session exists.
+    async def _watch(self, session: RenewedSession) -> None:
+        session.lose(await self._wait_for_loss(session))
 
-        @return: the cause.
-        """
-        index = 0
-        while True:
+    async def _wait_for_loss(self, session: RenewedSession) -> str:
+        """Wait until the lock is lost, although the session may exist, and return the cause."""
+        cause, index, failures = "", 0, 0
+        while not cause:
             try:
-                entry, index = await self._read(index)
-            except ClientError:  # the session decides how long the lock is held without an agent
-                index = 0
+                cause, index = await self._read_loss(session.id, index)
+                failures = 0
+            except ClientError as error:
+                index, failures = 0, failures + 1
+                if isinstance(error, LockConflict) or self._gives_up(error, failures):
+                    return str(error)
                 await self._connection.sleep(RETRY_SECONDS)
-                continue
-            if entry is None:
-                return "its key was deleted"
-            if entry.session != session.id:
-                if entry.session:
-                    return f"session {entry.session} holds it"
-                return f"session {session.id} has ended, or another client released the lock"
+        return cause
+
+    def _gives_up(self, error: ClientError, failures: int) -> bool:
+        """Whether the lock counts as lost after so many failed reads in a row. No: the session's TTL decides that."""
+        return False
+
+    async def _read_loss(self, session: str, index: int) -> tuple[str, int]:
+        """Like L{_read}, but return why the session does not hold the lock; empty if it does."""
+        entry, index = await self._read(index)
+        if entry is None:
+            return "its key was deleted", index
+        if not entry.session:
+            return f"session {session} has ended, or another client released the lock", index
+        return "" if entry.session == session else f"session {entry.session} holds it", index
 
     async def _read(self, index: int) -> tuple[Entry | None, int]:
         """
@@ -324,6 +330,16 @@ class Lock(Block[Mode]):
         """Release the lock. This changes nothing if the session does not hold it."""
         params = {"release": session.id, "flags": str(MUTEX_FLAGS)}
         seconds = min(self._ttl, self._connection.timeout)
-        await self._connection.request(
-            "PUT", key_path(self.key), params, self._value, allowed=(FORBIDDEN,), timeout=seconds, repeatable=True
-        )
+        await self._connection.request("PUT", key_path(self.key), params, self._value, timeout=seconds, repeatable=True)
+
+    async def _delete_if_free(self) -> bool:
+        """Delete the key if the lock has no holder, and return whether it had none."""
+        entry, _ = await self._read(0)
+        self._require_lock(entry)
+        return entry is None or (not entry.session and await self._delete(entry.modify_index))
+
+    async def _delete(self, index: int) -> bool:
+        """Delete the key, and return true, unless it has changed since this index."""
+        seconds = min(self._ttl, self._connection.timeout)
+        response = await self._connection.request("DELETE", key_path(self.key), {"cas": str(index)}, timeout=seconds)
+        return b"true" in response.body

@@ -6,15 +6,14 @@ from base64 import b64encode
 from contextlib import suppress
 
 from txconsul.client.connection import Connection, index_of
-from txconsul.client.errors import ClientError, Refused
+from txconsul.client.errors import ClientError, LockConflict, Refused
 from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import entries_of
-from txconsul.client.keys.semaphore_layout import LOCK_NAME, Holders, NotASemaphore, command_key, holders_of
-from txconsul.client.locks import FORBIDDEN, RETRY_SECONDS, Lock
+from txconsul.client.keys.semaphore_layout import LOCK_NAME, SEMAPHORE_FLAGS, Holders, command_key, holders_of
+from txconsul.client.locks import Lock
 from txconsul.client.operations import Mode
 from txconsul.client.sessions import DELETE, RenewedSession
 from txconsul.codec.apipath import key_path
-from txconsul.codec.lock_flags import SEMAPHORE_FLAGS
 
 
 class Semaphore(Lock[Mode]):
@@ -29,6 +28,8 @@ class Semaphore(Lock[Mode]):
 
     _flags = SEMAPHORE_FLAGS
     _behavior = DELETE
+    #: Whether a semaphore without holders takes another limit.
+    _changes_limit = True
 
     def __init__(
         self, connection: Connection, prefix: str, limit: int, value: bytes, *, ttl: float, wait: float | None
@@ -47,31 +48,17 @@ class Semaphore(Lock[Mode]):
     def _key_of(self, session: str) -> str:
         return self._folder + session
 
-    async def _acquire_when_free(self, session: RenewedSession) -> int:
-        index = 0
-        while session.seconds_left:
-            try:
-                holders, index = await self._read_holders(index)
-                others = holders.sessions - {session.id}  # it is listed if the response to an earlier try was lost
-                if others and holders.limit != self.limit:
-                    raise ClientError(
-                        f"semaphore {self.key!r} is held with the limit {holders.limit}, not {self.limit}"
-                    )
-                if len(others) >= self.limit:
-                    self._record_obstacle(f"all {self.limit} places are taken")
-                    continue
-                index = 0
-                if token := await self._try_join(session, holders):
-                    return token
-            except ClientError as error:
-                if not error.is_temporary:
-                    raise
-                index = 0
-                await self._pause(error)
-        return 0
-
-    async def _try_join(self, session: RenewedSession, holders: Holders) -> int:
-        """Try once to become a holder. Return the fencing token; 0 if the holders have changed."""
+    async def _acquire_if_free(self, session: RenewedSession, index: int) -> tuple[int, int]:
+        holders, index = await self._read_holders(index)
+        others = holders.sessions - {session.id}  # it is listed if the response to an earlier try was lost
+        if holders.limit != self.limit and (others or not self._changes_limit):
+            raise LockConflict(
+                f"semaphore {self.key!r} is held with the limit {holders.limit}, not {self.limit}",
+                f"semaphore limit conflict (lock: {holders.limit}, local: {self.limit})",
+            )
+        if len(others) >= self.limit:
+            self._record_obstacle(f"all {self.limit} places are taken")
+            return 0, index
         value = b64encode(holders._replace(limit=self.limit).value_with(session.id)).decode()
         join = {"Verb": "cas", "Key": self.key, "Index": holders.modify_index, "Flags": self._flags, "Value": value}
         token, reason = await session.write(self._transact(self._lock_operation(session.id, self._value), join))
@@ -79,21 +66,12 @@ class Semaphore(Lock[Mode]):
             session.lose(reason)
         elif not token and "index is stale" not in reason:
             raise Refused(transactions.CONFLICT, f"semaphore {self.key!r}: {reason}")
-        return token
+        return token, 0
 
-    async def _watch(self, session: RenewedSession) -> str:
-        index = 0
-        while True:
-            try:
-                holders, index = await self._read_holders(index)
-            except NotASemaphore as error:
-                return str(error)
-            except ClientError:  # the session decides how long it is held without an agent
-                index = 0
-                await self._connection.sleep(RETRY_SECONDS)
-                continue
-            if session.id not in holders.sessions:
-                return f"session {session.id} has ended, or another client removed it from the holders"
+    async def _read_loss(self, session: str, index: int) -> tuple[str, int]:
+        holders, index = await self._read_holders(index)
+        cause = f"session {session} has ended, or another client removed it from the holders"
+        return "" if session in holders.sessions else cause, index
 
     async def _read_holders(self, index: int) -> tuple[Holders, int]:
         """Like L{Lock._read}, for all keys of the semaphore."""
@@ -104,10 +82,11 @@ class Semaphore(Lock[Mode]):
 
     async def _release(self, session: RenewedSession) -> None:
         """Delete the session's key, which frees its place. The last holder also deletes the list of holders."""
-        request, seconds = self._connection.request, min(self._ttl, self._connection.timeout)
-        path = key_path(self._key_of(session.id))
-        await request("DELETE", path, allowed=(FORBIDDEN,), timeout=seconds, repeatable=True)
+        seconds = min(self._ttl, self._connection.timeout)
+        await self._connection.request("DELETE", key_path(self._key_of(session.id)), timeout=seconds, repeatable=True)
         with suppress(ClientError):  # a list that stays does no harm
-            holders, _ = await self._read_holders(0)
-            if holders.modify_index and not holders.sessions:
-                await request("DELETE", key_path(self.key), {"cas": str(holders.modify_index)}, timeout=seconds)
+            await self._delete_if_free()
+
+    async def _delete_if_free(self) -> bool:
+        holders, _ = await self._read_holders(0)
+        return not holders.modify_index or (not holders.sessions and await self._delete(holders.modify_index))

@@ -7,15 +7,15 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
-from txconsul.client.connection import Connection
-from txconsul.client.errors import ClientError
+from txconsul.client.connection import Connection, Params
+from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Mode, Part, operation
 from txconsul.client.runtime.tasks import Function, Task, TaskCancelled
 from txconsul.codec.apipath import api_path
 
 #: What a session does with its keys at its end.
 RELEASE, DELETE = "release", "delete"
-_GONE = 404
+FORBIDDEN, _GONE = 403, 404
 
 #: Why a session expires if no request has failed.
 _PAUSED = "this process was paused"
@@ -38,9 +38,8 @@ class Sessions(Part[Mode]):
         @return: its ID.
         """
         connection = self._connection
-        creating = connection.runtime.spawn(
-            create(connection, ttl=ttl, lock_delay=lock_delay, behavior=behavior, name=name)
-        )
+        fields = session_fields(name, ttl, lock_delay, behavior, with_node=not connection.has_failover)
+        creating = connection.runtime.spawn(create(connection, fields))
 
         async def undo() -> None:
             await destroy(connection, await creating)
@@ -63,24 +62,20 @@ class Sessions(Part[Mode]):
         await destroy(self._connection, id)
 
 
-async def create(
-    connection: Connection, *, ttl: float, lock_delay: float, behavior: str, name: str, ends_with_node: bool = True
-) -> str:
+def session_fields(name: str, ttl: float, lock_delay: float, behavior: str, *, with_node: bool) -> Params:
     """
-    See L{Sessions.create}.
+    Describe a session for L{create}. See L{Sessions.create}.
 
-    @param ends_with_node: whether the session ends when its node fails.
+    @param with_node: whether the session ends when its node fails.
     """
-    session: dict[str, object] = {
-        "Name": name,
-        "TTL": _format_duration(ttl),
-        "LockDelay": _format_duration(lock_delay),
-        "Behavior": behavior,
-    }
-    if not ends_with_node or connection.has_failover:
-        session["NodeChecks"] = []
+    times = {"TTL": _format_duration(ttl), "LockDelay": _format_duration(lock_delay)}
+    return {"Name": name, "Behavior": behavior, **times, **({} if with_node else {"NodeChecks": []})}
+
+
+async def create(connection: Connection, fields: Params) -> str:
+    """Create a session with these fields of the HTTP API, and return its ID."""
     # A session that nobody knows of holds nothing, and ends after its TTL.
-    response = await connection.request("PUT", "/v1/session/create", body=json.dumps(session).encode(), repeatable=True)
+    response = await connection.request("PUT", "/v1/session/create", body=json.dumps(fields).encode(), repeatable=True)
     try:
         return str(response.json()["ID"])
     except (ValueError, TypeError, KeyError) as error:
@@ -133,18 +128,11 @@ class RenewedSession:
         """How long the session is certainly valid without a renewal; 0 if it is lost or closed."""
         return 0.0 if self._cancel_expiry is None else max(0.0, self._valid_until - self._connection.seconds())
 
-    async def open(self, *, lock_delay: float, name: str, ends_with_node: bool = True, behavior: str = RELEASE) -> None:
+    async def open(self, fields: Params) -> None:
         """Create the session. See L{create}."""
 
         async def create_and_keep_id() -> None:
-            self.id = await create(
-                self._connection,
-                ttl=self._ttl,
-                lock_delay=lock_delay,
-                behavior=behavior,
-                name=name,
-                ends_with_node=ends_with_node,
-            )
+            self.id = await create(self._connection, fields)
 
         runtime = self._connection.runtime
         self._valid_until = runtime.seconds() + self._ttl
@@ -159,7 +147,7 @@ class RenewedSession:
         self._writing = writing = self._connection.runtime.spawn(request)
         return await writing
 
-    async def end(self, release: Callable[[RenewedSession], Awaitable[None]]) -> None:
+    async def end(self, release: Callable[[RenewedSession], Awaitable[None]] | None = None) -> None:
         """
         End the session. If that fails, it ends after its TTL.
 
@@ -169,8 +157,12 @@ class RenewedSession:
         if self._writing is not None:
             await self._writing.wait()
         try:
-            if self._has_written:
-                await release(self)
+            try:
+                if self._has_written and release is not None:
+                    await release(self)
+            except Refused as error:
+                if error.status != FORBIDDEN:  # then the token could not acquire anything either
+                    raise
             if self.id:
                 await destroy(self._connection, self.id)
         except ClientError as error:

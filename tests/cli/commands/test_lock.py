@@ -1,298 +1,148 @@
-"""txconsul lock: its requests, and its limits of time, with a fake clock."""
+"""txconsul lock: where it differs from the Python client, whose locks are tested in C{tests.client}."""
 
 from __future__ import annotations
 
 import json
 from base64 import b64encode
-from collections.abc import Callable
-from typing import Any
+from functools import partial
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.cli.api_client import Client, Request, Response
-from txconsul.cli.lock_session import Renewal, create_session, watch_lock
-from txconsul.cli.locks import Clock, LockError, Mutex, Semaphore
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.cli.locks import command_lock
+from txconsul.client import locks
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 
 MUTEX = 3304740253564472344
 SEMAPHORE = 16210313421097356768
+READ, LIST = "GET /v1/kv/p/.lock?consistent=", "GET /v1/kv/p/?consistent=&recurse="
+CREATE, TXN, DESTROY = "PUT /v1/session/create", "PUT /v1/txn", "PUT /v1/session/destroy/s"
+RELEASE, DELETE = f"PUT /v1/kv/p/.lock?flags={MUTEX}&release=s", "DELETE /v1/kv/p/.lock?cas=5"
+ABSENT, REFUSED, NO_LEADER = (404, ""), (403, "no"), (500, "no leader")
 
 
-def entry(key: str, flags: int, session: str = "", value: bytes = b"", index: int = 5) -> dict[str, Any]:
+def entry(flags, session="", value=b"", key="p/.lock"):
     """A key in the format of the API."""
-    shown = {"Key": key, "Flags": flags, "Value": b64encode(value).decode(), "ModifyIndex": index}
-    return {**shown, **({"Session": session} if session else {})}
+    indexes = {"CreateIndex": 5, "ModifyIndex": 5, "LockIndex": 1}
+    return {"Key": key, "Flags": flags, "Session": session, "Value": b64encode(value).decode(), **indexes}
 
 
-def holders(*sessions: str, limit: int = 2) -> dict[str, Any]:
-    """A semaphore's C{.lock}."""
-    value = json.dumps({"Limit": limit, "Holders": dict.fromkeys(sessions, True)}).encode()
-    return entry("p/.lock", SEMAPHORE, value=value)
+def responding(*responses):
+    """A function that gives these responses in turn, and then repeats the last: JSON, status and text, or an error."""
+    left = list(responses)
+
+    def respond(request):
+        one = left.pop(0) if len(left) > 1 else left[0]
+        if isinstance(one, Exception):
+            raise one
+        status, text = one if isinstance(one, tuple) else (200, json.dumps(one))
+        return answer(text, status, X_Consul_Index="0")
+
+    return respond
 
 
-class LockCase(SynchronousTestCase):
-    """
-    @ivar script: the answers to come, each with the request that it belongs to.
-    @ivar waits: seconds that were waited.
-    """
-
-    def setUp(self) -> None:
-        """A clock by which each request takes four seconds."""
-        self.now = 0.0
-        self.waits: list[float] = []
-        self.script: list[tuple[str, Response | Exception]] = []
-        self.clock = Clock(lambda: self.now, self.waits.append)
-
-    def client(self, *script: tuple[str, Any]) -> Client:
-        """An agent that expects these requests in this order. JSON answers have the index 9."""
-        self.script = [
-            (asked, one if isinstance(one, Response | Exception) else answer(json.dumps(one), X_Consul_Index="9"))
-            for asked, one in script
-        ]
-        return Client(ClientSettings(), self._exchange)
-
-    def _exchange(self, request: Request) -> Response:
-        self.now += 4
-        expected, found = self.script.pop(0)
-        self.assertEqual(f"{request.method} {request.target}", expected)
-        if isinstance(found, Exception):
-            raise found
-        return found
-
-    def tearDown(self) -> None:
-        """All expected requests have come."""
-        self.assertEqual(self.script, [])
+def agent_with(changes):
+    """An agent at which the lock and the semaphore are free. A change is a list of responses."""
+    usual = {"GET /v1/agent/self": {}, CREATE: {"ID": "s"}, READ: ABSENT, LIST: ABSENT, "DELETE /v1/kv/p/s": True}
+    usual |= {TXN: {"Results": [{"KV": {"ModifyIndex": 5}}]}, RELEASE: True, DELETE: True, DESTROY: True}
+    responses = {request: [one] for request, one in usual.items()} | changes
+    return FakeAgent({request: responding(*many) for request, many in responses.items()})
 
 
-ABSENT = answer("", 404, X_Consul_Index="9")
-READ = "GET /v1/kv/p/.lock?wait=15000ms"
-ACQUIRE = f"PUT /v1/kv/p/.lock?acquire=s&flags={MUTEX}"
+def lock_at(agent, limit):
+    """The command's lock or semaphore, with the prefix C{p}."""
+    return command_lock(SimpleNamespace(client=partial(agent.connect, ClientSettings())), "p", limit)
 
 
-class MutexTests(LockCase):
-    """L{Mutex}."""
+def sent(agent):
+    """The agent's requests."""
+    return [f"{request.method} {request.target}" for request in agent.requests]
 
-    def acquire(self, client: Client, seconds: float | None = None) -> bool:
-        """Acquire the lock. @return: whether it is held."""
-        return Mutex("p").acquire(client, "s", seconds, self.clock)
 
-    def test_free(self) -> None:
-        """A free lock is acquired."""
-        self.assertTrue(self.acquire(self.client((READ, answer("", 404)), (ACQUIRE, True))))
+class LockTests(SynchronousTestCase):
+    """The lock without the command's program."""
 
-    def test_taken(self) -> None:
-        """The command waits for a lock that is held."""
-        client = self.client(
-            (READ, [entry("p/.lock", MUTEX, "other")]),
-            (f"{READ.replace('?', '?index=9&')}", [entry("p/.lock", MUTEX)]),
-            (ACQUIRE, True),
-        )
-        self.assertTrue(self.acquire(client))
+    def acquired(self, agent, limit=1, seconds=0.0, retries=0):
+        self.patch(locks, "RETRY_SECONDS", 0)
+        lock = lock_at(agent, limit)
+        self.addCleanup(lock.release)
+        self.assertTrue(lock.acquire("name", seconds, retries))
+        return lock
 
-    def test_delayed(self) -> None:
-        """During the lock delay, the command tries again after some time."""
-        client = self.client(
-            (READ, [entry("p/.lock", MUTEX)]),
-            (ACQUIRE, False),
-            ("GET /v1/kv/p/.lock", [entry("p/.lock", MUTEX)]),
-            (READ, [entry("p/.lock", MUTEX)]),
-            (ACQUIRE, True),
-        )
-        self.assertTrue(self.acquire(client))
-        self.assertEqual(self.waits, [5])
-
-    def test_raced(self) -> None:
-        """If another session acquires the lock first, the command waits."""
-        client = self.client(
-            (READ, answer("", 404)),
-            (ACQUIRE, False),
-            ("GET /v1/kv/p/.lock", [entry("p/.lock", MUTEX, "other")]),
-            (READ.replace("?", "?index=9&"), [entry("p/.lock", MUTEX, "s")]),
-        )
-        self.assertTrue(self.acquire(client))
-
-    def test_timeOut(self) -> None:
-        """With a time limit, each request waits for the rest of it. Then the lock is not acquired."""
-        taken = [entry("p/.lock", MUTEX, "other")]
-        client = self.client(
-            ("GET /v1/kv/p/.lock?wait=6000ms", taken),
-            ("GET /v1/kv/p/.lock?index=9&wait=2000ms", taken),
-        )
-        self.assertFalse(self.acquire(client, 6))
-
-    def test_strange(self) -> None:
-        """A key that is no lock is not changed, and an error of the agent is shown."""
-        error = self.assertRaises(LockError, self.acquire, self.client((READ, [entry("p/.lock", SEMAPHORE)])))
-        self.assertEqual(str(error), "Existing key does not match lock use")
-        error = self.assertRaises(LockError, self.acquire, self.client((READ, answer("no", 403))))
-        self.assertEqual(str(error), "failed to read lock: Unexpected response code: 403 (no)")
-        client = self.client((READ, answer("", 404)), (ACQUIRE, answer("no", 403)))
-        error = self.assertRaises(LockError, self.acquire, client)
-        self.assertEqual(str(error), "failed to acquire lock: Unexpected response code: 403 (no)")
-
-    def test_cleanUp(self) -> None:
-        """The key is deleted, unless the lock is held or the key has changed."""
-        read, delete = "GET /v1/kv/p/.lock", "DELETE /v1/kv/p/.lock?cas=5"
-        for script, unused in (
-            (((read, answer("", 404)),), True),
-            (((read, [entry("p/.lock", MUTEX, "other")]),), False),
-            (((read, [entry("p/.lock", MUTEX)]), (delete, True)), True),
-            (((read, [entry("p/.lock", MUTEX)]), (delete, False)), False),
+    def test_errors(self):
+        """An error ends the command at once with Consul's message, also without a leader. No session is left."""
+        denied = (409, json.dumps({"Errors": [{"What": "Permission denied"}]}))
+        other_limit = entry(SEMAPHORE, value=b'{"Limit": 3, "Holders": {}}')
+        for limit, request, response, text in (
+            (1, READ, [entry(SEMAPHORE)], "Existing key does not match lock use"),
+            (1, READ, NO_LEADER, "failed to read lock: Unexpected response code: 500 (no leader)"),
+            (1, TXN, denied, "failed to acquire lock: Unexpected response code: 403 (Permission denied)"),
+            (1, TXN, TransportFailed("EOF"), 'failed to acquire lock: Put "http://127.0.0.1:8500/v1/txn": EOF'),
+            (2, LIST, [entry(MUTEX)], "Existing key does not match semaphore use"),
+            (2, LIST, [other_limit], "semaphore limit conflict (lock: 3, local: 2)"),
+            (2, LIST, [entry(SEMAPHORE, value=b'{"Limit": 2}')], "lock decoding failed: 'Holders'"),
+            (2, LIST, REFUSED, "failed to read prefix: Unexpected response code: 403 (no)"),
+            (2, TXN, denied, "failed to make contender entry: Unexpected response code: 403 (Permission denied)"),
         ):
-            self.assertEqual(Mutex("p").clean_up(self.client(*script)), unused)
+            agent = agent_with({request: [response]})
+            outcome = invoke("lock", f"-n={limit}", "p", "x", agent=agent)
+            self.assertEqual((outcome.status, outcome.err), (1, f"Lock acquisition failed: {text}\n"))
+            self.assertEqual(sent(agent)[-1], DESTROY)
 
-    def test_release(self) -> None:
-        """The key is released; the prefix is a clean path."""
-        Mutex("p").release(self.client((f"PUT /v1/kv/p/.lock?flags={MUTEX}&release=s", True)), "s")
-        self.assertEqual([Mutex(one).key for one in ("", "p/", "p//q")], [".lock", "p/.lock", "p/q/.lock"])
-
-
-LIST = "GET /v1/kv/p?recurse=&wait=15000ms"
-CONTEND = f"PUT /v1/kv/p/s?acquire=s&flags={SEMAPHORE}"
-WRITE = f"PUT /v1/kv/p/.lock?cas=5&flags={SEMAPHORE}"
-
-
-class SemaphoreTests(LockCase):
-    """L{Semaphore}."""
-
-    def acquire(self, *script: tuple[str, Any]) -> bool:
-        """Acquire one of two slots. @return: whether it is held."""
-        client = self.client((CONTEND, True), *script)
-        return Semaphore("p", 2).acquire(client, "s", None, self.clock)
-
-    def test_free(self) -> None:
-        """The first holder writes the list."""
-        own = entry("p/s", SEMAPHORE, "s")
-        self.assertTrue(self.acquire((LIST, [own]), (WRITE.replace("cas=5", "cas=0"), True)))
-
-    def test_dead(self) -> None:
-        """Holders without a contender key do not count. After a lost check-and-set, the command tries again."""
-        alive = [entry("p/s", SEMAPHORE, "s"), entry("p/b", SEMAPHORE, "b")]
-        self.assertTrue(
-            self.acquire(
-                (LIST, [holders("a", "b"), *alive]),
-                (WRITE, False),
-                (LIST, alive),
-                (WRITE.replace("cas=5", "cas=0"), True),
-            )
-        )
-
-    def test_full(self) -> None:
-        """The command waits for a free slot."""
-        alive = [entry(f"p/{one}", SEMAPHORE, one) for one in "abs"]
-        self.assertTrue(
-            self.acquire(
-                (LIST, [holders("a", "b"), *alive]),
-                (LIST.replace("?", "?index=9&"), [holders("a"), *alive]),
-                (WRITE, True),
-            )
-        )
-
-    def test_conflicts(self) -> None:
-        """Another limit, and a key that is no semaphore, are errors."""
-        error = self.assertRaises(LockError, self.acquire, (LIST, [holders(limit=3)]))
-        self.assertEqual(str(error), "semaphore limit conflict (lock: 3, local: 2)")
-        error = self.assertRaises(LockError, self.acquire, (LIST, [entry("p/.lock", MUTEX)]))
-        self.assertEqual(str(error), "Existing key does not match semaphore use")
-        for value in (b"{", b"[]", b'{"Limit": "x", "Holders": {}}', b'{"Limit": 2}'):
-            error = self.assertRaises(LockError, self.acquire, (LIST, [entry("p/.lock", SEMAPHORE, value=value)]))
-            self.assertTrue(str(error).startswith("lock decoding failed: "))
-        self.assertEqual(str(self.assertRaises(LockError, Semaphore, "", 2)), "missing prefix")
-
-    def test_release(self) -> None:
-        """A slot is released, with more tries after a lost check-and-set, and the contender key is deleted."""
-        read = "GET /v1/kv/p/.lock"
-        client = self.client(
-            (read, [holders("s", "b")]),
-            (WRITE, False),
-            (read, [holders("s")]),
-            (WRITE, True),
-            ("DELETE /v1/kv/p/s", True),
-        )
-        Semaphore("p", 2).release(client, "s")
-
-    def test_cleanUp(self) -> None:
-        """The list is deleted when it is empty."""
-        everything, delete = "GET /v1/kv/p?recurse=", "DELETE /v1/kv/p/.lock?cas=5"
-        for script, unused in (
-            (((everything, answer("", 404)),), True),
-            (((everything, [holders("b"), entry("p/b", SEMAPHORE, "b")]),), False),
-            (((everything, [holders("b")]), (delete, True)), True),
+    def test_sessions(self):
+        """That of a semaphore does not end with its node."""
+        for limit, fields in (
+            (1, {"LockDelay": "15000ms", "Behavior": "release"}),
+            (2, {"LockDelay": "0ms", "Behavior": "delete", "NodeChecks": []}),
         ):
-            self.assertEqual(Semaphore("p", 2).clean_up(self.client(*script)), unused)
+            self.acquired(agent := agent_with({}), limit)
+            self.assertEqual(json.loads(agent.bodies[0]), {"Name": "name", "TTL": "15000ms", **fields})
 
+    def test_shortTimeout(self):
+        """A free lock is acquired however short the time limit is. One that is held is not."""
+        self.acquired(agent_with({}), seconds=1e-9)
+        outcome = invoke("lock", "-timeout=1ns", "p", "x", agent=agent_with({READ: [[entry(MUTEX, "other")]]}))
+        self.assertEqual((outcome.status, outcome.err), (1, "Shutdown triggered or timeout during lock acquisition\n"))
 
-class KeepingTests(LockCase):
-    """The session, and the watch on the lock."""
-
-    def test_session(self) -> None:
-        """A session has a name and a time to live."""
-        asked: list[bytes] = []
-
-        def exchange(request: Request) -> Response:
-            assert isinstance(request.body, bytes)
-            asked.append(request.body)
-            return answer('{"ID": "abc"}')
-
-        self.assertEqual(create_session(Client(ClientSettings(), exchange), "n", Semaphore.session_settings), "abc")
-        self.assertEqual(json.loads(asked[0]), {"Name": "n", "TTL": "15s", "Behavior": "delete", "NodeChecks": []})
-        client = self.client(("PUT /v1/session/create", {}))
-        self.assertRaises(LockError, create_session, client, "n", {})
-
-    def until(self, count: int) -> Callable[[float], bool]:
-        """A wait that returns true after so many calls."""
-
-        def wait(seconds: float) -> bool:
-            self.waits.append(seconds)
-            self.now += seconds
-            return len(self.waits) > count
-
-        return wait
-
-    def renewal(self, *responses: Any) -> Renewal:
-        """For a session that was requested now."""
-        script = [("PUT /v1/session/renew/s", response) for response in responses]
-        return Renewal(self.client(*script), "s", self.now, self.clock.now)
-
-    def test_renews(self) -> None:
-        """A session is renewed half its TTL after the last successful request was sent, and soon after a failure."""
-        renewal = self.renewal([], TransportFailed("EOF"), [])
-        renewal.keep_alive(self.until(3))
-        self.assertEqual((self.waits, renewal.seconds_left), ([7.5, 3.5, 1, 3.5], 7.5))
-
-    def test_ended(self) -> None:
-        """A session that has ended is not renewed again, and has no time left."""
-        renewal = self.renewal(answer("", 404))
-        renewal.keep_alive(self.until(9))
-        self.assertEqual((self.waits, renewal.seconds_left), ([7.5], 0))
-
-    def test_expiry(self) -> None:
-        """Without a renewal, the session expires a TTL after it was requested."""
-        self.assertTrue(self.renewal().wait_for_expiry(self.until(9)))
-        self.assertEqual(self.waits, [15])
-        self.assertFalse(self.renewal().wait_for_expiry(lambda _: True))
-
-    def test_watches(self) -> None:
-        """The lock is lost with its session, and after too many failed requests."""
-        first, later = "GET /v1/kv/p/.lock?consistent=", "GET /v1/kv/p/.lock?consistent=&index=9"
-        mine, broken = [entry("p/.lock", MUTEX, "s")], TransportFailed("EOF")
-        for script, retries in (
-            (((first, mine), (later, [entry("p/.lock", MUTEX)])), 3),
-            (((first, mine), (later, ABSENT)), 3),
-            (((first, mine), (later, answer("no leader", 500)), (first, broken)), 1),
-            (((first, answer("no", 403)),), 3),
+    def test_lost(self):
+        """The lock is lost with its key, after a refusal, or after too many failures in a row. The session stays."""
+        mine = [entry(MUTEX, "s")]
+        for retries, reads in (
+            (3, [mine, [entry(MUTEX)]]),
+            (3, [mine, ABSENT]),
+            (3, [REFUSED]),
+            (1, [NO_LEADER, mine, NO_LEADER, TransportFailed("EOF")]),
         ):
-            self.assertTrue(watch_lock(self.client(*script), Mutex("p"), "s", retries, lambda _: False))
-        self.assertFalse(watch_lock(self.client(), Mutex("p"), "s", 3, lambda _: True))
+            agent = agent_with({READ: [ABSENT, *reads]})
+            lock = self.acquired(agent, retries=retries)
+            self.assertTrue(lock.lost.wait(DEADLINE_SECONDS))
+            self.assertEqual((sent(agent).count(READ), lock.is_held), (1 + len(reads), True))
 
-    def test_watchesSemaphore(self) -> None:
-        """A slot is lost with its contender key."""
-        first = "GET /v1/kv/p?consistent=&recurse="
-        later = "GET /v1/kv/p?consistent=&index=9&recurse="
-        script = ((first, [holders("s"), entry("p/s", SEMAPHORE, "s")]), (later, [holders("s")]))
-        self.assertTrue(watch_lock(self.client(*script), Semaphore("p", 2), "s", 3, lambda _: False))
+    def test_failedRelease(self):
+        """The error is reported, and the session is destroyed all the same."""
+        agent = agent_with({RELEASE: [REFUSED]})
+        error = self.acquired(agent).release()
+        self.assertEqual(str(error), "failed to release lock: Unexpected response code: 403 (no)")
+        self.assertIn(DESTROY, sent(agent))
+
+    def test_cleanUp(self):
+        """The key is deleted, unless it has a holder or has changed."""
+        holders = entry(SEMAPHORE, value=b'{"Limit": 2, "Holders": {"b": true}}')
+        for limit, found, deleted, is_unused in (
+            (1, ABSENT, None, True),
+            (1, [entry(MUTEX, "other")], None, False),
+            (1, [entry(MUTEX)], True, True),
+            (1, [entry(MUTEX)], False, False),
+            (2, ABSENT, None, True),
+            (2, [holders, entry(SEMAPHORE, "b", key="p/b")], None, False),
+            (2, [holders], True, True),
+        ):
+            agent = agent_with({READ: [found], LIST: [found], DELETE: [deleted]})
+            self.assertEqual(lock_at(agent, limit).clean_up(), is_unused)
+            self.assertEqual(DELETE in sent(agent), deleted is not None)
 
 
 class CommandTests(SynchronousTestCase):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import suppress
 
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError, Client
@@ -13,14 +12,14 @@ from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
-from txconsul.cli.lock_session import Renewal
+from txconsul.cli.sessions import ExecSession
+from txconsul.client.errors import ClientError
 from txconsul.codec import json as go_json
 from txconsul.codec.apipath import api_path, key_path
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
 from txconsul.records.remote_exec import ACK, COMMAND_EVENT, EXIT, JOB, OUTPUT, CommandSpec
 
-_TTL = "15s"
 _BAD_EXIT = 2
 
 
@@ -65,26 +64,18 @@ def run(call: Call) -> int | None:
     client = call.client()
     config = client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").fields().get("Config")
     config = config if isinstance(config, dict) else {}
+    session = ExecSession(call)
     with interruptible() as interruptions:
-        session = ""
-        renewal = None
         try:
-            with interruptions.defer():  # otherwise a new session could be left behind
-                requested_at = time.monotonic()
-                session = _create_session(call, client, config)
-                renewal = Renewal(call.client(), session, requested_at)
-                renewal.start()
-            call.print_verbose(f"Created remote execution session: {session}")
-            return _run_job(call, client, session, spec, filters)
+            with failing("Failed to create session", ApiError, ClientError):
+                id = session.open(_session_fields(call, client, config))
+            call.print_verbose(f"Created remote execution session: {id}")
+            return _run_job(call, client, id, spec, filters)
         except Interrupted:
             return 1
         finally:
             interruptions.ignore()
-            if renewal is not None:
-                renewal.finish(client)  # before the keys, so that no agent can write new ones
-                with suppress(ApiError):
-                    folder = f"{call.flags['prefix']}/{session}"
-                    renewal.call_until_expiry(lambda: kv_requests.delete(client, folder, {"recurse": ""}))
+            session.end(call.flags["prefix"])
 
 
 def _command_spec(call: Call) -> CommandSpec | None:
@@ -103,26 +94,22 @@ def _command_spec(call: Call) -> CommandSpec | None:
     )
 
 
-def _create_session(call: Call, client: Client, agent_config: dict[str, object]) -> str:
+def _session_fields(call: Call, client: Client, agent_config: dict[str, object]) -> dict[str, object]:
     """
-    Create a session whose keys are deleted with it. In another datacenter it belongs to the node of a server there,
+    Describe a session whose keys are deleted with it. In another datacenter it belongs to the node of a server there,
     since the agent's own node is not in that catalog.
 
-    @raise Failed: it cannot be created.
+    @raise ApiError: there is no such server.
     """
-    session: dict[str, object] = {"Name": "Remote Exec", "Behavior": "delete", "TTL": _TTL}
+    session: dict[str, object] = {"Name": "Remote Exec", "Behavior": "delete"}
     datacenter = call.flags["datacenter"]
-    with failing("Failed to create session", ApiError):
-        if datacenter and datacenter != agent_config.get("Datacenter"):
-            call.print_verbose("Remote exec in foreign datacenter, using Session TTL")
-            node = _find_server(client)
-            call.print_verbose(f"Binding session to remote node {node}@{datacenter}")
-            name = f"Remote Exec via {agent_config.get('NodeName', '')}@{agent_config.get('Datacenter', '')}"
-            session |= {"Name": name, "Node": node, "Checks": []}
-        id = client.call("PUT", "/v1/session/create", body=session).fields().get("ID")
-    if not isinstance(id, str) or not id:
-        raise Failed("Failed to create session: the agent named none")
-    return id
+    if datacenter and datacenter != agent_config.get("Datacenter"):
+        call.print_verbose("Remote exec in foreign datacenter, using Session TTL")
+        node = _find_server(client)
+        call.print_verbose(f"Binding session to remote node {node}@{datacenter}")
+        name = f"Remote Exec via {agent_config.get('NodeName', '')}@{agent_config.get('Datacenter', '')}"
+        session |= {"Name": name, "Node": node, "Checks": []}
+    return session
 
 
 def _find_server(client: Client) -> str:

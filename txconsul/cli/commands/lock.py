@@ -5,24 +5,22 @@ from __future__ import annotations
 import signal
 import subprocess
 import threading
-import time
 
 from txconsul.children import CannotStartProgram
-from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.child_process import Child, exit_message, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
 from txconsul.cli.kv_requests import strip_slash
-from txconsul.cli.lock_session import Renewal, create_session, watch_lock
-from txconsul.cli.locks import Clock, Lock, Mutex, Semaphore
+from txconsul.cli.locks import CommandLock, command_lock
+from txconsul.client.errors import ClientError
 from txconsul.language.go.flags import BOOL, DURATION, INT, STRING, Flag
 
 _SECOND = 1_000_000_000
 #: The exit status for a program that failed, with -child-exit-code.
 _PROGRAM_FAILED = 2
 _EXPIRED = "the session has ended, or was not renewed in time"
-_CLOCK = Clock(time.monotonic, time.sleep)
+_NOT_ACQUIRED = "Shutdown triggered or timeout during lock acquisition"
 
 
 @command(
@@ -66,64 +64,42 @@ def run(call: Call) -> int:
     if flags["monitor-retry"] < 0:
         raise Failed("Number for 'monitor-retry' must be >= 0")
     prefix, words = strip_slash(call.rest[0]), call.rest[1:]
-    client = call.client()
-    client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").read()
-    with failing("Lock setup failed", ApiError):
-        lock = _create_lock(call, prefix, flags["n"])
+    call.client().call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").read()
+    if flags["n"] > 1 and not prefix.strip("/"):
+        raise Failed("Lock setup failed: missing prefix")
+    lock = command_lock(call, prefix, flags["n"])
+    semaphore = f"semaphore (limit {flags['n']}) at prefix: {prefix}"
+    call.print_verbose(f"Setting up {semaphore if flags['n'] > 1 else f'lock at path: {lock.key}'}")
     name = flags["name"] or f"Consul lock for '{' '.join(words)}' at '{prefix}'"
     with interruptible() as interruptions:
         try:
-            status = _run_locked(call, client, lock, name, words, interruptions)
+            status = _run_locked(call, lock, name, words, interruptions)
         except Interrupted:  # before the program ran; _run_program handles a later signal
-            raise Failed("Shutdown triggered or timeout during lock acquisition") from None
+            raise Failed(_NOT_ACQUIRED) from None
     return status if flags["child-exit-code"] else 0
 
 
-def _create_lock(call: Call, prefix: str, limit: int) -> Lock:
-    if limit == 1:
-        mutex = Mutex(prefix)
-        call.print_verbose(f"Setting up lock at path: {mutex.key}")
-        return mutex
-    call.print_verbose(f"Setting up semaphore (limit {limit}) at prefix: {prefix}")
-    return Semaphore(prefix, limit)
-
-
-def _run_locked(
-    call: Call, client: Client, lock: Lock, name: str, words: list[str], interruptions: Interruptions
-) -> int:
+def _run_locked(call: Call, lock: CommandLock, name: str, words: list[str], interruptions: Interruptions) -> int:
     """Acquire the lock, run the program, and clean up."""
-    seconds = call.flags["timeout"] / _SECOND or None
     call.print_verbose("Attempting lock acquisition")
-    renewal = None
     try:
-        with failing("Lock acquisition failed", ApiError):
-            with interruptions.defer():  # otherwise a new session could be left behind
-                requested_at = _CLOCK.now()
-                session = create_session(client, name, lock.session_settings)
-                renewal = Renewal(call.client(), session, requested_at)
-                renewal.start()
-            acquired = lock.acquire(client, session, seconds, _CLOCK)
-        if not acquired:
-            raise Failed("Shutdown triggered or timeout during lock acquisition")
-        if not renewal.seconds_left:
+        with failing("Lock acquisition failed", ClientError):
+            if not lock.acquire(name, call.flags["timeout"] / _SECOND, call.flags["monitor-retry"]):
+                raise Failed(_NOT_ACQUIRED)
+        if not lock.is_held:
             raise Failed(f"Lock acquisition failed: {_EXPIRED}")
-        status = _run_program(call, lock, session, renewal, words, interruptions)
-        interruptions.ignore()
-        with failing("Lock release failed", ApiError):
-            renewal.call_until_expiry(lambda: lock.release(client, session))
+        status = _run_program(call, lock, words, interruptions)
     finally:
         interruptions.ignore()
-        if renewal is not None:
-            renewal.finish(client)
-    with failing("Lock cleanup failed", ApiError):
-        unused = renewal.call_until_expiry(lambda: lock.clean_up(client))
-    call.print_verbose("Cleanup succeeded" if unused else "Cleanup aborted, lock in use")
+        error = lock.release()
+    if error is not None:
+        raise Failed(f"Lock release failed: {error}")
+    with failing("Lock cleanup failed", ClientError):
+        call.print_verbose("Cleanup succeeded" if lock.clean_up() else "Cleanup aborted, lock in use")
     return status
 
 
-def _run_program(
-    call: Call, lock: Lock, session: str, renewal: Renewal, words: list[str], interruptions: Interruptions
-) -> int:
+def _run_program(call: Call, lock: CommandLock, words: list[str], interruptions: Interruptions) -> int:
     """
     Run the program until it ends or the lock is lost.
 
@@ -134,25 +110,17 @@ def _run_program(
     call.print_verbose("Starting handler")
     if call.flags["pass-stdin"]:
         call.print_verbose("Stdin passed to handler process")
-    done, lost, number = threading.Event(), threading.Event(), 0
-    watcher = call.client()
+    done, lost, number = threading.Event(), lock.lost, 0
 
     def watch() -> None:
-        if watch_lock(watcher, lock, session, call.flags["monitor-retry"], done.wait) and not done.is_set():
-            lost.set()
-            interruptions.interrupt()
-
-    def watch_expiry() -> None:
-        if renewal.wait_for_expiry(done.wait) and not done.is_set():
-            lost.set()
+        if lost.wait() and not done.is_set():
             interruptions.interrupt()
 
     try:
         with interruptions.defer():  # otherwise a program that was just started would continue
             child = Child(program, environment, None if call.flags["pass-stdin"] else subprocess.DEVNULL)
             child.guard()
-            for target in (watch, watch_expiry):
-                threading.Thread(target=target, daemon=True).start()
+            threading.Thread(target=watch, daemon=True).start()
         if child.wait() < 0:
             child.end(signal.SIGTERM)  # a signal killed it, but perhaps not its child processes
         interruptions.ignore()
@@ -166,7 +134,7 @@ def _run_program(
             call.print_error("Error ending handler: what it started cannot be ended; the lock is held until it ends")
             child.wait_for_all()
     done.set()
-    if lost.is_set() and not renewal.seconds_left:
+    if lost.is_set() and not lock.is_held:
         call.print_error(f"Lock lost: {_EXPIRED}")
     problem = exit_message(child.status)
     if problem:

@@ -14,15 +14,12 @@ import posixpath
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from txconsul.client.errors import ClientError
+from txconsul.client.errors import LockConflict
 from txconsul.client.keys.entries import Entry
-from txconsul.codec.lock_flags import SEMAPHORE_FLAGS
 
 LOCK_NAME = ".lock"
-
-
-class NotASemaphore(ClientError):
-    """The key C{.lock} is something else."""
+#: The C{Flags} that mark a key as part of a semaphore.
+SEMAPHORE_FLAGS = 0xE0F69A2BAA414DE0
 
 
 def command_key(prefix: str) -> str:
@@ -55,19 +52,23 @@ class Holders(NamedTuple):
 
 def holders_of(entries: Sequence[Entry], key: str, limit: int) -> Holders:
     """
+    Decode the state of a semaphore.
+
     @param entries: all keys below the prefix.
     @param key: the name of C{.lock}.
     @param limit: for a semaphore that does not exist yet.
-    @raise NotASemaphore: the key is not that of a semaphore.
+    @raise LockConflict: the key is not that of a semaphore.
     """
     contenders = frozenset(entry.session for entry in entries if entry.session)
     entry = next((entry for entry in entries if entry.key == key), None)
     if entry is not None and entry.flags != SEMAPHORE_FLAGS:
-        raise NotASemaphore(f"key {key!r} exists and is not a semaphore: it has other flags")
+        text = f"key {key!r} exists and is not a semaphore: it has other flags"
+        raise LockConflict(text, "Existing key does not match semaphore use")
     if entry is None or not entry.value:
         return Holders(limit, frozenset(), entry.modify_index if entry else 0)
     try:
         value = json.loads(entry.value)
         return Holders(int(value["Limit"]), contenders & set(value["Holders"] or ()), entry.modify_index)
     except (ValueError, TypeError, KeyError, OverflowError, RecursionError) as error:
-        raise NotASemaphore(f"key {key!r} does not have the value of a semaphore: {error!r}") from None
+        text = f"key {key!r} does not have the value of a semaphore: {error!r}"
+        raise LockConflict(text, f"lock decoding failed: {error}") from None
