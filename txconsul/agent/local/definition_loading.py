@@ -14,14 +14,13 @@ from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck, Pe
 from txconsul.agent.local.registration_table import RegisteredCheck, RegisteredService, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local_state import LocalState
-from txconsul.driver import finish
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,
     with_default_port,
 )
 from txconsul.records.health import CRITICAL
-from txconsul.steps import Steps
+from txconsul.steps import Steps, finish
 
 
 class DefinitionLoader:
