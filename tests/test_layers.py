@@ -71,6 +71,23 @@ CORES = {
     *("dns.message", "http.body_reader", "http.parser", "http.request", "yamux.session", "yamux.stream"),
     *("rpc.call", "rpc.router", "rpc.raft.decoding", "rpc.raft.encoding"),
 }
+#: The import cycles that remain for type checkers: modules, with the parts that they import and that name their types.
+OWNERS = {
+    "cli.api_client": "cli.command_call",
+    "gossip.pool": "gossip.protocol",
+    "http.connection": "http.streaming",
+    "http.parser": "http.request",
+    "http.server": "http.connection http.connection_time_limits",
+    "net.memory": "net.memory_ports net.memory_stream",
+    "rpc.raft.transport": "rpc.raft.responder",
+    "serf.node": "serf.swim_delegate",
+    "simulation.agents": "simulation.agents_faults",
+    "simulation.raft_cluster": "simulation.clients simulation.raft_faults simulation.raft_full_disks simulation.server",
+    "state.schema.tables": "state.schema.gateways",
+    "state.store": "state.mesh state.txn",
+    "swim.node": "swim.probing",
+    "testing.memory_cluster": "testing.memory_agent",
+}
 #: The most modules in one folder.
 MODULES_MAX = 25
 
@@ -88,35 +105,62 @@ def layer(module: str) -> int:
     return LAYERS[package(module)] if package(module) else 0
 
 
-def own_imports() -> Iterator[tuple[str, str, int]]:
+def own_imports(with_types: bool = False) -> Iterator[tuple[str, str, int]]:
     """Each import of ours: the importing module, the imported one, and the line."""
     known = modules()
     for module, path in known.items():
-        for name, line in imports(path):
+        for name, line in imports(path, with_types):
             if name.partition(".")[0] == "txconsul":
                 yield module, name if name in known else name.rpartition(".")[0], line
 
 
-def _runs(node: ast.AST) -> Iterator[ast.AST]:
-    """The statements in another one, without those below C{if TYPE_CHECKING:}, which are never run."""
-    if isinstance(node, ast.If) and isinstance(node.test, ast.Name) and node.test.id == "TYPE_CHECKING":
-        return iter(node.orelse)
-    inner = (ast.stmt, ast.excepthandler, ast.match_case)
-    return (one for one in ast.iter_child_nodes(node) if isinstance(one, inner))
+def imports(path: Path, with_types: bool = False) -> list[tuple[str, int]]:
+    """
+    What a module imports when it runs, with line numbers; C{from a import b} is C{a.b}.
+
+    @param with_types: also what stands below C{if TYPE_CHECKING:}.
+    """
+    return [(name, line) for name, line, is_for_types in _all_imports(path) if with_types or not is_for_types]
 
 
 @cache
-def imports(path: Path) -> list[tuple[str, int]]:
-    """What a module imports when it runs, with line numbers; C{from a import b} is C{a.b}."""
-    found: list[tuple[str, int]] = []
-    waiting: list[ast.AST] = [ast.parse(path.read_text())]
-    for node in waiting:
-        waiting += _runs(node)
+def _all_imports(path: Path) -> list[tuple[str, int, bool]]:
+    found: list[tuple[str, int, bool]] = []
+    waiting: list[tuple[ast.AST, bool]] = [(ast.parse(path.read_text()), False)]
+    for node, is_for_types in waiting:
+        for_types = node.body if isinstance(node, ast.If) and getattr(node.test, "id", "") == "TYPE_CHECKING" else ()
+        for inner in ast.iter_child_nodes(node):
+            if isinstance(inner, ast.stmt | ast.excepthandler | ast.match_case):
+                waiting.append((inner, is_for_types or inner in for_types))
         if isinstance(node, ast.Import):
-            found += [(alias.name, node.lineno) for alias in node.names]
+            found += [(alias.name, node.lineno, is_for_types) for alias in node.names]
         elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-            found += [(f"{node.module}.{alias.name}", node.lineno) for alias in node.names]
+            found += [(f"{node.module}.{alias.name}", node.lineno, is_for_types) for alias in node.names]
     return found
+
+
+def imports_in_folders(with_types: bool = False) -> dict[tuple[str, str], str]:
+    """Each module or subpackage with one of the same folder that it imports, and a place where it does."""
+    edges = {}
+    for module, target, line in own_imports(with_types):
+        own, other = module.split("."), target.split(".")
+        for depth, names in enumerate(zip(own, other, strict=False), 1):
+            if names[0] != names[1]:
+                edges[".".join(own[:depth]), ".".join(other[:depth])] = f"{module}:{line} imports {target}"
+                break
+    return edges
+
+
+def find_cycle(edges: dict[tuple[str, str], str]) -> list[str]:
+    """The places of the imports of one cycle; empty if there is none."""
+    sorter: TopologicalSorter[str] = TopologicalSorter()
+    for edge in edges:
+        sorter.add(*edge)
+    try:
+        sorter.prepare()
+    except CycleError as error:
+        return [edges[edge] for edge in pairwise(error.args[1][::-1])]  # each imports the one after it
+    return []
 
 
 class LayerTests(SynchronousTestCase):
@@ -139,19 +183,16 @@ class LayerTests(SynchronousTestCase):
 
     def test_noCycles(self) -> None:
         """The modules and subpackages of a folder do not import each other in a cycle, also not inside functions."""
-        imported: dict[str, dict[str, str]] = {}
-        for module, target, line in own_imports():
-            own, other = module.split("."), target.split(".")
-            for depth, names in enumerate(zip(own, other, strict=False), 1):
-                if names[0] != names[1]:
-                    edges = imported.setdefault(".".join(own[:depth]), {})
-                    edges[".".join(other[:depth])] = f"{module}:{line} imports {target}"
-                    break
-        try:
-            TopologicalSorter(imported).prepare()
-        except CycleError as error:
-            cycle = error.args[1][::-1]  # each imports the one after it
-            self.fail("\n".join(imported[first][second] for first, second in pairwise(cycle)))
+        self.assertEqual(find_cycle(imports_in_folders()), [])
+
+    def test_noCyclesOfTypes(self) -> None:
+        """Imports below C{if TYPE_CHECKING:} make no cycle either, except the listed ones, and each of those does."""
+        edges = imports_in_folders(with_types=True)
+        listed = [(f"txconsul.{part}", f"txconsul.{owner}") for owner in OWNERS for part in OWNERS[owner].split()]
+        others = {edge: place for edge, place in edges.items() if edge not in listed}
+        self.assertEqual(find_cycle(others), [])
+        needless = [edge for edge in listed if edge not in edges or not find_cycle({**others, edge: ""})]
+        self.assertEqual(needless, [], "remove these from OWNERS")
 
     def test_foldersAreSmall(self) -> None:
         """A folder with more modules gets subpackages."""

@@ -136,7 +136,7 @@ class Consensus(ConsensusStatus):
         self._stopped = False
         self._caught_up = False
         self._starting: Deferred[None] | None = None
-        self._restoring = UserRestore(self)
+        self._restoring = UserRestore(self.submit, self.barrier)
 
     # ---- start and stop ----
 

@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
 from txconsul.driver import Waiter
-
-if TYPE_CHECKING:
-    from txconsul.consensus.consensus import Consensus
 
 
 class UserRestore:
@@ -21,8 +17,9 @@ class UserRestore:
     @ivar holds_writes: whether writes are delayed.
     """
 
-    def __init__(self, consensus: Consensus) -> None:
-        self._consensus = consensus
+    def __init__(self, submit: Callable[[bytes, object, Waiter], None], barrier: Callable[[], Deferred[int]]) -> None:
+        self._submit = submit
+        self._barrier = barrier
         self._writes: list[tuple[bytes, object, Waiter]] = []
         self.holds_writes = False
 
@@ -39,11 +36,10 @@ class UserRestore:
         """
 
         async def work() -> None:
-            consensus = self._consensus
-            await consensus.barrier()
+            await self._barrier()
             await take_over()
             self._release_writes()
-            await consensus.barrier()
+            await self._barrier()
 
         def on_done(result: object) -> object:
             self._release_writes()
@@ -56,4 +52,4 @@ class UserRestore:
         self.holds_writes = False
         held, self._writes = self._writes, []
         for write in held:
-            self._consensus.submit(*write)
+            self._submit(*write)

@@ -6,14 +6,10 @@ Source: Consul's "Agent telemetry reference": C{grpc.server.*} and C{grpc.client
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.metrics.metrics import Metrics
-
-if TYPE_CHECKING:
-    from txconsul.grpc.client import Call
 
 
 class GRPCMetrics:
@@ -65,11 +61,11 @@ class GRPCClientMetrics:
         """Count a new call."""
         self._requests.add()
 
-    def connected(self, call: Call) -> None:
+    def connected(self, ended: Deferred[None]) -> None:
         """Count a call with its own connection, which counts as open until the call has ended."""
         self.opened()
         self.requested()
-        call.ended.addBoth(self._on_call_ended)
+        ended.addBoth(self._on_call_ended)
 
     def _on_call_ended(self, result: Failure | None) -> Failure | None:
         self.closed()

@@ -6,7 +6,7 @@ from twisted.internet.task import Clock
 
 from tests.agent.monitoring.changing import MetricsTestCase, changes
 from txconsul.agent.introspection import host_info
-from txconsul.agent.monitoring.gauges import disk_gauges
+from txconsul.agent.server.gauges import disk_gauges
 from txconsul.storage.disk_thread import Inline
 
 

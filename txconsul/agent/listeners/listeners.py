@@ -26,7 +26,6 @@ from txconsul.agent.listeners.https import HTTPSOptions, ListenerCertificates, c
 from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
 from txconsul.agent.logs.streams import LogStreams
-from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.api.body_limits import Bodies
 from txconsul.api.client_request_counts import RequestCounting
 from txconsul.api.large_bodies import authorize_archive
@@ -47,7 +46,6 @@ from txconsul.records.operator.doctor import RequestCounts
 if TYPE_CHECKING:
     from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
     from txconsul.agent.mesh.xds_server import XDSServer
-    from txconsul.agent.public_grpc import PublicServices
     from txconsul.door.server_context import ServerContext
 
 #: Seconds for pending responses when the agent stops.
@@ -74,8 +72,7 @@ class Listeners:
         *,
         ports_network: INetwork,
         dns_door: IDoor,
-        proxies: ProxySources,
-        grpc_services: Callable[[DNSServer], PublicServices],
+        make_xds_server: Callable[[DNSServer], XDSServer],
         server: ServerContext | None,
         tls: InternalTLS,
         grpc_tls: GRPCTLSPort,
@@ -86,8 +83,7 @@ class Listeners:
         """
         @param ports_network: has the ports; C{network} reaches DNS recursors.
         @param dns_door: handles the queries of the DNS server.
-        @param proxies: the data for the xDS server.
-        @param grpc_services: makes the other services of the gRPC ports.
+        @param make_xds_server: makes the server of the gRPC ports, with all their services.
         @param server: has the certificate authority; None in a client agent.
         @param tls: has the certificate that the servers issued for this client.
         @param grpc_tls: the port for Envoys with TLS.
@@ -99,10 +95,9 @@ class Listeners:
         self._environment = environment
         self._api = api
         self._dns_door = dns_door
-        self._proxies = proxies
         self._tls = tls
         self._server = server
-        self._grpc_services = grpc_services
+        self._make_xds_server = make_xds_server
         self._grpc_tls = grpc_tls
         self._metrics = metrics
         self._log = log
@@ -164,24 +159,6 @@ class Listeners:
                 await self._ports.datagrams("DNS", address, self.dns.datagrams())
             for address in wildcard_last(config.dns_addresses):
                 await self._ports.listen("DNS", address, self.dns.streams)
-
-    def _make_xds_server(self, dns: DNSServer) -> XDSServer:
-        """Only an agent with a gRPC port loads the code for Envoys."""
-        from txconsul.agent.mesh.xds_server import XDSServer
-        from txconsul.grpc.server import Keepalive
-
-        config = self._configuration
-        services = self._grpc_services(dns)
-        server = XDSServer(
-            self._proxies,
-            self._network.clock,
-            self._metrics,
-            from_catalog=services.catalog_registration,
-            updates_per_second=config.xds_updates_per_second,
-            keepalive=Keepalive(config.performance.grpc_keepalive_interval, config.performance.grpc_keepalive_timeout),
-        )
-        services.add_to(server.grpc)
-        return server
 
     async def _serve_envoys_with_tls(self, envoys: XDSServer) -> None:
         """

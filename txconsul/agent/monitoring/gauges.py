@@ -1,5 +1,5 @@
 """
-Gauges that are computed when the metrics are read: of the process, of Raft, of the state.
+Gauges of the process, computed when the metrics are read.
 
 Source: Consul's "Agent telemetry reference". For Consul's metrics of Go's runtime, these are the closest
 values of Python's: see docs/metrics.md.
@@ -10,36 +10,12 @@ from __future__ import annotations
 import gc
 import sys
 import threading
-from collections.abc import Iterable, Iterator
-from functools import lru_cache
-from math import nan
-from typing import TYPE_CHECKING
-
-from cryptography.x509 import load_pem_x509_certificate
+from collections.abc import Iterator
 
 from txconsul import CONSUL_VERSION
-from txconsul.errors import NO_SPACE
-from txconsul.language.duration import SECOND
-from txconsul.language.go.time import unpack_time
+from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.metrics.metrics import Gauge
-from txconsul.records.config_entry.kinds import KINDS
-from txconsul.records.raft.log import NO_TIME
 from txconsul.system.processes import own_memory
-
-if TYPE_CHECKING:
-    from txconsul.agent.introspection.host_info import DiskUsage
-    from txconsul.agent.monitoring.telemetry import Telemetry
-    from txconsul.agent.server.server import ServerService
-
-#: Kinds of instances that are part of the mesh, as the state has them.
-_MESH_KINDS = (
-    "api-gateway",
-    "connect-enabled",
-    "connect-proxy",
-    "ingress-gateway",
-    "mesh-gateway",
-    "terminating-gateway",
-)
 
 
 def runtime_gauges(telemetry: Telemetry) -> Iterator[Gauge]:
@@ -57,78 +33,3 @@ def runtime_gauges(telemetry: Telemetry) -> Iterator[Gauge]:
         Gauge("runtime.total_gc_pause_ns", telemetry.collected_ns),
         Gauge("version", 1, (("version", CONSUL_VERSION), ("pre_release", ""))),
     )
-
-
-def server_gauges(server: ServerService) -> Iterable[Gauge]:
-    """The role of a server, and its Raft indexes."""
-    consensus = server.consensus
-    health = server.autopilot.health if consensus.is_leader else None  # only the leader knows this
-    return (
-        Gauge("raft.applied_index", consensus.applied_index),
-        Gauge("raft.last_index", consensus.last_index),
-        Gauge("raft.commit_index", consensus.commit_index),
-        Gauge("raft.fsm.lastRestoreDuration", server.machine.restored_seconds * 1000),
-        Gauge("server.isLeader", int(server.context.status.is_leader)),
-        Gauge("session_ttl.active", server.duties.timers.active),
-        Gauge("rpc.queries_blocking", server.context.blocking),
-        Gauge("raft.peers", len(consensus.configuration.servers)),
-        Gauge("autopilot.healthy", nan if health is None else int(health.healthy)),
-        Gauge("autopilot.failure_tolerance", nan if health is None else health.failure_tolerance),
-    )
-
-
-def disk_gauges(server: ServerService, disk_usage: DiskUsage) -> Iterator[Gauge]:
-    """Whether a server's disk is full, and how much of it is free. That was measured after the previous call."""
-    disk_usage.refresh()
-    usage = disk_usage.latest
-    yield Gauge("data_dir.full", int(server.consensus.obstacle == NO_SPACE))
-    yield Gauge("data_dir.free_percent", 100 - usage["usedPercent"] if usage else nan)
-
-
-def log_age_gauge(server: ServerService, now: float) -> Gauge:
-    """Milliseconds since the oldest log entry was written, on the leader. @param now: in seconds since 1970."""
-    written = server.consensus.oldest_time() if server.consensus.is_leader else NO_TIME
-    age = nan if written == NO_TIME else max(0.0, now - unpack_time(written) / SECOND) * 1000
-    return Gauge("raft.leader.oldestLogAge", age)
-
-
-def authority_gauges(server: ServerService, now: float) -> Iterator[Gauge]:
-    """Seconds until the mesh's certificates expire. @param now: in seconds since 1970."""
-    root = next((root for root in server.store.tables.ca_roots.rows.values() if root.active), None)
-    root_expiry = signing_expiry = nan
-    if root is not None:
-        root_expiry = signing_expiry = unpack_time(root.not_after) / SECOND
-        if root.intermediate_certs:
-            signing_expiry = _expiry_of(root.intermediate_certs[-1])
-    yield Gauge("mesh.active-root-ca.expiry", root_expiry - now)
-    yield Gauge("mesh.active-signing-ca.expiry", signing_expiry - now)
-
-
-@lru_cache(maxsize=4)
-def _expiry_of(certificate: str) -> float:
-    """When a certificate in PEM format expires, in seconds since 1970."""
-    return load_pem_x509_certificate(certificate.encode()).not_valid_after_utc.timestamp()
-
-
-def state_gauges(server: ServerService, datacenter: str) -> Iterator[Gauge]:
-    """The number of objects in the replicated state, by type."""
-    tables = server.store.tables
-    labels = (("datacenter", datacenter),)
-    yield from (
-        Gauge("state.nodes", len(tables.nodes.rows), labels),
-        Gauge("state.services", len(tables.services_by_name), labels),
-        Gauge("state.service_instances", len(tables.services.rows), labels),
-        Gauge("state.kv_entries", len(tables.kv), labels),
-        Gauge("state.peerings", len(tables.peerings.rows), labels),
-    )
-    for kind in KINDS:
-        yield Gauge("state.config_entries", tables.config_entries_by_kind.count(kind), (*labels, ("kind", kind)))
-    counts = dict.fromkeys(_MESH_KINDS, 0)
-    for kind_and_name in tables.services_by_kind_and_name.names():
-        kind = kind_and_name[0]  # type: ignore[index]  # it is a pair
-        if kind in counts:
-            counts[kind] += tables.services_by_kind_and_name.count(kind_and_name)
-    # those that can be reached in the mesh are proxies' services and native ones
-    counts["connect-native"] = counts.pop("connect-enabled") - counts["connect-proxy"]
-    for kind, count in counts.items():
-        yield Gauge("state.connect_instances", count, (*labels, ("kind", kind)))

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from txconsul.agent.catalog_sync import registration_of
 from txconsul.agent.client_delegate import ClientDelegate
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext
-from txconsul.agent.monitoring.gauges import disk_gauges
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.requests.cache_settings import agent_cache, measure
@@ -90,6 +89,7 @@ class RequestParts:
 
     def _make_server(self, basic: BasicParts, cluster: ClusterParts) -> ServerDelegate:
         from txconsul.agent.server.delegate import ServerDelegate
+        from txconsul.agent.server.gauges import disk_gauges
 
         delegate = ServerDelegate(
             basic.configuration,

@@ -17,7 +17,6 @@ from txconsul.agent.links import transports_in_use
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.http import http_routes, http_settings
 from txconsul.agent.listeners.listeners import Listeners
-from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.monitoring.debug_config import debug_config
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
@@ -31,7 +30,7 @@ from txconsul.door.agent_context import AgentContext
 from txconsul.storage.limited_worker import LimitedWorker
 
 if TYPE_CHECKING:
-    from txconsul.agent.public_grpc import PublicServices
+    from txconsul.agent.mesh.xds_server import XDSServer
 
 
 class ServingParts:
@@ -112,14 +111,8 @@ class ServingParts:
         )
 
     def _make_listeners(self, api: APIDispatcher, auditing: Auditing, introspection: Introspection) -> Listeners:
-        basic, cluster, requests, registrations = self._basic, self._cluster, self._requests, self._local.registrations
-        configuration, context = basic.configuration, requests.context
-
-        def make_grpc_services(dns: DNSServer) -> PublicServices:
-            from txconsul.agent.public_grpc import PublicServices
-
-            return PublicServices(configuration, requests.door, context, dns, cluster.routing, requests.server)
-
+        basic, cluster, requests = self._basic, self._cluster, self._requests
+        configuration = basic.configuration
         return Listeners(
             configuration,
             basic.network,
@@ -127,24 +120,7 @@ class ServingParts:
             api,
             ports_network=cluster.links.clients,
             dns_door=with_token(requests.cache, lambda: basic.tokens.dns, configuration.acl),
-            proxies=ProxySources(
-                registrations,
-                requests.leaves,
-                requests.cache,
-                configuration.datacenter,
-                (configuration.default_intention_policy or configuration.acl.default_policy) == "allow",
-                basic.clock,
-                context.authorizer,
-                registrations.exposed_checks,
-                configuration.advertise_address,
-                basic.stores.signing,
-                configuration.domain.removesuffix(".").lower(),
-                alt_domain=configuration.alt_domain.removesuffix(".").lower(),
-                is_server=configuration.server,
-                locality=configuration.locality,
-                on_authorized=requests.proxy_tokens.add,
-            ),
-            grpc_services=make_grpc_services,
+            make_xds_server=self._make_xds_server,
             server=None if requests.server is None else requests.server.context,
             tls=cluster.tls,
             grpc_tls=cluster.grpc_tls,
@@ -152,6 +128,44 @@ class ServingParts:
             log=introspection.log,
             auditing=auditing,
         )
+
+    def _make_xds_server(self, dns: DNSServer) -> XDSServer:
+        """Make the server of the gRPC ports. Only an agent with such a port loads the code for Envoys."""
+        from txconsul.agent.mesh.proxy_sources import ProxySources
+        from txconsul.agent.mesh.xds_server import XDSServer
+        from txconsul.agent.public_grpc import PublicServices
+        from txconsul.grpc.server import Keepalive
+
+        basic, requests, registrations = self._basic, self._requests, self._local.registrations
+        configuration, context, performance = basic.configuration, requests.context, basic.configuration.performance
+        services = PublicServices(configuration, requests.door, context, dns, self._cluster.routing, requests.server)
+        proxies = ProxySources(
+            registrations,
+            requests.leaves,
+            requests.cache,
+            configuration.datacenter,
+            (configuration.default_intention_policy or configuration.acl.default_policy) == "allow",
+            basic.clock,
+            context.authorizer,
+            registrations.exposed_checks,
+            configuration.advertise_address,
+            basic.stores.signing,
+            configuration.domain.removesuffix(".").lower(),
+            alt_domain=configuration.alt_domain.removesuffix(".").lower(),
+            is_server=configuration.server,
+            locality=configuration.locality,
+            on_authorized=requests.proxy_tokens.add,
+        )
+        server = XDSServer(
+            proxies,
+            basic.clock,
+            basic.metrics,
+            from_catalog=services.catalog_registration,
+            updates_per_second=configuration.xds_updates_per_second,
+            keepalive=Keepalive(performance.grpc_keepalive_interval, performance.grpc_keepalive_timeout),
+        )
+        services.add_to(server.grpc)
+        return server
 
     def _make_examiner(self, listeners: Listeners) -> Examiner:
         basic, cluster, context, server = self._basic, self._cluster, self._requests.context, self._requests.server

@@ -177,5 +177,5 @@ def call_peer(
     secure = TLSOptions(OutgoingTLS(Identity(trusted=trusted), now=now()), peering.peer_server_name, protocols=_HTTP2)
     factory = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
     return dial(network, DialTarget(host, port, secure), factory, DIAL_SECONDS).addCallback(
-        lambda _: metrics.connected(call)
+        lambda _: metrics.connected(call.ended)
     )

@@ -17,7 +17,6 @@ from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.rate_limiters import RateLimiters
-from txconsul.agent.monitoring.gauges import authority_gauges, log_age_gauge, server_gauges, state_gauges
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
@@ -26,6 +25,7 @@ from txconsul.agent.server.bootstrap_expect import BootstrapExpect
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
 from txconsul.agent.server.datacenter_members import ServersOfPool, servers_without
 from txconsul.agent.server.endpoint_modules import load_endpoint_modules
+from txconsul.agent.server.gauges import authority_gauges, log_age_gauge, server_gauges, state_gauges
 from txconsul.agent.server.port import OwnPort
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
 from txconsul.agent.server.server import ServerService

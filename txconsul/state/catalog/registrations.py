@@ -16,6 +16,7 @@ its previous instance changes.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -107,7 +108,7 @@ class CatalogWriter:
         self._tables = tables
         self._sessions = sessions
         self._virtual_ips = virtual_ips
-        sessions.registrations = self
+        sessions.write_check = partial(self.ensure_check, preserve=True)
 
     def register(self, index: int, request: RegisterRequest) -> None:
         """

@@ -10,19 +10,16 @@ Source: Consul's documentation of sessions.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import msgspec
 
 from txconsul.errors import InvalidRequest
-from txconsul.records.health import CRITICAL, PASSING
+from txconsul.records.health import CRITICAL, PASSING, HealthCheck
 from txconsul.records.kv.sessions import LOCK_DELAY_MAX, Session
 from txconsul.state.kv.keys import KVStore
 from txconsul.state.prepared_queries import PreparedQueries
 from txconsul.state.schema.tables import NAMELESS_CHECK, SESSION_CHECK, Tables, session_check_ids
-
-if TYPE_CHECKING:
-    from txconsul.state.catalog.registrations import CatalogWriter
 
 #: The behaviors for a session's keys.
 RELEASE = "release"
@@ -35,10 +32,10 @@ class SessionStore:
     """
     Reads and writes sessions.
 
-    @ivar registrations: set by the store, because sessions and checks change each other.
+    @ivar write_check: set by the catalog, because sessions and checks change each other.
     """
 
-    registrations: CatalogWriter
+    write_check: Callable[[int, HealthCheck], object]
 
     def __init__(self, tables: Tables, kv: KVStore, prepared_queries: PreparedQueries) -> None:
         self._tables = tables
@@ -138,4 +135,4 @@ class SessionStore:
         tables = self._tables
         for key in tables.checks_by_session_name.keys((session.node.lower(), session.name)):
             changed = msgspec.structs.replace(tables.checks.rows[key], status=status, output=output)
-            self.registrations.ensure_check(index, changed, preserve=True)
+            self.write_check(index, changed)

@@ -10,16 +10,9 @@ from __future__ import annotations
 
 import re
 from ipaddress import ip_address
-from typing import TYPE_CHECKING
 
 from txconsul.records.catalog.services import Upstream
 from txconsul.xds.envoy_protobuf import Message
-from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import HostPort, Invalid
-from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
-
-if TYPE_CHECKING:
-    from txconsul.xds.config_snapshot import Proxy
 
 THIS_HOST = "127.0.0.1"
 _IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
@@ -42,32 +35,6 @@ def is_ip(host: str) -> bool:
     except ValueError:
         return False
     return True
-
-
-def default_host(proxy: Proxy) -> str:
-    """The address on which a proxy listens."""
-    return proxy.settings.bind_address or proxy.service.address or "0.0.0.0"
-
-
-def gateway_addresses(out: Output, proxy: Proxy) -> dict[str, HostPort]:
-    """The addresses on which a gateway listens, by name, without duplicates. Invalid ones are logged."""
-    if proxy.lacks_defaults:  # they may have the gateway's addresses
-        out.closed(proxy.service.service, DEFAULTS_UNKNOWN)
-        return {}
-    service, settings = proxy.service, proxy.settings.gateway
-    addresses: dict[str, HostPort] = {}
-    if settings.binds_default:
-        addresses["default"] = default_host(proxy), service.port
-    if settings.binds_tagged_addresses:
-        addresses |= {name: (tagged.address, tagged.port) for name, tagged in (service.tagged_addresses or {}).items()}
-    for name, host_port in settings.bind_addresses.items():
-        if isinstance(host_port, Invalid):
-            addresses.pop(name, None)
-            out.closed(name, host_port.why)
-        else:
-            addresses[name] = host_port
-    first_names = {addresses[name]: name for name in sorted(addresses, reverse=True)}
-    return {name: addresses[name] for name in sorted(first_names.values())}
 
 
 def upstream_address(upstream: Upstream) -> Message:

@@ -20,7 +20,7 @@ from txconsul.records.config_entry.gateway_status import ResourceReference
 from txconsul.records.config_entry.mesh import MeshDirectionalTLSConfig
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import address, gateway_addresses
+from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.filters import gateway_connection_manager
 from txconsul.xds.builders.gateway_tls import gateway_tls
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
@@ -30,6 +30,7 @@ from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clust
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import SECRET, Message
 from txconsul.xds.kinds.api_gateway_routes import add_http_routes
+from txconsul.xds.kinds.bind_addresses import gateway_addresses
 from txconsul.xds.output import Output
 from txconsul.xds.unsupported_listeners import OUTBOUND
 

@@ -13,7 +13,7 @@ from txconsul.records.base import Record
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressListener, IngressService
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import address, gateway_addresses
+from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.filters import gateway_connection_manager
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.builders.path_normalization import confined
@@ -22,6 +22,7 @@ from txconsul.xds.builders.secrets import add_leaf, add_roots
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, prebuilt
+from txconsul.xds.kinds.bind_addresses import gateway_addresses
 from txconsul.xds.kinds.ingress_tls import INGRESS_LEAF, server_names, service_sds, transport_socket
 from txconsul.xds.output import Output
 from txconsul.xds.unsupported_listeners import OUTBOUND

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from ipaddress import ip_address, ip_network
 
 from txconsul.records.catalog.services import ExposePath
-from txconsul.xds.builders.addresses import THIS_HOST, address, default_host, is_ip
+from txconsul.xds.builders.addresses import THIS_HOST, address, is_ip
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.custom_resources import LOCAL, LOCAL_CLUSTER, add_custom_cluster, parse_setting
 from txconsul.xds.builders.endpoints import fixed_endpoint
@@ -21,6 +21,7 @@ from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.routes import inline_routes
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.envoy_protobuf import Message, declare
+from txconsul.xds.kinds.bind_addresses import default_host
 from txconsul.xds.output import Output
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND
 

@@ -12,13 +12,14 @@ from collections.abc import Mapping, Sequence
 from txconsul.connect.sni import internal_server_name
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import address, gateway_addresses
+from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.filters import envoy_filter, tcp_proxy
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.kinds.bind_addresses import gateway_addresses
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster, sni_chain
 from txconsul.xds.kinds.mesh_gateway_peering import GatewayPeering, add_peering, own_servers_chain
 from txconsul.xds.kinds.wan_federation import ExposedServers, ServerRoute, add_server_clusters

@@ -13,7 +13,7 @@ from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import address, default_host, upstream_address
+from txconsul.xds.builders.addresses import address, upstream_address
 from txconsul.xds.builders.custom_resources import LOCAL, PUBLIC_LISTENER, add_custom_listener
 from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
@@ -30,6 +30,7 @@ from txconsul.xds.builders.upstreams import (
 )
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy
 from txconsul.xds.envoy_protobuf import duration
+from txconsul.xds.kinds.bind_addresses import default_host
 from txconsul.xds.kinds.local_service import add_exposed_paths, add_local_cluster
 from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, permissive_chains
 from txconsul.xds.kinds.transparent_proxy import Outbound, add_outbound

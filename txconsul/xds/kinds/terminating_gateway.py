@@ -20,7 +20,7 @@ from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import address, gateway_addresses
+from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.filters import tcp_proxy
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
@@ -36,6 +36,7 @@ from txconsul.xds.builders.routes import (
 from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, duration, prebuilt, typed
+from txconsul.xds.kinds.bind_addresses import gateway_addresses
 from txconsul.xds.kinds.destinations import external_clusters
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
 from txconsul.xds.output import Output
